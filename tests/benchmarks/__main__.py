@@ -1,4 +1,4 @@
-"""Measures what is promised: `python -m tests.benchmarks speed | idle | commits | probes | ... [--help]`.
+"""Runs a benchmark: `python -m tests.benchmarks speed | idle | commits | probes | ... [--help]`.
 
 Each prints a table for docs/performance.md; README.md says what each measures. tests/run does not run them.
 """

@@ -1,7 +1,7 @@
-"""A target for probes of TCP and DNS, in a process of its own: accepts and closes, answers every question.
+"""A TCP and DNS target in its own process. It accepts and closes connections, and answers every query.
 
-Listens on all addresses of the port it was given, TCP and UDP, and counts in a file of two 64-bit numbers:
-connections accepted, questions answered. Any name has the address 192.0.2.1. It judges nothing.
+It listens on all addresses of the port it was given, TCP and UDP, and counts in a file of two 64-bit numbers:
+connections accepted, queries answered. Any name has the address 192.0.2.1.
 
     python -m benchmarks.answering PORT FILE
 """
@@ -27,7 +27,7 @@ ANCILLARY_BYTES = socket.CMSG_SPACE(12)
 
 
 def answer(question: bytes) -> bytes:
-    """The response to a question about any name; b"" to what is none."""
+    """The response to a query for any name, or b"" if the input is not a query."""
     end = HEADER.size
     while end < len(question) and question[end]:
         end += 1 + question[end]
@@ -39,7 +39,7 @@ def answer(question: bytes) -> bytes:
 
 
 def _accept(listener: socket.socket) -> int:
-    """Accept and close whoever waits; how many they were."""
+    """Accept and close all pending connections, and return their number."""
     count = 0
     while True:
         try:
@@ -51,7 +51,7 @@ def _accept(listener: socket.socket) -> int:
 
 
 def _reply(endpoint: socket.socket) -> int:
-    """Answer every question that waits, from the address that was asked; how many they were."""
+    """Answer all pending queries from the address that each was sent to, and return their number."""
     count = 0
     while True:
         try:

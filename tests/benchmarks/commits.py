@@ -1,12 +1,11 @@
-"""How long a commit takes, on loopback with fsync, and how 200 reports a second are borne for a minute.
+"""Measures commit latency on loopback with fsync, and a load of 200 reports per second for a minute.
 
-Three processes, each with a real Cluster: real links, real journal on a real disk. Every submit is timed from
-the call to its answer, when it is applied and visible; the disk's own flush is timed beside it. Prints
-tables. It judges nothing.
+Three processes each run a real Cluster: real links, real journal on a real disk. Every submit is timed from
+the call to its answer, when it is applied and visible; the disk's own flush is timed for comparison.
 
     python -m tests.benchmarks commits [--seconds 60] [--folder DIR] [--json FILE]
 
-`--folder` is where the data lies: a folder on the disk that is meant, since fsync is what costs.
+`--folder` selects where the data is stored. Choose the disk that you want to measure, since fsync dominates.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ class Member:
             self._process.kill()
 
     def order(self, order: dict[str, Any]) -> None:
-        """Have something done; `answer` waits for it."""
+        """Send a command. `answer` waits for its result."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps(order) + "\n")
         self._process.stdin.flush()
@@ -66,13 +65,13 @@ class Member:
         return answer
 
     def ask(self, order: dict[str, Any]) -> dict[str, Any]:
-        """An order and its answer."""
+        """Send a command and return its result."""
         self.order(order)
         return self.answer()
 
 
 def measure(folder: Path, seconds: float) -> dict[str, Any]:
-    """Latency of one after the other at leader and follower, then the steady load from all three."""
+    """Measure sequential commits on the leader and a follower, then a steady load from all three."""
     ports = dict(zip(NAMES, free_ports(len(NAMES)), strict=True))
     with contextlib.ExitStack() as stack:
         members = {name: stack.enter_context(Member(name, ports, folder)) for name in NAMES}
@@ -110,7 +109,7 @@ def _leader(members: dict[str, Member]) -> tuple[str, int]:
 
 
 def _flushes_ms(folder: Path) -> list[float]:
-    """How long this disk takes to keep 300 bytes more of a file."""
+    """The time that this disk takes to append and sync 300 bytes."""
     times_ms = []
     with (folder / "flushes").open("ab", buffering=0) as file:
         for _ in range(COUNT):

@@ -1,7 +1,6 @@
 """`watchtower` whose services fail one after the other, each for DOWN_S in every CYCLE_S of the wall clock.
 
-So incidents come as fast as a test needs them, the same ones at every peer. Probes are made up; everything
-behind them is the real thing.
+This produces incidents quickly, and the same ones on every peer. Only the probe results are synthetic.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _look = Prober.probe
 
 
 async def probe(self: Prober, service: Service, deadline_boot: float) -> Result:
-    """Made up for services; a real probe of everything else."""
+    """Return a synthetic result for a service, and really probe everything else."""
     if not isinstance(service.target, HttpTarget):
         return await _look(self, service, deadline_boot)
     now_wall = self._clock.now().wall

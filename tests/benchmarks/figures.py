@@ -1,4 +1,4 @@
-"""What a process costs, as the kernel counts it in /proc, and on what machine it was counted."""
+"""Reads the resource use of processes from /proc, and describes the machine."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def written_mb(pid: int) -> float:
 
 
 def tree(root: int) -> list[int]:
-    """A process with all its descendants that live just now."""
+    """A process and all its running descendants."""
     children: dict[int, list[int]] = {}
     for folder in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -42,7 +42,7 @@ def tree(root: int) -> list[int]:
 
 
 def tree_cpu_s(root: int) -> float:
-    """CPU seconds of a process and its descendants, those that have ended and were waited for too."""
+    """CPU seconds of a process and its descendants, including those that have been reaped."""
     total = 0
     for pid in tree(root):
         with contextlib.suppress(OSError):
@@ -88,7 +88,7 @@ class Meter:
 
 
 def busy_s() -> float:
-    """Seconds all cores together were busy since the machine began."""
+    """Seconds all cores together were busy since the machine booted."""
     fields = [int(field) for field in Path("/proc/stat").read_text().splitlines()[0].split()[1:9]]
     idle = fields[3] + fields[4]
     return (sum(fields) - idle) / os.sysconf("SC_CLK_TCK")

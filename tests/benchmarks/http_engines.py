@@ -1,8 +1,8 @@
-"""What one HTTP request costs its client: aiohttp's session beside pycurl in the engine of the probes.
+"""Compares the cost of one HTTP request with aiohttp and with the pycurl engine of the probes.
 
 Both ask the same nginx for 1 KiB on fresh connections, in slots of 100 ms, each in a process of its own, turn
 by turn; certificates are verified by both. CPU is the kernel's count of that process, from after the warm-up.
-No probe, verdict or peer is in it. The choice of HTTP client in docs/internals/probing.md rests on this.
+No probe, status or peer is involved. The choice of HTTP client in docs/internals/probing.md rests on this.
 
     python -m tests.benchmarks http_engines [--rate 100 --seconds 10 --turns 3]
 """
@@ -57,7 +57,7 @@ async def paced(ask: Ask, urls: list[str], rate: int, seconds: float) -> float:
 
 
 async def by_aiohttp(urls: list[str], ca_file: str, options: argparse.Namespace) -> float:
-    """The cheapest shape of aiohttp: one session, one context, nothing kept."""
+    """The cheapest way to use aiohttp: one session, one TLS context, and no kept connections."""
     trust = ssl.create_default_context(cafile=ca_file)
     connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
     async with aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session:

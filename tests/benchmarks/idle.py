@@ -1,9 +1,9 @@
-"""What idling costs: three watchtower peers beside Prometheus, Alertmanager and blackbox_exporter.
+"""Compares three idle peers with Prometheus, Alertmanager and blackbox_exporter.
 
-Both watch the same HTTP targets every 30 s in the same minutes, on loopback; nothing fails. First a hundred
-targets, then none. CPU is the kernel's count over all threads of each process, memory its resident set at
-the end. Prints a table with ratios, and writes JSON. Needs the Debian packages prometheus,
-prometheus-alertmanager and prometheus-blackbox-exporter (their services need not run). It judges nothing.
+Both watch the same HTTP targets every 30 s at the same time, on loopback; nothing fails. There are first a
+hundred targets, then none. CPU is the kernel's count over all threads of each process, memory its resident
+set at the end. It prints a table with ratios, and writes JSON. It needs the Debian packages prometheus,
+prometheus-alertmanager and prometheus-blackbox-exporter (their services need not run).
 
     python -m tests.benchmarks idle [--minutes 3] [--json FILE]
 """
@@ -34,7 +34,7 @@ MODULE = "{prober: http, timeout: 5s, http: {preferred_ip_protocol: ip4}}"
 
 
 def measure(services: int, minutes: float, folder: Path) -> dict[str, Any]:
-    """Both sides idling through the same minutes."""
+    """Measure both sides at the same time."""
     server = Server("127.0.0.1")
     targets = [f"http://127.0.0.1:{server.port}/s{n:03}" for n in range(services)]
     lines = [f"s{n:03}: {{url: '{target}', interval: {INTERVAL_S}s}}" for n, target in enumerate(targets)]
@@ -72,7 +72,7 @@ def _pass_time(seconds: float) -> None:
 
 
 def _sums(processes: dict[str, dict[str, float]]) -> dict[str, dict[str, float]]:
-    """One peer, the mean of three, beside the three programs together."""
+    """The mean of the three peers, and the sum of the three other programs."""
     peers = [one for name, one in processes.items() if name.startswith("peer ")]
     programs = [one for name, one in processes.items() if not name.startswith("peer ")]
     one_peer = {key: sum(one[key] for one in peers) / len(peers) for key in KEYS}

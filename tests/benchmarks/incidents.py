@@ -1,9 +1,9 @@
-"""Does a peer's memory stay level, however many incidents there were?
+"""Checks that a peer's memory does not grow with the number of incidents.
 
-Three real peers on loopback whose probes are made up (failing_peer.py): services fail one after the other,
-and users are notified of each. Prints the memory of each peer every 500 incidents: the least since the row
-before, as it rises and falls with Raft's log. Exit code 1 if any has grown by more than GROWTH_MB_MAX since
-the first thousand: by then the ledger keeps as many as it ever does.
+Three real peers on loopback use synthetic probes (failing_peer.py): services fail one after the other, and
+users are notified of each. Prints the memory of each peer every 500 incidents: the minimum since the previous
+row, as it rises and falls with Raft's log. The exit code is 1 if any has grown by more than GROWTH_MB_MAX
+since the first thousand: by then the ledger has reached its limit.
 
     python -m tests.benchmarks incidents [--incidents 5000] [--services 100]
 """
@@ -27,13 +27,13 @@ GROWTH_MB_MAX = 4.0
 
 
 def newest(cluster: Cluster) -> int:
-    """How many incidents there have been; 0 while nobody says."""
+    """The number of incidents so far, or 0 if no peer responds."""
     answer = cluster.get("a", "/api/v1/incidents?limit=1", timeout_s=10.0) or {}
     return max((int(one["number"]) for one in answer.get("incidents", [])), default=0)
 
 
 def least_until(cluster: Cluster, wanted: int) -> dict[str, float]:
-    """The least memory of each peer until there have been so many incidents."""
+    """The minimum memory of each peer until there have been this many incidents."""
     seen = [memory_of(cluster)]
 
     def is_there() -> bool:
@@ -45,12 +45,12 @@ def least_until(cluster: Cluster, wanted: int) -> dict[str, float]:
 
 
 def memory_of(cluster: Cluster) -> dict[str, float]:
-    """What each peer holds, in MB."""
+    """The memory use of each peer, in MB."""
     return {peer: rss_mb(process.pid) for peer, process in cluster.processes.items()}
 
 
 def measure(folder: Path, incidents: int, services: int) -> bool:
-    """Print a row for every EVERY incidents; whether memory stayed level."""
+    """Print a row for every EVERY incidents, and return whether memory stayed flat."""
     lines = "\n".join(
         f"s{n}: {{url: 'https://host{n}.example.test/', interval: 2s}}" for n in range(services)
     )
@@ -76,7 +76,7 @@ def measure(folder: Path, incidents: int, services: int) -> bool:
 
 
 def main(arguments: list[str]) -> int:
-    """Measure, print, judge."""
+    """Run the benchmark, and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks incidents")
     parser.add_argument("--incidents", type=int, default=5_000)
     parser.add_argument("--services", type=int, default=100)

@@ -74,7 +74,7 @@ def _measure(build: Build, new_cluster: Callable[[], Cluster]) -> dict[str, floa
             with contextlib.suppress(subprocess.TimeoutExpired):
                 _command_s(build, cluster, None, "apply", str(changed), "--yes")
             figures["apply"] = _until_running_s(cluster, began, APPLY_LIMIT_S)
-    # Other peers, since the first may still be busy with an apply that was given up.
+    # Use new peers, since the first may still be busy with an apply that was given up.
     with build.running(new_cluster()) as other:
         _wait_until_all_up(other)
         with _troubles(other) as in_form:

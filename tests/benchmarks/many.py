@@ -1,8 +1,8 @@
-"""Ten thousand services on three peers: is anything ever said to be down that is not?
+"""Checks that three peers with ten thousand healthy services never report one as down.
 
-Every target is well all the time (nginx, answering.py), each peer probes each of them every 30 s. After all
-are up the minutes are counted in which nothing may change: no verdict but up, no incident, no message. Beside
-that: probes that were left out, CPU and memory of each peer with all its processes, lateness of its loop.
+Each peer probes each target (nginx, answering.py) every 30 s. Once all are up, there must be no other status,
+no incident and no message. The benchmark also reports skipped probes, and the CPU, memory and event loop lag
+of each peer.
 
     python -m tests.benchmarks many [--services 10000 --interval 30 --minutes 10] [--kind http] [--json FILE]
 """
@@ -32,7 +32,7 @@ LOOK_EVERY_S = 1.0
 
 
 def measure(targets: Targets, options: argparse.Namespace) -> dict[str, Any]:
-    """All the minutes of one run."""
+    """Measure one run."""
     kinds = options.kind or list(KINDS)
     lines = "\n".join(
         targets.line(kinds[number % len(kinds)], number, options.interval)
@@ -55,7 +55,7 @@ def _are_all_up(cluster: Cluster, count: int) -> bool:
 
 
 def _watch(cluster: Cluster, services: int, for_s: float) -> dict[str, Any]:
-    """Ask all the peers all the time what is not up; then what it cost."""
+    """Poll all peers for services that are not up, then measure the resource use."""
     pids = {peer: process.pid for peer, process in cluster.processes.items()}
     began, machine_s = time.monotonic(), busy_s()
     cpu_s = {peer: tree_cpu_s(pid) for peer, pid in pids.items()}
@@ -95,7 +95,7 @@ def _watch(cluster: Cluster, services: int, for_s: float) -> dict[str, Any]:
 
 
 def report(figures: dict[str, Any]) -> str:
-    """The table and the sentence that matters."""
+    """The table and its conclusion."""
     lines = [
         "| peer | looks/s | left out | CPU, % of a core | RSS first / highest / last, MB | lag p99, ms |",
         "|---|---|---|---|---|---|",
@@ -117,7 +117,7 @@ def report(figures: dict[str, Any]) -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Measure, print, write; 1 when anything was said to be down."""
+    """Run the benchmark. Returns 1 if any service was reported as down."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks many")
     parser.add_argument("--services", type=int, default=10_000)
     parser.add_argument("--interval", type=float, default=30.0)

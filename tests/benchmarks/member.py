@@ -1,7 +1,7 @@
-"""One process with one real Cluster, driven over its standard input: an order per line, an answer per line.
+"""One process with one real Cluster, driven over its standard input: one command and one result per line.
 
-`{"do": "status"}`, `{"do": "submit", "count": 500}` (one after the other), `{"do": "report", "per_s": 67,
-"for_s": 60}` (as a peer reports: each on the row that the one before left). It times, and judges nothing.
+The commands are `{"do": "status"}`, `{"do": "submit", "count": 500}` (one after the other), `{"do": "report",
+"per_s": 67, "for_s": 60}` (as a peer reports: each on the row that the one before left).
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ HASH = "h"
 
 
 class Member:
-    """The orders and what they do."""
+    """The handlers of the commands."""
 
     def __init__(self, peer: Peer) -> None:
         self._peer = peer
 
     async def obey(self, order: dict[str, Any]) -> dict[str, Any]:
-        """Carry out one order."""
+        """Execute one command."""
         if order["do"] == "submit":
             return await self._submit(order["count"])
         if order["do"] == "report":
@@ -81,7 +81,7 @@ class Member:
 
 
 async def serve(name: str, ports: dict[str, int], storage: Path) -> None:
-    """Begin, join, then answer orders until the input ends."""
+    """Start, join, and execute commands until the input ends."""
     peer = Peer(settings_of(name, ports, storage))
     await peer.cluster.start()
     await until(lambda: peer.knows_leader, within_s=30.0, what="a leader")
@@ -97,7 +97,6 @@ async def serve(name: str, ports: dict[str, int], storage: Path) -> None:
 
 
 def say(answer: dict[str, Any]) -> None:
-    """One line."""
     sys.stdout.write(json.dumps(answer) + "\n")
     sys.stdout.flush()
 

@@ -1,4 +1,4 @@
-"""`watchtower` that counts the CPU time of its HTTP connections, and the verdicts that change.
+"""`watchtower` that counts the CPU time of its HTTP connections, and the statuses that change.
 
 A busy peer's other work is so much more than a request that subtracting it would leave only noise. So every
 callback of the event loop that belongs to a connection is timed: receiving, parsing, the handler, compression

@@ -1,7 +1,7 @@
-"""What a request for the status or the metrics costs, beside equal requests to Prometheus and Alertmanager.
+"""Compares the cost of status and metrics requests with that in Prometheus and Alertmanager.
 
 Real peers probe real HTTP services. First all are up; then some fail and recover all the time, so that 100
-verdicts change each second. Each path is requested often, as by many dashboards, and rarely, as by a scraper
+statuses change each second. Each path is requested often, as by many dashboards, and rarely, as by a scraper
 that never meets a cached answer. Prometheus holds the series of one scrape of that peer, and Alertmanager an
 alert for each service; their data does not change. All requests accept gzip and reuse their connection.
 
@@ -108,7 +108,7 @@ def measure(pollers: list[Poller], options: argparse.Namespace) -> dict[Poller, 
 
 
 def ours(folder: Path, services: Services, options: argparse.Namespace) -> Iterator[str]:
-    """Rows for a calm cluster, then for one whose verdicts change."""
+    """Rows for a calm cluster, then for one whose statuses change."""
     flapping, meter = options.changes * FLIP_S, folder / "meter"
     meter.write_bytes(bytes(METER.size))
     fast = "interval: 1s, timeout: 900ms, confirm: {failures: 1}"
@@ -165,7 +165,7 @@ def theirs(folder: Path, services: Services, options: argparse.Namespace) -> Ite
 
 
 def _process_s(pid: int) -> float:
-    """By the clock that clock_getcpuclockid(3) gives: /proc counts in steps of 10 ms."""
+    """CPU time from clock_getcpuclockid(3), because /proc counts in steps of 10 ms."""
     return time.clock_gettime((~pid << 3) | 2)
 
 

@@ -26,7 +26,7 @@ OUTAGES = 8
 
 
 def rows(run: Run) -> Iterator[Row]:
-    """About four minutes."""
+    """Measure the rows, which takes about four minutes."""
     require("nginx", "openssl")
     targets = Targets(run.new_folder())
     with targets.serving(), patch.dict(os.environ, SSL_CERT_FILE=str(targets.certificate)):

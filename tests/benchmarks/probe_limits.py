@@ -1,8 +1,8 @@
-"""How many probes a second a side can do, and what a peer does when it is asked for twice as many.
+"""Measures the maximum probe rate of each side, and how a peer behaves at twice that rate.
 
-The ceiling is the highest rate of a ramp at which nearly all probes came. At 75 % of it the peer's loop and
-its answers are timed. Twice the ceiling must be overload and no more: probes left out are counted, nothing is
-down, nobody is notified anything, memory stays flat, and it is over soon after the load is. Those are checks.
+The ceiling is the highest rate at which nearly all probes arrive. The peer's event loop and responses are
+timed at 75 % of it. At twice the ceiling, skipped probes must be counted, nothing may be reported as down,
+nobody may be notified, memory must stay flat, and the peer must recover soon afterwards.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def _timed(one: dict[str, Any], what: str) -> str:
 
 
 def ceiling(side: type[Ours | Theirs], kind: str, targets: Targets) -> dict[str, Any]:
-    """Raise the rate until probes fail to come; the steps, and the most that came in one that was good."""
+    """Raise the rate until probes go missing. Returns the steps and the highest successful rate."""
     rate, steps = FIRST_RATE, []
     while rate <= RATE_MAX:
         try:
@@ -75,7 +75,10 @@ def ceiling(side: type[Ours | Theirs], kind: str, targets: Targets) -> dict[str,
 
 
 def _step(side: type[Ours | Theirs], load: Load, targets: Targets) -> dict[str, Any]:
-    """One rate; good when nearly all probes came and nearly all services are up. AssertionError: no start."""
+    """Try one rate, which passes if nearly all probes arrive and nearly all services are up.
+
+    Raises AssertionError if the side does not start.
+    """
     begun = targets.count(load.kind)
     with side.started(load, targets) as run:
         warm_up(targets, load, begun)
@@ -101,7 +104,7 @@ def overloads(targets: Targets, options: argparse.Namespace) -> tuple[list[dict[
 
 
 def overload(kind: str, most: float, targets: Targets, options: argparse.Namespace) -> list[dict[str, Any]]:
-    """Twice `most` for a while, then half of it."""
+    """Run at twice `most` for a while, then at half of it."""
     heavy, light = Load(kind, 2 * most, options.interval), Load(kind, most / 2, options.interval)
     samples: list[dict[str, float]] = []
     begun = targets.count(kind)
@@ -142,7 +145,7 @@ def _sample(run: Ours) -> dict[str, float]:
 
 
 def _calm_after_s(run: Ours) -> float:
-    """Seconds until nothing has been left out for CALM_FOR_S, without those."""
+    """The seconds until the start of the first CALM_FOR_S without a skipped probe."""
     began = last_change = time.monotonic()
     left_out = _sample(run)["left_out"]
     while time.monotonic() - last_change < CALM_FOR_S and time.monotonic() - began < 6 * CALM_WITHIN_S:

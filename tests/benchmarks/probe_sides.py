@@ -1,7 +1,7 @@
 """The two sides of `probes`: a watchtower peer with all its processes, or Prometheus with blackbox_exporter.
 
 Each is started on the same targets at the same rate and can then be metered: CPU and memory of the process
-trees, and what it says of itself. Probes are counted at the target. It judges nothing.
+trees, and its own statistics. Probes are counted at the target.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Ours:
                 yield cls(cluster, sink, targets)
 
     def reload(self, load: Load) -> None:
-        """Other services from now on, without a restart."""
+        """Replace the services without a restart."""
         self._cluster.configure(
             PEER, services=_lines(load, self._targets), notify=f"hook: json://127.0.0.1:{self._sink.port}/"
         )
@@ -82,7 +82,7 @@ class Ours:
         return counts(self._cluster, PEER)
 
     def summary(self) -> dict[str, int]:
-        """How many services have which verdict; empty when there is no answer."""
+        """How many services have which status; empty when there is no answer."""
         return summary(self._cluster, PEER)
 
     def told(self) -> int:
@@ -90,7 +90,7 @@ class Ours:
         return len(self._sink.log.items)
 
     def about(self) -> dict[str, Any]:
-        """What it says of itself after the window."""
+        """The peer's own statistics after the measurement."""
         found = self.summary()
         return {
             "up": found.get("up", 0),
@@ -100,7 +100,7 @@ class Ours:
         }
 
     def lags(self, for_s: float) -> dict[str, float]:
-        """Lateness of the peer's loop, and how long it takes to answer, as percentiles in milliseconds."""
+        """The lag of the peer's loop, and how long it takes to answer, as percentiles in milliseconds."""
         lags_ms, answers_ms = [], []
         until = time.monotonic() + for_s
         while time.monotonic() < until:
@@ -183,7 +183,7 @@ class Window:
         self._rss_mb = self._all_rss_mb()
 
     def close(self) -> dict[str, Any]:
-        """What happened since."""
+        """The measurements since the window was opened."""
         took_s = time.monotonic() - self._began
         cpu_s = {name: tree_cpu_s(pid) - self._cpu_s[name] for name, pid in self._roots.items()}
         looks = self._targets.count(self._kind) - self._looks
@@ -207,7 +207,7 @@ class Window:
 
 
 def warm_up(targets: Targets, load: Load, begun: int) -> None:
-    """Until as many probes have come as there are services, then one interval more."""
+    """Wait until as many probes have come as there are services, then one interval more."""
     wait_for(
         lambda: targets.count(load.kind) - begun >= 0.8 * load.services,
         60 + 4 * load.interval_s,
@@ -232,14 +232,14 @@ def counts(cluster: Cluster, peer: str) -> dict[str, int]:
 
 
 def summary(cluster: Cluster, peer: str) -> dict[str, int]:
-    """How many services have which verdict there; empty when there is no answer."""
+    """How many services have which status there; empty when there is no answer."""
     status = cluster.get(peer, "/api/v1/status", timeout_s=ANSWER_S)
     found: dict[str, int] = status["summary"] if isinstance(status, dict) else {}
     return found
 
 
 def lag_s(health: Any) -> float:
-    """The lateness in an answer of /livez; json is RFC-shaped, one check of that name."""
+    """The event loop lag in a response of /livez, which has one check of that name."""
     if not isinstance(health, dict) or "checks" not in health:
         raise AssertionError(f"/livez says {json.dumps(health)[:200]}")
     return float(health["checks"]["app:loop_lag"][0]["observedValue"])

@@ -1,7 +1,7 @@
-"""What both sides probe in `probes`, and how often they did: counted here, not by those who probe.
+"""The targets of the `probes` benchmark, which count the probes that they receive.
 
 nginx answers HTTP and HTTPS, answering.py TCP and DNS, the kernel pings; each service has a path or an
-address of loopback of its own. Knows how either side writes such a service down. It judges nothing.
+address of loopback of its own. This module also writes the configuration of a service for each side.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ EXAMPLES = {
 KINDS = tuple(EXAMPLES)
 TIMEOUT_S = 5
 HOSTS = 50
-"""HTTP and HTTPS are spread over so many addresses; one certificate names them all."""
+"""The number of addresses for HTTP and HTTPS targets. One certificate names them all."""
 HTTP_MODULE = "{prober: http, timeout: 5s, http: {preferred_ip_protocol: ip4}}"
 MODULES = {
     "http": HTTP_MODULE,
@@ -72,7 +72,7 @@ class Targets:
 
     @contextlib.contextmanager
     def serving(self) -> Iterator[Targets]:
-        """Until the end of the block."""
+        """Serve until the end of the block."""
         self._certify()
         text = NGINX.format(folder=self._folder, http=self._http, https=self._https, body="x" * 1024)
         (self._folder / "nginx.conf").write_text(text)

@@ -1,9 +1,9 @@
-"""What a probe costs: a watchtower peer beside blackbox_exporter + Prometheus, same targets, same rate.
+"""Compares the cost of a probe with blackbox_exporter and Prometheus, on the same targets and rate.
 
-One side after the other, the order alternating, the warm-up left out. Probes are counted at the target, CPU
-is the kernel's count over all processes of a side, fresh connections on both. `--ceiling` raises the rate
-until probes fail to come; `--overload` checks what happens at twice that (exit code 1 when a check fails).
-Needs the Debian packages prometheus, prometheus-blackbox-exporter, nginx-light and openssl.
+The sides run one after the other in alternating order, and the warm-up is excluded. Probes are counted at the
+target, CPU is the kernel's count over all processes of a side, and both use new connections. `--ceiling`
+raises the rate until probes go missing; `--overload` checks what happens at twice that (exit code 1 when a
+check fails). It needs the Debian packages prometheus, prometheus-blackbox-exporter, nginx-light and openssl.
 
     python -m tests.benchmarks probes [--kind http --rate 100 --seconds 40] [--ceiling] [--overload]
 """
@@ -90,7 +90,7 @@ def _ratio(ours: dict[str, Any], theirs: dict[str, Any]) -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Measure, print, write; 1 when a check of --overload failed."""
+    """Run the benchmark. Returns 1 if a check of --overload failed."""
     options = _options(arguments)
     require(PROMETHEUS, BLACKBOX, "nginx", "openssl")
     figures: dict[str, Any] = {"seconds": options.seconds, "interval_s": options.interval}

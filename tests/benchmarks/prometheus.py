@@ -1,6 +1,6 @@
 """What watchtower is measured against: Debian's Prometheus and blackbox_exporter, and Alertmanager.
 
-Starts the programs with a small configuration each; their services need not run. It judges nothing.
+Starts the programs with a small configuration each; their services need not run.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Stack:
     port: int
 
     def up(self) -> int:
-        """How many targets Prometheus holds to be up just now."""
+        """The number of targets that Prometheus currently reports as up."""
         url = f"http://127.0.0.1:{self.port}/api/v1/query?query=sum(probe_success)"
         with urllib.request.urlopen(url, timeout=10) as answer:
             found = json.load(answer)["data"]["result"]

@@ -229,7 +229,7 @@ class Storm:
         return status.get("summary", {}).get("up") == self._size + CANARIES and not self._unhealthy_now()
 
     def _unhealthy_now(self) -> list[str]:
-        """The peers that say so, are not ready, or give no answer."""
+        """The peers that report being unhealthy, are not ready, or give no answer."""
         checks = {
             peer: (self._cluster.get(peer, "/readyz") or {}).get("checks") for peer in self._cluster.names
         }

@@ -76,7 +76,7 @@ class Over(float):
 
 @dataclass(frozen=True)
 class Row:
-    """A figure, of which less is better. Its target is `at_most`, or `times` the old figure, or none."""
+    """A figure for which lower is better. Its target is `at_most`, or `times` the old figure, or none."""
 
     work: str
     unit: str

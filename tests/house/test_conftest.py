@@ -66,8 +66,8 @@ def test_what_a_run_selects(start, arguments, expected):
     assert output.endswith(".ci/run long\n") == (not arguments)
 
 
-def test_what_fails_although_no_assertion_does(start):
-    """A skip for what can be installed, and a lookup whose error the code under test has handled."""
+def test_skips_and_name_lookups_fail_a_test(start):
+    """The skip is for an installable program, and the code under test has handled the lookup's error."""
     text = """
 import contextlib, socket, pytest
 def test_lazy(): pytest.skip("needs chromium")

@@ -1,7 +1,4 @@
-"""The measures of the house test on small pieces of code: a rule that never bites is worse than none.
-
-Each measure finds what offends and passes what does not.
-"""
+"""Tests the code measures on small examples, so that no house rule passes merely because it is broken."""
 
 from __future__ import annotations
 
@@ -86,8 +83,7 @@ def test_a_set_without_order_passes(code: str) -> None:
         ("# task root: logs and counts", True),
     ],
 )
-def test_a_reason_is_more_than_codes(comment: str, enough: bool) -> None:
-    """Codes alone are no reason."""
+def test_a_reason_is_more_than_error_codes(comment: str, enough: bool) -> None:
     assert has_reason(comment) is enough
 
 
@@ -100,8 +96,7 @@ def test_a_reason_is_more_than_codes(comment: str, enough: bool) -> None:
         ("except OSError:", False),
     ],
 )
-def test_a_broad_handler_is_known(caught: str, broad: bool) -> None:
-    """Catching everything is seen in each of its spellings."""
+def test_every_form_of_a_broad_handler_is_found(caught: str, broad: bool) -> None:
     tree = ast.parse(f"try:\n  pass\n{caught}\n  pass")
     (handler,) = (node for node in ast.walk(tree) if isinstance(node, ast.ExceptHandler))
     assert is_broad(handler) is broad

@@ -1,7 +1,6 @@
-"""The list of explained survivors: each line speaks of code that is there, and a wrong list is noticed.
+"""Checks that the list of explained survivors refers to existing code, and that a wrong list is detected.
 
-`python -m tests.mutation` finds out who survives, which takes too long
-for every run.
+`python -m tests.mutation` finds the actual survivors, but is too slow for every run.
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ def functions_of_the_ledger() -> dict[str, str]:
     return texts
 
 
-def test_listed_survivors_are_changes_of_code_that_is_there() -> None:
-    """A line whose function was rewritten explains nothing any more: run mutmut again and list anew."""
+def test_listed_survivors_refer_to_existing_code() -> None:
+    """If a function was rewritten, run mutmut again and update the list."""
     known = functions_of_the_ledger()
     listed = survivors.read(text_of(survivors.LIST))
     refuse(
@@ -39,7 +38,6 @@ def test_listed_survivors_are_changes_of_code_that_is_there() -> None:
 
 
 def test_the_list_is_compared_both_ways() -> None:
-    """A survivor without a reason and a reason without its survivor are violations, a match is none."""
     reasons = survivors.read("# told here\n\n" + survivors.line_of(CHANGE, "why") + "\n")
     assert reasons == {CHANGE: "why"}
     assert not list(survivors.violations({"m1": CHANGE}, reasons))

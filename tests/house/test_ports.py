@@ -15,7 +15,7 @@ def own_counter(tmp_path, monkeypatch):
 
 
 def test_no_port_is_given_out_twice():
-    """Four takers get every port once. Each call opens and locks the counter anew, as a process would."""
+    """Four takers get every port once. Each call opens and locks the counter again, as a process would."""
     with ThreadPoolExecutor(4) as pool:
         given = [port for some in pool.map(ports.free_ports, [100] * 4) for port in some]
     assert sorted(given) == sorted(ports.PORTS)

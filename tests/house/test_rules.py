@@ -1,8 +1,7 @@
-"""The house rules that no linter knows, each as one test that lists every offender.
+"""Project rules that no linter checks. Each is one test that lists every violation.
 
-Defines how deep code may nest, what no file may hold, and what a comment must say. How the
-tree is read stands in tests/support/repo/source.py; who may import whom is import-linter's part.
-Patterns are written with a character class so that this file does not offend against itself.
+tests/support/repo/source.py reads the files, and import-linter checks the imports. Patterns contain a
+character class so that they do not match this file.
 """
 
 from __future__ import annotations
@@ -55,7 +54,6 @@ def test_functions_are_flat() -> None:
 
 
 def test_there_are_no_import_cycles() -> None:
-    """No module of the package imports itself by a detour."""
     files = python_files("watchtower")
     known = frozenset(module_of(path) for path in files)
     graph = {module_of(path): set(imports(path, known)) - {module_of(path)} for path in files}
@@ -125,8 +123,7 @@ def test_no_path_of_the_machine_it_was_written_on() -> None:
     refuse(lines_with(MACHINE, text_files()), "machine paths and package index hosts")
 
 
-def test_the_project_speaks_of_itself_alone() -> None:
-    """No file tells how it came to be written."""
+def test_no_file_describes_how_it_was_written() -> None:
     refuse(lines_with(MAKING, text_files()), "talk about how the project was made")
 
 
@@ -142,7 +139,7 @@ def test_core_never_reads_a_set_in_order() -> None:
     )
 
 
-def test_core_asks_no_clock_and_no_hash() -> None:
+def test_core_reads_no_clock_and_calls_no_hash() -> None:
     """The core calls no now(), today(), id() or hash(), which differ between processes; __hash__ may."""
     refuse(
         (

@@ -34,7 +34,7 @@ UNSUPERVISED = (
 
 
 def starts(tree: ast.AST) -> Iterator[int]:
-    """The lines that start a task or a thread. A task group hands failures to its owner, so it is none."""
+    """The lines that start a task or a thread. A task group hands failures to its owner, so it is exempt."""
     for node in ast.walk(tree):
         called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
         if called.rpartition(".")[2] in STARTERS and called != "group.create_task":
@@ -42,7 +42,7 @@ def starts(tree: ast.AST) -> Iterator[int]:
 
 
 def test_every_task_has_a_supervisor_or_a_reason() -> None:
-    """A running peer starts tasks through TaskSupervisor. The commands are no part of it."""
+    """A running peer starts tasks through TaskSupervisor. The commands are exempt."""
     package = ROOT / "watchtower"
     files = {path.relative_to(package).as_posix(): path for path in python_files("watchtower")}
     found = Counter(
@@ -54,7 +54,7 @@ def test_every_task_has_a_supervisor_or_a_reason() -> None:
 
 
 def test_each_way_to_start_a_task_is_found() -> None:
-    """By the module, by a loop, by an imported name, as a thread; not in a group or by the supervisor."""
+    """Tasks started by a task group or by the supervisor do not count."""
     code = (
         "asyncio.create_task(a)",
         "asyncio.get_running_loop().create_task(a)",

@@ -1,4 +1,4 @@
-"""House rules of versions: what is imported is asked for, and what is asked for is locked by name alone."""
+"""Every imported package is a declared dependency, and every dependency is locked."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def imported(path: Path) -> Iterator[str]:
 
 
 def test_the_lock_fits_the_project() -> None:
-    """Each dependency stands in requirements.txt, in a version that pyproject.toml allows."""
+    """Each dependency is in requirements.txt, in a version that pyproject.toml allows."""
     lines = [line for line in text_of(ROOT / "requirements.txt").splitlines() if not line.startswith("#")]
     found = [LOCKED.fullmatch(line) for line in lines]
     refuse(
@@ -53,8 +53,8 @@ def test_the_lock_fits_the_project() -> None:
     )
 
 
-def test_what_is_imported_is_asked_for() -> None:
-    """No module of the package leans on what comes only because another dependency brings it."""
+def test_every_imported_package_is_declared() -> None:
+    """No module relies on a package that is only a transitive dependency."""
     brought_by = packages_distributions()
     wanted = {canonicalize_name(one.name) for one in asked_for("amqp", "aws", "grpc")}
     refuse(

@@ -1,6 +1,6 @@
 """Runs the mutation tests from the command line: `python -m tests.mutation --help`.
 
-The exit code is 1 when something that was broken on purpose went unnoticed and nobody has said why.
+The exit code is 1 when a mutant survives without an explanation.
 """
 
 from __future__ import annotations

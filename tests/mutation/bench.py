@@ -1,7 +1,6 @@
-"""Runs mutmut over the four files of the ledger in a copy of the tree, and reads what became of each mutant.
+"""Runs mutmut on the ledger and the majority rules in a copy of the tree, and reads the results.
 
-Defines which files are mutated and which tests may kill. Never touches the tree it copies, and judges no
-survivor: survivors.py does.
+FILES lists the mutated modules, and TESTS the tests that run. survivors.py checks the surviving mutants.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ TESTS: Final = (
     "tests/property/core/ledger/test_state_machine.py",
     "tests/property/core/test_decide.py",
 )
-"""Not among them: the walks of the protocol. They score themselves, by the rules that they must miss."""
+"""The random walks are left out, because the planted faults already measure them."""
 
 CONFIG: Final = f"""
 [tool.mutmut]
@@ -48,7 +47,7 @@ use_git_change_detection = false
 KILLED: Final = ("killed", "timeout")
 NOTES: Final = "notes.tsv"
 NOTES_VARIABLE: Final = "MUTATION_NOTES"
-"""The environment names the file of notes to lean.py: one line for each failed test, `mutant<tab>test`."""
+"""Passes lean.py the path of the notes file, which has one `mutant<tab>test` line per failed test."""
 
 
 class Mutant(Struct, frozen=True, kw_only=True):
@@ -78,7 +77,7 @@ class Ran(Struct, frozen=True, kw_only=True):
 
 
 class MutmutError(Exception):
-    """mutmut did not come to an end that could be read."""
+    """mutmut exited with an error."""
 
 
 def run(folder: Path, jobs: int) -> Ran:
@@ -98,7 +97,7 @@ def run(folder: Path, jobs: int) -> Ran:
 
 
 def change(folder: Path, mutant: Mutant) -> tuple[str, str]:
-    """The line or lines that a mutant takes out, and what stands there instead, each on one line."""
+    """The code that a mutant removes and its replacement, each joined into one line."""
     diff = _mutmut(folder, "show", mutant.name).splitlines()
     was = [line[1:].strip() for line in diff if line.startswith("-") and not line.startswith("---")]
     now = [line[1:].strip() for line in diff if line.startswith("+") and not line.startswith("+++")]
@@ -121,7 +120,7 @@ def _copy(folder: Path) -> None:
 
 
 def _mutmut(folder: Path, *arguments: str) -> str:
-    """What mutmut says."""
+    """Run mutmut and return its output."""
     environment = {
         **os.environ,
         "PYTHONPATH": str(folder / "tests"),

@@ -1,4 +1,4 @@
-"""The command line of the mutation tests. A survivor without a reason fails, and so does the reverse."""
+"""The command line of the mutation tests. They fail on unexplained survivors and stale explanations."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from mutation.bench import Ran
 
 
 def main(parser: argparse.ArgumentParser) -> int:
-    """Do what the arguments ask for; 0 when all is well."""
+    """Run the command, and return its exit code."""
     parser.add_argument("--jobs", type=int, default=1, help="so many processes (default: 1)")
     parser.add_argument("--keep", type=Path, help="mutate in this folder and leave it, for `mutmut show`")
     arguments = parser.parse_args()

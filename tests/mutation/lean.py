@@ -1,6 +1,6 @@
-"""A pytest plugin for the runs under mutmut: cheap tests first, no shrinking, and a note of who killed whom.
+"""A pytest plugin for mutmut: runs cheap tests first, disables shrinking and records the killing test.
 
-Decides nothing about a mutant: mutmut reads pytest's exit code. Loaded by `-p mutation.lean` only.
+It is loaded only by `-p mutation.lean`. mutmut itself reads pytest's exit code.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from mutation.bench import NOTES_VARIABLE
 
 CHEAP_FIRST = ("unit/", "scenarios/", "property/")
 
-# The same examples in every run, or a survivor of today might be killed tomorrow. A failure is enough to
-# know; making its example small costs a hundred times what finding it did.
+# Use the same examples in every run, so that the survivors are reproducible. Skip shrinking, which costs a
+# hundred times as much as finding the failure.
 settings.register_profile(
     "lean",
     derandomize=True,
@@ -28,7 +28,7 @@ settings.load_profile("lean")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Order by what a test costs: most mutants die of an example within milliseconds."""
+    """Run cheap tests first, because a unit test kills most mutants within milliseconds."""
     items.sort(key=lambda item: (_rank(item.nodeid), item.nodeid))
 
 

@@ -1,8 +1,7 @@
-"""The list of survivors that are explained, and its comparison with those that a run left alive.
+"""Reads the list of explained survivors, and compares it with the survivors of a run.
 
-A mutant is known by its function and the change, not by mutmut's number, which every edit of the function
-moves. What is not on the list fails the run, and so does a line whose mutant is dead or gone: a list that
-says what is no longer true explains nothing.
+A mutant is identified by its function and its change, because mutmut's numbers shift with every edit. The run
+fails if a survivor is not listed, or if a listed mutant is killed or no longer exists.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ def line_of(change: Change, reason: str) -> str:
 
 
 def violations(alive: Mapping[str, Change], reasons: Mapping[Change, str]) -> Iterable[str]:
-    """What is wrong between the survivors of a run, by mutmut's name, and the list."""
+    """The differences between the survivors of a run, keyed by mutmut's name, and the list."""
     for name, change in alive.items():
         if change not in reasons:
             yield f"survives without a reason: {name}\n  {line_of(change, '')}"

@@ -1,7 +1,8 @@
-"""Well-formed frames that no honest peer would send, into the guard and the real pysyncobj behind it.
+"""Feeds well-formed but malicious frames to the guard and the real pysyncobj.
 
-Whoever knows the secret may be broken, or taken over. Nothing it says raises, hangs, commits what is not
-on our disk, takes memory beyond what it sent, or is ever run; and an honest leader is followed afterwards.
+A peer that knows the secret may be faulty or compromised. Its frames must not cause an exception, a hang, a
+commit of entries that are not on disk, excessive memory use or code execution. Afterwards the peer under test
+must still follow an honest leader.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from watchtower.cluster.storage.snapshot import SNAPSHOT_BYTES_MAX
 
 _RAN: list[str] = []
 PEERS: Final = ("b", "c", "z")
-"""Two members, and one who is none."""
+"""Two members and a non-member."""
 
 
 def ran(word: str) -> None:
@@ -56,7 +57,7 @@ PARTS: Final = st.one_of(
 
 @st.composite
 def appends(draw: st.DrawFn) -> Message:
-    """Entries that follow one another, somewhere; sometimes with a place that is none."""
+    """Consecutive entries from a random index, which is sometimes invalid."""
     fits = st.just((1, 0))
     first, before = draw(st.one_of(fits, fits, st.tuples(PLACES, st.one_of(st.none(), TERMS))))
     commands = draw(st.lists(COMMANDS, max_size=4))
@@ -116,7 +117,7 @@ KNOWN: Final[Message] = {
     "type": "hello", "disk": "z", "term": 1, "is_blank": False, "votes": True, "disks": {},
     "members": ["a", "b", "c", "z"], "members_gen": 7, "is_resizing": False,
 }  # fmt: skip
-"""With it the stranger is somebody whose entries are taken."""
+"""With this, entries from the non-member are accepted."""
 
 
 @settings(max_examples=400, deadline=None)
@@ -125,7 +126,7 @@ KNOWN: Final[Message] = {
 def test_no_frame_of_a_peer_breaks_the_guard(
     steps: list[tuple[str, Message, float]], amnesia: bool, is_known: bool
 ) -> None:
-    """Any messages from two members and a non-member (known to some), in any order, while time passes."""
+    """Two members and a non-member send arbitrary messages in any order, while time passes."""
     disk = SimDisk()
     border = Border(disk, amnesia=amnesia)
     try:
@@ -150,7 +151,7 @@ def test_no_frame_of_a_peer_breaks_the_guard(
 
 
 def follows_an_honest_leader(border: Border) -> None:
-    """Whoever leads in a newer term and goes on from our log is acknowledged, if there is a newer term."""
+    """A leader that continues our log in a newer term is acknowledged, if a newer term is possible."""
     tail, term = border.inside.tail, border.inside.term + 1
     if term > 2**53 or border.guard.quarantine.reason:
         return
@@ -174,7 +175,7 @@ def hear(border: Border, peer: str, said: Message) -> None:
 
 
 def test_a_flood_of_frames_takes_no_memory() -> None:
-    """Parts of a snapshot that never ends, and proposals: no more is kept than a snapshot may have."""
+    """An endless snapshot and a flood of proposals use no more memory than the snapshot limit."""
     part = {"type": "append_entries", "term": 1, "commit_index": 1}
     border = Border(SimDisk())
     chunk = bytes(CHUNK_BYTES_MAX)

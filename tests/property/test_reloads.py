@@ -55,7 +55,7 @@ def outcome(one: Loader, revision):
 @settings(max_examples=50, derandomize=True, deadline=None)
 @given(st.lists(st.tuples(CHANGES, st.booleans()), min_size=6, max_size=12))
 def test_nothing_goes_stale(steps):
-    """Whichever of file, include, revision, defaults, variable and secret file changes."""
+    """This covers changes to the file, includes, revisions, defaults, variables and secret files."""
     now = {key: values[0] for key, values in CHOICES.items()} | {"local": ENTRIES[2], "included": ENTRIES[1]}
     with tempfile.TemporaryDirectory() as folder:
         path, environ = Path(folder, "main.yaml"), {}
@@ -93,7 +93,7 @@ def test_a_change_of_one_service_validates_it_once_and_keeps_the_others(tmp_path
 
 
 def test_unchanged_texts_are_not_read_again_but_their_variables_are(tmp_path):
-    """Also where the local file allows a program by running it."""
+    """This also holds if the local file allows a program by running it."""
     text = "services: {a: {exec: [/bin/true]}, b: 'tcp://db:${PORT}', c: 'tcp://db:1'}"
     (path := tmp_path / "main.yaml").write_text(text)
     environ, parse = {"PORT": "1"}, Mock(wraps=TreeCache().parse)
@@ -105,7 +105,7 @@ def test_unchanged_texts_are_not_read_again_but_their_variables_are(tmp_path):
 
 
 def test_what_the_host_allows_is_checked_every_time(tmp_path):
-    """No text changes when a link is turned to another program."""
+    """No text changes when a symlink is pointed at another program."""
     (path := tmp_path / "main.yaml").write_text("allow: {exec: .}")
     used, revision = Loader(path, peer=None, environ={}), f"services: {{a: {{exec: [{tmp_path}/plugin]}}}}"
     used.load(revision)
@@ -115,7 +115,7 @@ def test_what_the_host_allows_is_checked_every_time(tmp_path):
 
 
 def test_a_logo_is_read_every_time(tmp_path):
-    """It is no part of any text."""
+    """It is not part of any text."""
     path = tmp_path / "main.yaml"
     path.write_text(
         "services: {a: 'tcp://db:1'}\nstatus_pages: {p: {title: P, services: {a: A}, logo: l.png}}"

@@ -62,7 +62,7 @@ def edited(raw: bytes, edits: list[Edit]) -> bytes:
 
 
 def read_or_refuse(raw: bytes, mark: Mark) -> Reading | None:
-    """What a journal says; None when it is refused."""
+    """The content of a journal, or None if it is refused."""
     try:
         return journal.read(raw, mark)
     except REFUSED:
@@ -70,7 +70,7 @@ def read_or_refuse(raw: bytes, mark: Mark) -> Reading | None:
 
 
 def decoded_or_refused(raw: bytes) -> Content | None:
-    """What a snapshot says; None when it is refused."""
+    """The content of a snapshot, or None if it is refused."""
     try:
         return decode(raw, CLUSTER)
     except REFUSED:
@@ -90,7 +90,7 @@ def test_random_bytes_are_refused(noise: bytes, beginning: bytes) -> None:
 @given(EDITS)
 @cpu_at_most(2.0)
 def test_a_damaged_journal_is_refused_or_says_what_was_written(edits: list[Edit]) -> None:
-    """Bytes behind the end may be a torn batch; nothing before it may differ."""
+    """Bytes after the end may be a torn batch; nothing before it may differ."""
     raw = edited(FILES["journal"], edits)
     found = read_or_refuse(raw, MARK)
     if found is not None:
@@ -102,7 +102,7 @@ def test_a_damaged_journal_is_refused_or_says_what_was_written(edits: list[Edit]
 @given(EDITS)
 @cpu_at_most(2.0)
 def test_without_the_mark_beside_it_only_the_end_may_be_missing(edits: list[Edit]) -> None:
-    """And what is said is still what was written."""
+    """The entries that remain are still those that were written."""
     found = read_or_refuse(edited(FILES["journal"], edits), Mark())
     if found is not None:
         whole = journal.read(FILES["journal"], MARK)
@@ -124,8 +124,7 @@ def test_a_damaged_snapshot_is_refused(edits: list[Edit]) -> None:
 @EXAMPLES
 @given(st.lists(st.tuples(st.integers(0, 255), st.binary(max_size=60)), max_size=8))
 @cpu_at_most(2.0)
-def test_records_that_check_out_but_make_no_sense_are_refused(notes: list[tuple[int, bytes]]) -> None:
-    """A right checksum is no reason to believe."""
+def test_invalid_records_with_a_valid_checksum_are_refused(notes: list[tuple[int, bytes]]) -> None:
     head = journal.read(FILES["journal"], MARK).head
     raw, _, salt = journal.image(Reading(head=head), 1)
     for kind, payload in notes:
@@ -147,7 +146,7 @@ def framed(kind: int, payload: bytes, at: int, salt: int) -> bytes:
 def test_a_damaged_folder_starts_right_or_in_quarantine_or_is_refused(
     damage: dict[str, list[Edit]], alone: bool
 ) -> None:
-    """Whatever is damaged together; a peer that votes holds everything it acknowledged."""
+    """With any combination of damage, a peer that votes has everything that it acknowledged."""
     disk = SimDisk()
     for name, raw in FILES.items():
         disk.put(name, edited(raw, damage[name]) if name in damage else raw)
@@ -176,8 +175,8 @@ class _Hostile:
         return ran, ("ran",)
 
 
-def test_nothing_that_stands_in_a_file_is_run() -> None:
-    """A pickle in the place of each file, and as an entry, stays what it is: bytes."""
+def test_file_contents_are_never_executed() -> None:
+    """A pickle is not loaded, whether it replaces a file or an entry."""
     hostile = pickle.dumps(_Hostile())
     for name in FILES:
         disk = DISK.copy()
@@ -195,7 +194,7 @@ def test_nothing_that_stands_in_a_file_is_run() -> None:
 
 
 def test_claimed_sizes_take_no_memory() -> None:
-    """Gigabytes in a length, a hundred thousand nested brackets, a count beyond all records."""
+    """The files claim gigabyte lengths and too many records, or nest a hundred thousand brackets."""
     head = journal.read(FILES["journal"], MARK).head
     huge = msgspec.structs.replace(head, count=2**60, generation=2**60)
     first = journal.frame(journal.Kind.HEAD, msgspec.json.encode(huge), 21, journal._HEAD_SALT)

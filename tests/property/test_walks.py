@@ -1,4 +1,4 @@
-"""No random walk breaks an invariant. That the walks can find a fault is shown by tests/planted."""
+"""No random walk breaks an invariant. tests/planted shows that the walks can find faults."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_new_outage_is_sent_after_a_peer_has_ended_the_alert_of_the_ledger() -
 
 
 def test_an_alert_without_answers_is_repeated_after_five_minutes() -> None:
-    """The one case in which the muting walk comes to rest late."""
+    """This is the only case in which the muting walk converges late."""
     events = [Event(at_s=5, what="loses answers", subject="mail"), Event(at_s=5, what="fails", subject="db")]
     world = CheckedWorld(("a",), events, {"db"})
     world.run()
@@ -70,7 +70,7 @@ def test_an_alert_without_answers_is_repeated_after_five_minutes() -> None:
 
 
 def test_a_stuck_peer_without_channels_beside_a_dead_one() -> None:
-    """A script that chance seldom draws."""
+    """Random walks rarely produce this script."""
     script = [("kill", "a", 1), ("stuck", "b", 1), ("mute", "b", 1), ("kill", "a", 30)]
     QuorumLossWalk(0, is_impaired=True).play(script)
 

@@ -70,7 +70,7 @@ def test_any_text_reads_the_same(text):
 
 
 def test_usual_texts_and_those_of_the_manual_need_no_ruamel():
-    """Or they would be twenty times as slow."""
+    """Otherwise they would be twenty times as slow."""
     pages = (path.read_text() for path in (ROOT / "docs").rglob("*.md"))
     for text in (*USUAL, *(one for page in pages for one in re.findall(r"(?s)```yaml\n(.*?)```", page))):
         wanted = by_ruamel(text)

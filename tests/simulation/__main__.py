@@ -1,7 +1,7 @@
 """Runs the simulation from the command line: `python -m tests.simulation --help`.
 
-Many seeds at once with a table at the end, one seed with its trace, or a plan from a file.
-The exit code is 1 when a checker fails or a coverage floor is missed.
+It runs many seeds with a summary, one seed with its trace, or a plan from a file. The exit code is 1 when a
+checker fails or coverage is too low.
 """
 
 from __future__ import annotations

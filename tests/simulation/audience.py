@@ -1,4 +1,4 @@
-"""What the file promises about each service, read from it without the product's routing."""
+"""The expected recipients of each service, derived from the configuration without the product's routing."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ class Promise(Struct, frozen=True, kw_only=True):
     """An outage of `service` shows on one of `channels` after `found_s`, plus the time to deliver.
 
     `channels`: one channel with its fallback, or the people of a rotation. `is_step`: a later step of an
-    escalation. `cause`: the service that it needs. `is_probed`: also one peer alone can judge it.
-    Its group holds a change for up to `held_s`, and drops what ends within `wait_s`. It is inhibited while
+    escalation. `cause`: the service that it needs. `is_probed`: a single peer can determine its status. Its
+    group holds a change for up to `held_s`, and drops what ends within `wait_s`. It is inhibited while
     `source` fails, and for `released_s` more.
     """
 
@@ -37,12 +37,11 @@ class Promise(Struct, frozen=True, kw_only=True):
 
 
 def settings_of(history: History) -> Settings:
-    """The first file of the run."""
+    """The initial settings of the run."""
     return configuration.settings("a", names(3), configuration.VERSIONS[0], history.shape)
 
 
 def promises(history: History) -> list[Promise]:
-    """All of them."""
     settings, found = settings_of(history), []
     for service in settings.watched:
         if service.name == history.shape.heartbeat:

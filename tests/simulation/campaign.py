@@ -1,7 +1,7 @@
-"""Many runs at once: seeds over the cores of the machine, and a table of what they came to.
+"""Runs many seeds in parallel and summarizes the results.
 
-Each seed is a run of its own in a worker process; nothing is shared but the outcomes, which arrive in the
-order of the seeds. shrink.py reports a failing run.
+Each seed runs independently in a worker process. The outcomes arrive in the order of the seeds. shrink.py
+reports a failing run.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Campaign(Struct, kw_only=True):
 
     @property
     def bad(self) -> list[Outcome]:
-        """Those that some checker objects to."""
+        """The outcomes that fail a checker."""
         return [one for one in self.outcomes if not one.is_good]
 
     def lines(self) -> Iterator[str]:

@@ -1,10 +1,10 @@
-"""The channels of the simulated world, and the transport that brings a peer's messages there.
+"""The channels of the simulated world, and the transport that delivers a peer's messages to them.
 
 A channel accepts, refuses, hangs, loses its answer, limits the rate, drops packets or cannot be reached, for
-everybody or for some senders; it may be searchable, or make one of what carries the same key. It remembers
-every message it accepted: when, from which process of which peer, under which delivery id, and whether it
-said that it may be a repeat. Its receiver (receivers.py) gets the rendered text. The transport
-asks the real fence at the moment the first byte leaves.
+everybody or for some senders; it may be searchable, or merge messages with the same key. It remembers every
+message it accepted: when, from which process of which peer, under which delivery id, and whether it said that
+it may be a repeat. Its receiver (receivers.py) gets the rendered text. The transport calls the real check of
+the claim just before it sends the first byte.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ FILTERED: Final = Ending(outcome=Outcome.REJECTED, detail="spam", is_permanent=T
 class Receipt(Struct, frozen=True, kw_only=True):
     """One message that a channel accepted. `process` names the process that sent it.
 
-    `about`: each service that it contains, and what of it (a NoticeKind), whether by itself or in a digest.
+    `about`: each service that it contains, with its NoticeKind, whether alone or in a digest.
     """
 
     at: float
@@ -61,7 +61,7 @@ class Receipt(Struct, frozen=True, kw_only=True):
 
 
 class Amended(Struct, frozen=True, kw_only=True):
-    """A reply or an edit that a bot's channel accepted. `first_id`: of the message that is at its place."""
+    """A reply or an edit that a bot's channel accepted. `first_id`: the original message."""
 
     at: float
     process: str
@@ -84,7 +84,7 @@ class SimChannel:
         self.wait_s = 0.0
         self.slow_s = 0.0
         self.filtered = ""
-        """The service that no message may be about."""
+        """Messages about this service are rejected."""
         self.tried: set[str] = set()
         self.received: list[Receipt] = []
         self.amended: set[str] = set()
@@ -101,7 +101,7 @@ class SimChannel:
         )
 
     def receipt(self, delivery_id: str) -> str:
-        """Where a bot is told that the latest copy is."""
+        """The receipt that tells a bot where the latest copy is."""
         places = [place for place, one in enumerate(self.received) if one.delivery_id == delivery_id]
         return f"C0123ABCDEF/1.{places[-1]}" if places and SCHEMAS[self.name] == "slack" else ""
 
@@ -111,7 +111,7 @@ class SimChannel:
 
 
 class Claims(Protocol):
-    """The process whose messages a transport brings."""
+    """The process whose messages a transport delivers."""
 
     id: str
     name: str
@@ -148,7 +148,7 @@ class Claims(Protocol):
 
 
 class _Attempt(Struct):
-    """One message on its way. `requests` are those not answered yet: a pager may get several."""
+    """One message in flight. `requests` are those not answered yet: a pager may get several."""
 
     channel: SimChannel
     message: Message
@@ -172,11 +172,11 @@ class SimTransport:
 
     @property
     def full(self) -> frozenset[str]:
-        """Channels that can take nothing more now."""
+        """The channels that cannot accept another request now."""
         return frozenset(name for name, count in self._running.items() if count >= SENDS_MAX)
 
     def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
-        """Bring one message: connect, ask the fence, let go, wait for the answer."""
+        """Deliver one message: connect, check the claim, send, and wait for the response."""
         future: asyncio.Future[Ending] = self._sender.loop.create_future()
         self._running[channel.name] += 1
         future.add_done_callback(lambda _done: self._running.subtract((channel.name,)))
@@ -201,7 +201,7 @@ class SimTransport:
     def amend(
         self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
-        """Bring a reply or an edit. Its delay is not drawn, so that a saved plan keeps its schedule."""
+        """Deliver a reply or an edit. Its delay is not random, so that a saved plan keeps its schedule."""
         future: asyncio.Future[Ending] = self._sender.loop.create_future()
         attempt = _Attempt(self._channels[channel.name], message, recorder, future, [])
         wait_s = (0.01, 0.1, 0.4, 3.0 * self._sender.is_troubled)[int(self._time.now * 1_000) % 4]
@@ -314,7 +314,7 @@ class SimTransport:
         self._time.after(self._random.uniform(0.002, 0.05), self._arrived, attempt, exchange)
 
     def _arrived(self, attempt: _Attempt, exchange: Exchange) -> None:
-        """At the channel; whatever has become of the sender since."""
+        """Handle a request at the channel, even if its sender has died since."""
         channel, message = attempt.channel, attempt.message
         mode = channel.mode_for(self._sender.name)
         if mode == "accepts" and channel.filtered and channel.filtered in dict(_about(message)):

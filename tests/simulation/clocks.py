@@ -1,7 +1,7 @@
-"""The clocks of one simulated host: boot time at its own rate, wall time with an offset, of one true time.
+"""The clocks of one simulated host: boot time with its own rate, and wall time with an offset.
 
-True time is the simulation's; no part of the product ever sees it. Clocks outlive processes: a restarted
-peer finds its host's clock as it was. Nothing here waits or reads a real clock.
+Both derive from the simulation's true time, which the product never sees. Clocks outlive processes: a
+restarted peer finds its host's clock as it was. Nothing here waits or reads a real clock.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class TrueTime(Protocol):
 
 
 class HostClock:
-    """A host's clock (core.ports.Clock). `rate`: its seconds per true second."""
+    """A host's `Clock`. `rate` is the number of its seconds per true second."""
 
     def __init__(self, time: TrueTime, boot: float, rate: float = 1.0) -> None:
         self._time = time
@@ -59,7 +59,7 @@ class HostClock:
         self.rate = rate
 
     def reboot(self) -> None:
-        """The machine has started anew: the boot clock with it, the wall clock not."""
+        """Reset the boot clock, but not the wall clock."""
         wall = self.now().wall
         self._from_boot, self._from_true = JUST_BOOTED_S, self._time.now
         self._wall_minus_boot = wall - JUST_BOOTED_S
@@ -69,6 +69,6 @@ class HostClock:
         self._wall_minus_boot += by_s
 
     def set_right(self) -> float:
-        """The wall clock shows the true time again; by how much it jumps."""
+        """Correct the wall clock, and return the size of the jump."""
         before, self._wall_minus_boot = self._wall_minus_boot, WALL_S + self._time.now - self.boot()
         return self._wall_minus_boot - before

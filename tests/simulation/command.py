@@ -1,7 +1,4 @@
-"""The command line of the simulation: what can be asked for, and how the answers are printed.
-
-The checkers judge a run; coverage.py says whether a campaign has covered enough.
-"""
+"""The simulation's command-line options and output."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ FRESH_BELOW = 10**9
 
 
 def main(parser: argparse.ArgumentParser) -> int:
-    """Do what the arguments ask for; 0 when all is well."""
+    """Run the command, and return its exit code."""
     parser.add_argument("--seeds", type=int, default=0, help="so many seeds on the real Raft")
     parser.add_argument("--peers", type=int, default=3, choices=(3, 5))
     parser.add_argument("--ideal", type=int, default=0, help="so many seeds on an ideal log")
@@ -85,7 +82,7 @@ def _many(arguments: argparse.Namespace) -> int:
 
 
 def _campaigns(arguments: argparse.Namespace) -> Iterator[Campaign]:
-    """Each as soon as it is over, said at once."""
+    """Run the campaigns, and print each result as soon as it is known."""
     base, run = (
         arguments.base,
         partial(campaign.run, jobs=arguments.jobs, has_all_features=arguments.together),

@@ -1,8 +1,8 @@
 """The configuration that every simulated cluster runs: peers, services, channels, in two versions.
 
 The second version is what the `config` fault rolls out, host by host; a host may also have a file of its own.
-Times are short, so that what takes minutes in production fits into one: nothing else differs from what users
-configure.
+Times are short, so that what takes minutes in production fits into one minute; nothing else differs from what
+users configure.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ CHANNEL_KINDS: Final = {
     "chat": "plain", "hook": "searchable", "mail": "plain", "pager": "merging", "standby": "merging",
     "boss": "plain", **dict.fromkeys(grouping.CHANNELS, "plain"),
 }  # fmt: skip
-"""The channels, and what can be asked of each. Those after `pager` exist only with `features`."""
+"""The channels, and the capabilities of each. Those after `pager` exist only with `features`."""
 SCHEMAS: Final = {
     "chat": "slack", "hook": "slack", "mail": "mailto", "pager": "goalert", "standby": "goalert",
     "boss": "mailto", **dict.fromkeys(grouping.CHANNELS, "json"),
@@ -61,31 +61,31 @@ FALLBACKS: Final = {"mail": "pager"}
 VERSIONS: Final = ("v1", "v2")
 MOVED_CHANNEL: Final = "hook"
 SLOWED_S: Final = 60.0
-"""A channel that has had its messages of the hour is sent what is critical within a minute."""
+"""A channel that has reached its hourly limit still gets critical alerts within a minute."""
 
 WITHOUT_QUORUM_AFTER_S: Final = 10.0
 """The loss of the majority is notified after this long."""
 
 TOUCHY: Final = BreakerSettings(volume=2, reset_s=5.0)
-"""Two failed sends open a breaker, fewer than a file may ask for: a minute of faults must open some."""
+"""Two failed sends open a breaker. A file cannot set so few, but a minute of faults must open some."""
 
 
 OLDER: Final = 1
-"""The command version of the release before, which compares whole files."""
+"""The command version of the previous release, which compares whole files."""
 
 
 def older(settings: Settings) -> Settings:
-    """The same file as the release before reads it."""
+    """The same file as the previous release reads it."""
     return replace(settings, config_hash=settings.file_hash)
 
 
 def own(version: str, host: str) -> str:
-    """The version as one host alone has it: the same services, in a file that nobody else runs."""
+    """A variant of the version that only one host runs. It has the same services."""
     return f"{shared(version)}-{host}"
 
 
 def revised(name: str, *, moves: bool) -> str:
-    """The text of a revision: the newest version, if it `moves` with another URL for MOVED_CHANNEL."""
+    """The text of a revision: the newest version, with another URL for MOVED_CHANNEL if `moves` is set."""
     return f"{VERSIONS[-1]}-{name}{'-moved' if moves else ''}"
 
 

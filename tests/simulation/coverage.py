@@ -1,7 +1,8 @@
-"""What a campaign has to have visited before its silence means anything, and whether it has.
+"""The coverage that a campaign must reach before a pass is meaningful.
 
-Three floors: enough seeds change the alerter while a notification is unfinished, every kind of fault has
-happened often enough, and every cell of the incident table (level of the incident, verdict) was met.
+There are three minimums: enough seeds change the alerter while a notification is unfinished, every kind of
+fault has happened often enough, and every cell of the incident table (status of the incident, status of the
+service) was reached.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Coverage:
         return self.moved / max(1, self.runs)
 
     def shortfalls(self) -> Iterator[str]:
-        """Every floor that was missed."""
+        """Every minimum that was not reached."""
         if self.moved_share < MOVED_SHARE:
             share = f"{self.moved_share:.0%} of the seeds, not {MOVED_SHARE:.0%}"
             yield f"{share}, change the alerter with a notification unfinished"

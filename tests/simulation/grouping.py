@@ -1,4 +1,4 @@
-"""What `features groups` adds to the file: grouped routes, inhibitions, declined ends and a switch."""
+"""What `features groups` adds: grouped routes, inhibitions, disabled recoveries and a dead man's switch."""
 
 from __future__ import annotations
 

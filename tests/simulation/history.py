@@ -1,7 +1,7 @@
-"""Everything that a run leaves behind for the checkers: facts with their true times, and no opinion.
+"""The events of a run with their true times, recorded for the checkers.
 
-The World and its processes write here while they run; nobody reads before the end. The trace is
-part of one hash, so that two runs of a seed can be compared; its lines are kept only when asked for.
+The World and its processes write here while they run; nobody reads before the end. The trace is part of one
+hash, so that two runs of a seed can be compared; its lines are kept only when asked for.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def cell(current: Level | None, verdict: Level) -> str:
 
 
 class Applied(Struct, frozen=True, kw_only=True):
-    """One entry of the one true log: where, what, when it was first applied by anybody, and its effect."""
+    """One log entry: its index, its content, when it was first applied, and its effect."""
 
     number: int
     entry: Entry
@@ -54,7 +54,7 @@ class Proposal(Struct, frozen=True, kw_only=True):
 
 
 class Tenure(Struct, kw_only=True):
-    """A stretch of time in which a process believed to be the alerter; `until` may have been cut short."""
+    """A period in which a process considered itself the alerter. `until` may have been cut short."""
 
     process: str
     peer: str
@@ -63,7 +63,7 @@ class Tenure(Struct, kw_only=True):
 
 
 class Let(Struct, frozen=True, kw_only=True):
-    """The first byte of a notification left: when, by whom, by which clock."""
+    """A record of who sent the first byte of a notification, and when by which clock."""
 
     at: float
     boot: float
@@ -76,13 +76,12 @@ class Let(Struct, frozen=True, kw_only=True):
 
 
 class Outage(Struct, frozen=True, kw_only=True):
-    """One second in which a service fails, as the world and the product stand.
+    """One second in which a service fails.
 
-    The service `cluster` is the watching itself, which fails when nobody has a majority; `peer/a` fails when
-    peer a runs another file than the alerter.
-    `notifiers`: peers that probe it, know the cluster and reach one of its channels.
-    `reason`: why the incident is muted; "" when it is not.
-    `untroubled`: when nobody can notify, the places that look as if all were well (signs.py).
+    The service `cluster` is the monitoring itself, which fails when nobody has a majority; `peer/a` fails
+    when peer a runs another file than the alerter. `notifiers`: peers that probe it, know the cluster and
+    reach one of its channels. `reason`: why the incident is muted; "" when it is not. `untroubled`: when
+    nobody can notify, the places that still look healthy (signs.py).
     """
 
     at: float
@@ -96,8 +95,8 @@ class Second(Struct, frozen=True, kw_only=True):
     """One second of the world.
 
     `down`: what every probe finds down, or should be alerted by its job or Prometheus. `failing`: also what
-    is slow, or looks broken to some peer. `accepting`: the channels that take what any peer sends.
-    `senders`: the peers that see the services and may judge them; `needed`: how many of them can end any
+    is slow, or looks broken to some peer. `accepting`: the channels that accept messages from any peer.
+    `senders`: the peers that see the services and may vote on them; `needed`: how many of them can end any
     incident. `is_steady`: all that run are such peers, and have been for a while, with or without a majority.
     """
 
@@ -117,7 +116,7 @@ class Second(Struct, frozen=True, kw_only=True):
 
 
 class Spell(Struct, kw_only=True):
-    """Something that lasted: a fault, a pause, a time without quorum. `until` is infinite while it lasts."""
+    """A period such as a fault, a pause or a loss of the majority. `until` is infinite while it lasts."""
 
     what: str
     who: str
@@ -160,7 +159,7 @@ class History:
         """Each second in which a service is up and its alert is not resolved."""
         self.processes: dict[str, LifeSpan] = {}
         self.truth: list[tuple[float, str, str]] = []
-        """Each true change of a service: when, which, into what."""
+        """Each actual change of a service: the time, the service and its new condition."""
         self.misled: list[tuple[str, str, float, float]] = []
         """Who saw which service wrongly, from when to when."""
         self.unsearched: set[tuple[str, str]] = set()
@@ -168,15 +167,15 @@ class History:
         self.asked: list[tuple[float, str, str, float]] = []
         """A channel asked to wait: when, which process, for which delivery, for how long."""
         self.members: tuple[str, ...] = ()
-        """Of the cluster, after the newest entry that anybody has applied."""
+        """The members after the newest entry that anybody has applied."""
         self.terms = 0
         self.slower_s = 0.0
         """How much longer than in production detection may take, because the loops run less often."""
         self.pause_s = 0.0
-        """How long users may wait for what is critical because a channel is slowed down."""
+        """How long users may wait for a critical alert because a channel is slowed down."""
         self.calm_service = ""
         self.calm_at = 0.0
-        """What the run broke in the calm after the healing, and when."""
+        """The service that fails after the healing, and when it fails."""
         self.problems: list[str] = []
         self.finals: dict[str, State] = {}
         self.final_conditions: dict[str, str] = {}
@@ -194,7 +193,7 @@ class History:
 
     @property
     def trace_hash(self) -> str:
-        """The same for equal runs."""
+        """A hash that is equal for identical runs."""
         return f"{self._hash:08x}"
 
     def note(self, line: str) -> None:
@@ -205,12 +204,12 @@ class History:
             self.trace.append(text)
 
     def problem(self, what: str) -> None:
-        """Something that no run may show, whatever the checkers find."""
+        """Record a problem that fails the run regardless of the checkers."""
         self.note(f"PROBLEM {what}")
         self.problems.append(f"{self.now():.2f} {what}")
 
     def peak(self, what: str, value: float) -> None:
-        """Remember the largest."""
+        """Record the maximum of a size."""
         self.peaks[what] = max(self.peaks[what], round(value))
 
     def begin(self, what: str, who: str) -> None:
@@ -228,7 +227,7 @@ class History:
         return [spell for spell in self.spells if (spell.what, spell.who) == (what, who)]
 
     def is_forgotten(self, service: str, at: float) -> bool:
-        """Not guaranteed: the last word is of one peer, which lost its disk before the others asked it."""
+        """Not guaranteed: the sender of the last message lost its disk before the others queried it."""
         about = (one for one in self.receipts if one.at <= at and service in dict(one.about))
         last = max(about, key=lambda one: one.at, default=None)
         if last is None or last.kind != "notice":
@@ -246,7 +245,7 @@ class History:
         return [*self.of("silence", service), *self.of("maintenance", service)]
 
     def failures(self, service: str) -> list[tuple[float, float]]:
-        """From when to when the service was not well."""
+        """The periods in which the service was unhealthy."""
         spans: list[tuple[float, float]] = []
         for at, condition in ((at, condition) for at, name, condition in self.truth if name == service):
             is_failing = bool(spans) and spans[-1][1] == float("inf")
@@ -283,7 +282,7 @@ class History:
                 self.clash(f"entry {after.entries}: the archive does not get incidents {sorted(left)}")
 
     def applied(self, process: str, number: int, entry: Entry, *, ok: bool) -> None:
-        """An entry was applied by a process, at a place of its log."""
+        """Record that a process applied an entry at an index."""
         known = self.log.get(number)
         if known is None:
             self.log[number] = Applied(number=number, entry=entry, at=self.now(), process=process, ok=ok)

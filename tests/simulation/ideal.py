@@ -1,8 +1,8 @@
-"""The second level: the same world on an ideal log instead of Raft, many times faster.
+"""The simulated world on an ideal log instead of Raft, which is many times faster.
 
 Peer, lease, dispatcher, decide, faults and checkers are the same; only Raft is replaced by one total order
-that every peer applies a prefix of, at its own pace. What is proposed may be late, lost or doubled, and its
-answer may never come. Loops run less often than in production, which only makes more of every race.
+that every peer applies a prefix of, at its own pace. A proposal may be delayed, lost or duplicated, and its
+answer may never come. Loops run less often than in production, which widens every race.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ PACE: Final = (
     (schedule, "SLOT_S_MIN", 0.2),
     (schedule, "SLOT_S_MAX", 0.2),
 )
-"""Whose pace is slower here, and what it is."""
+"""The intervals that are longer here, and their values."""
 
 SLOWER_S: Final = 4.0
 LOST: Final = 0.03
@@ -50,7 +50,7 @@ UNANSWERED: Final = 0.03
 
 
 class Record(msgspec.Struct, frozen=True):
-    """One place of the log: the entry, the state after it, what it answered."""
+    """One log entry, with the resulting state and its answer."""
 
     text: str
     state: State
@@ -68,7 +68,7 @@ class IdealLog:
         self._stuck_bytes = 0
 
     def propose(self, raft: IdealRaft, text: str, done: Done) -> None:
-        """On its way into the log, or not."""
+        """Submit an entry, which may be lost."""
         dice = self._random.random()
         if dice < LOST and self._world.is_troubled:
             return
@@ -162,7 +162,7 @@ class IdealRaft:
         """Names are addresses here."""
 
     async def stop(self) -> None:
-        """Take part no more."""
+        """Stop following the log."""
         self.kill()
 
     def kill(self) -> None:
@@ -182,7 +182,7 @@ class IdealRaft:
 
     @property
     def has_quorum(self) -> bool:
-        """Whether this peer reaches a majority of living peers, both ways, and its disk takes anything."""
+        """Whether this peer reaches a majority of living peers, both ways, and its disk is writable."""
         if (
             not self._is_started
             or self.process.is_paused
@@ -200,7 +200,7 @@ class IdealRaft:
         }
 
     def look(self) -> None:
-        """Once a second: the status, and whatever was missed."""
+        """Update the status and catch up on missed entries, once a second."""
         if not self._is_started:
             return
         self._world.time.after(1.0, self.look)
@@ -256,7 +256,7 @@ class IdealRaft:
 
 
 class IdealWorld(World):
-    """The world on an ideal log: half a minute of faults, and three quarters of one to come to rest."""
+    """The world on an ideal log, with 30 s of faults and 45 s to converge."""
 
     faults_s = IDEAL_FAULTS_S
     healing_s = 46.0
@@ -270,12 +270,12 @@ class IdealWorld(World):
         self.log = IdealLog(self, self.log_random)
 
     def make_raft(self, process: Process) -> Any:
-        """No Raft."""
+        """Use the ideal log in place of Raft."""
         return IdealRaft(process, self)
 
     @property
     def is_troubled(self) -> bool:
-        """Until the healing."""
+        """True until the faults are healed."""
         return not self.history.healed_at
 
     def is_linked(self, me: str, other: str) -> bool:

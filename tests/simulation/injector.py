@@ -43,16 +43,16 @@ if TYPE_CHECKING:
 
 
 GIVEN_UP_S: Final = 2.2
-"""A paused peer's links are given up by the others after so long."""
+"""The others close their links to a paused peer after this time."""
 LATE_S: Final = 10.0
-"""So long after the healing a proposal from before may still be applied."""
+"""An earlier proposal may still be applied this long after the healing."""
 REBOOTS: Final = 0.3
-"""So often a crash is one of the whole machine, and its boot clock begins anew."""
+"""The share of crashes that reboot the machine and reset its boot clock."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
     "post", "edit-post",
 )  # fmt: skip
-"""What excuses no delay."""
+"""The faults that do not justify a late notification."""
 MODE_OF: Final = {
     "refuse": "refuses",
     "forbid": "forbids",
@@ -66,7 +66,7 @@ MODE_OF: Final = {
 
 
 class Injector:
-    """Applies faults. `heal` ends all that last."""
+    """Applies faults. `heal` ends those that are still active."""
 
     def __init__(self, world: World, random: Random) -> None:
         self._world = world
@@ -75,7 +75,7 @@ class Injector:
         self._is_healed = False
 
     def do(self, fault: Fault) -> None:
-        """Let it happen, if it can."""
+        """Inject the fault if possible."""
         if self._is_healed:
             return
         world = self._world
@@ -92,7 +92,7 @@ class Injector:
                 world.history.hindered_at = min(world.history.hindered_at, world.time.now)
 
     def heal(self) -> None:
-        """The end of all faults: whole network, good disks, right clocks, living peers, willing channels."""
+        """End all faults of the network, disks, clocks, peers and channels."""
         self._is_healed = True
         world = self._world
         for way in list(self._cuts):
@@ -144,7 +144,7 @@ class Injector:
         return self._world.hosts[who[0]]
 
     def _cut(self, fault: Fault, ways: Iterable[Way]) -> str:
-        """Nothing gets along these ways; the end of one cut does not end another."""
+        """Cut these directions. Overlapping cuts end independently."""
         chosen = list(ways)
         for way in chosen:
             self._cuts[way] += 1
@@ -231,7 +231,7 @@ class Injector:
         return self._cut(fault, [way for way in pairs(self._world.peers) if who[0] in way])
 
     def split(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """Some on one side, the rest on the other."""
+        """The network splits into two partitions."""
         return self._cut(
             fault, [way for way in pairs(self._world.peers) if (way[0] in who) != (way[1] in who)]
         )
@@ -315,7 +315,7 @@ class Injector:
         return ""
 
     def switch_off(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """Hosts without power, as of a whole site: a connection gets no answer, not even a refusal."""
+        """Hosts lose power, as if a site failed: a connection gets no answer, not even a refusal."""
         off = [self._world.hosts[name] for name in who]
         if any(host.is_off for host in off):
             return "it is switched off already"
@@ -383,7 +383,7 @@ class Injector:
         return ""
 
     def _desk(self) -> Process | None:
-        """The peer that people turn to: the newest, if it answers and its clock is right."""
+        """The peer that users contact: the most up-to-date one, if it responds and its clock is right."""
         process = self._world.newest()
         if process is None or process.is_paused or self._world.history.of("clock", process.name):
             return None
@@ -500,7 +500,7 @@ class Injector:
         return ""
 
     def rolling_restart(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """All peers, one after another."""
+        """All peers restart, one after another."""
         for place, name in enumerate(self._world.peers):
             self._world.time.after(place * fault.much, self._restart_one, fault, name)
         return ""
@@ -518,7 +518,7 @@ class Injector:
         return self.restart(fault, who)
 
     def config(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """The other configuration, host by host."""
+        """The second configuration is rolled out host by host."""
         newest = max(configuration.shared(host.version) for host in self._world.hosts.values())
         if newest == configuration.VERSIONS[-1]:
             return "it is rolled out already"
@@ -579,7 +579,7 @@ class Injector:
     # ---- members
 
     def resize(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """The cluster does without a peer, and takes it back later; with `much` its disk is wiped between."""
+        """A peer is removed and later added again. With `much`, its disk is wiped in between."""
         members = self._members()
         is_whole = len(members) == len(self._world.peers)
         if not is_whole or any(one.is_forgetful for one in self._world.hosts.values()):
@@ -607,13 +607,13 @@ class Injector:
             process.propose(Resize(members=members, members_gen=gen, at_wall=at_wall))
 
     def _wipe_outsider(self, host: Host) -> None:
-        """A peer that is no member promises nothing: its disk may go."""
+        """Wipe the disk of a removed peer, which is safe because it is not a member."""
         if not self._is_healed and host.name not in self._members():
             self._wipe(host, "is set up anew")
             self._world.time.after(1.0, self._world.start, host)
 
     def _take_back(self, host: Host) -> None:
-        """Until the peer is a member again, and for a while after the healing: a removal may come late."""
+        """Keep re-adding the peer until a while after the healing, since its removal may be applied late."""
         members = self._members()
         if members and host.name not in members:
             self._propose_members((*members, host.name), not_by=host.name)
@@ -632,7 +632,7 @@ class Injector:
         return ""
 
     def slow_disks(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """The same on all hosts."""
+        """Every sync takes long on all hosts."""
         for name in self._world.peers:
             self.slow_disk(fault, (name,))
         self._spell("slow disks", "", fault.for_s)
@@ -643,7 +643,7 @@ class Injector:
         self._world.history.end("slow disk", host.name)
 
     def sync_error(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """No sync succeeds, and what was to be synced is lost for the disk."""
+        """Every sync fails, and its data never reaches the disk."""
         host = self._host(who)
         host.disk.sync_error = True
         self._world.history.begin("full disk", host.name)
@@ -684,9 +684,9 @@ class Injector:
         self._world.history.spells.append(Spell(what=what, who=who, since=now, until=now + for_s, id=id_))
 
     def damage(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """The process is killed, and when it starts again one bit of one of its files is another.
+        """The process is killed, and one bit in one of its files is flipped.
 
-        No power cut at the same time: what a crash may have torn, nobody can tell from what has rotted.
+        There is no power cut at the same time, because a torn write cannot be distinguished from corruption.
         """
         host = self._host(who)
         if refusal := self._would_forget(host):
@@ -862,5 +862,5 @@ class Injector:
 
 
 def pairs(names: tuple[str, ...]) -> list[Way]:
-    """Every way between two of them."""
+    """All ordered pairs of these peers."""
     return [(one, other) for one in names for other in names if one != other]

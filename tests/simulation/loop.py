@@ -1,8 +1,8 @@
 """Virtual time: one asyncio loop per peer process, all stepped by one Timeline in one thread.
 
 A loop here has no selector, no socket and no sleep: it is a queue of callbacks and a heap of timers on its
-host's clock. The Timeline jumps to whatever is due next, in any loop or in the world outside, so equal
-worlds run equally. A paused loop is left out, a dead one does nothing any more.
+host's clock. The Timeline jumps to whatever is due next, in any loop or in the world outside, so runs are
+deterministic. A paused loop is left out, a dead one does nothing any more.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from simulation.clocks import HostClock
 
 NEVER: Final = float("inf")
 _STEPS_MAX: Final = 1_000_000
-"""So many callbacks at one instant mean that two of them call each other for ever."""
+"""This many callbacks at one instant mean that two of them call each other forever."""
 _BURIAL_ROUNDS: Final = 50
 
 
@@ -62,7 +62,7 @@ class PeerLoop(asyncio.AbstractEventLoop):
         self.is_dead = False
         self.failures: list[str] = []
 
-    # ---- what the Timeline asks
+    # ---- called by the Timeline
 
     def due(self, now: float) -> float:
         """The true time of the next thing to do here."""
@@ -85,7 +85,7 @@ class PeerLoop(asyncio.AbstractEventLoop):
 
     def _drain(self) -> None:
         timers, queue = self._timers, self._queue
-        # A timer is due from a nanosecond before its time: mapping clocks to one another costs a few bits.
+        # Timers are due a nanosecond early, because converting between clocks loses a few bits.
         boot = self._clock.boot() + 1e-9
         while timers and timers[0][0] <= boot:
             queue.append(heapq.heappop(timers)[2])
@@ -115,7 +115,7 @@ class PeerLoop(asyncio.AbstractEventLoop):
                 return
         raise RuntimeError(f"tasks that do not end: {list(self._tasks)}")
 
-    # ---- what asyncio asks
+    # ---- called by asyncio
 
     def time(self) -> float:
         """The host's boot clock: an operating system offers no other one that goes on while it is paused."""
@@ -170,7 +170,7 @@ class PeerLoop(asyncio.AbstractEventLoop):
     def run_in_executor(  # type: ignore[override] # the work is done by the time this returns
         self, executor: Any, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        """Run it now: a thread of its own would only make the order of things depend on luck."""
+        """Run it now, because a thread would make the run nondeterministic."""
         future = self.create_future()
         try:
             future.set_result(func(*args))
@@ -179,20 +179,20 @@ class PeerLoop(asyncio.AbstractEventLoop):
         return future
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Remember what nobody caught."""
+        """Record an uncaught exception."""
         if not self.is_dead:
             self.failures.append(f"{context.get('message')}: {context.get('exception')!r}")
 
     def get_debug(self) -> bool:
-        """Never: it would only cost time."""
+        """Always False, because debug mode is slow."""
         return False
 
     def is_running(self) -> bool:
-        """Always, as far as anybody in it can see."""
+        """Always True for code that runs in the loop."""
         return True
 
     def is_closed(self) -> bool:
-        """Never: what still asks a dead loop is let down gently."""
+        """Always False, so that calls to a dead loop do not raise."""
         return False
 
 

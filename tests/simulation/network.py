@@ -1,8 +1,8 @@
-"""The wires between the simulated hosts: one WebSocket-like link per pair, and whatever happens to links.
+"""The simulated network: one WebSocket-like link for each pair of hosts, and its faults.
 
-A link is a pair of ordered streams. What is on its way is late, or held while a direction is cut, and is
-delivered in order when the cut ends soon; else each end finds out by itself that the link is dead, what was
-on its way is lost, and the higher name dials again. Bytes are never lost within a living link, as in TCP.
+A link is a pair of ordered streams. Frames are delayed, or held while a direction is cut. After a short cut
+they are delivered in order. After a long one, each end times out independently, the held frames are lost, and
+the peer with the higher name reconnects. As in TCP, a live link never loses bytes.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from typing import Final, Protocol
 from simulation.loop import Timeline
 
 SILENCE_S: Final = (1.3, 2.3)
-"""An end that receives nothing gives the link up after about two seconds (links.py asks after 1.3 s)."""
+"""An end that receives nothing closes the link after about two seconds, as real links do."""
 REDIAL_S: Final = 0.5
 DIAL_S: Final = 2.0
 
 Way = tuple[str, str]
-"""From whom, to whom."""
+"""A direction: the sender and the receiver."""
 
 
 class Port(Protocol):
@@ -28,7 +28,7 @@ class Port(Protocol):
 
     @property
     def answers(self) -> bool:
-        """False while the process is paused: its kernel takes bytes, and nobody answers a caller."""
+        """False while the process is paused. Its kernel accepts bytes, but nothing responds."""
         ...
 
     def opened(self, peer: str) -> None:
@@ -42,7 +42,7 @@ class Port(Protocol):
 
 
 class _Stream:
-    """One direction of a link: frames on their way, in order. A frame None: the sender has closed."""
+    """One direction of a link, with its frames in flight. A frame of None means that the sender closed it."""
 
     __slots__ = ("busy", "bytes_max", "cut_since", "frames", "last_due", "number", "slow_s", "stuck")
 
@@ -93,11 +93,11 @@ class Network:
     # ---- bytes
 
     def is_open(self, me: str, peer: str) -> bool:
-        """Whether `me` believes in a link to `peer`."""
+        """Whether `me` considers its link to `peer` open."""
         return self._open[me, peer] != 0
 
     def send(self, me: str, peer: str, frame: bytes, at: float) -> bool:
-        """Put a frame on its way at `at`; False when there is no link."""
+        """Send a frame at time `at`. Returns False if there is no link."""
         generation = self._open[me, peer]
         if not generation:
             return False
@@ -146,7 +146,7 @@ class Network:
     # ---- faults
 
     def cut(self, me: str, peer: str) -> None:
-        """Nothing gets from `me` to `peer` from now on; what is on its way is held."""
+        """Nothing gets from `me` to `peer` from now on; what is in flight is held."""
         stream = self._streams[me, peer]
         if stream.cut_since is None:
             stream.cut_since = self._time.now
@@ -154,7 +154,7 @@ class Network:
             self._time.after(self._random.uniform(*SILENCE_S), self._give_up, me, peer, stream.number)
 
     def mend(self, me: str, peer: str) -> None:
-        """The way is open again: what was held arrives now, if its link still lives."""
+        """End a cut. Held frames arrive now if their link is still open."""
         stream = self._streams[me, peer]
         if stream.cut_since is None:
             return
@@ -174,7 +174,7 @@ class Network:
         self._streams[me, peer].bytes_max = bytes_max
 
     def size_limit(self, me: str, peer: str) -> float:
-        """The largest frame that arrives just now."""
+        """The largest frame that arrives now."""
         return self._streams[me, peer].bytes_max
 
     def loses_large(self, me: str, peer: str) -> bool:
@@ -182,7 +182,7 @@ class Network:
         return min(self.size_limit(me, peer), self.size_limit(peer, me)) < math.inf
 
     def delay(self, me: str, peer: str) -> float:
-        """By how much everything is late just now."""
+        """The current delay."""
         return self._streams[me, peer].slow_s
 
     def round_trip_s(self, me: str, peer: str) -> float:
@@ -190,7 +190,7 @@ class Network:
         return self.delay(me, peer) + self.delay(peer, me)
 
     def reset(self, me: str, peer: str) -> None:
-        """The link breaks at once: some of what was on its way still arrives, the rest is lost."""
+        """The link breaks at once: some of what was in flight still arrives, the rest is lost."""
         for one, other in ((me, peer), (peer, me)):
             frames = self._streams[one, other].frames
             kept = self._random.randint(0, len(frames))
@@ -205,7 +205,7 @@ class Network:
 
     @property
     def cuts(self) -> list[Way]:
-        """All ways that are cut."""
+        """All directions that are cut."""
         return [way for way, stream in self._streams.items() if stream.cut_since is not None]
 
     # ---- the ends of links
@@ -227,7 +227,7 @@ class Network:
             self._close(me, peer)
 
     def _close(self, me: str, peer: str) -> None:
-        """`me` closes its end, and says so behind what it has sent."""
+        """`me` closes its end. The other end learns of that after the frames already sent."""
         generation, self._open[me, peer] = self._open[me, peer], 0
         self._put(me, peer, generation, None, self._time.now)
         port = self.ports.get(me)

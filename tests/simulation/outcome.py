@@ -1,4 +1,4 @@
-"""Runs a plan: plants its faults, drives the world, replays the log and asks every checker.
+"""Runs a plan: plants its faults, drives the world, replays the log and calls every checker.
 
 A checker is a function under checkers/ that yields one sentence for each violation in the history of a run.
 """
@@ -132,7 +132,7 @@ class Outcome(Struct, kw_only=True):
 
     @property
     def checkers(self) -> list[str]:
-        """Who objects, each once, in order."""
+        """The names of the checkers that failed, in order and without duplicates."""
         return list(dict.fromkeys(violation.checker for violation in self.violations))
 
 
@@ -149,7 +149,7 @@ def run(plan: Plan, *, keeps_trace: bool = False) -> Outcome:
         for name in plan.without:
             stack.enter_context(FAULTS[name].planted())
         history = (IdealWorld if is_ideal else World)(plan, keeps_trace=keeps_trace).run()
-        # Replayed by the same code that ran: a broken ledger must be noticed by what it does.
+        # The replay uses the same planted faults, so a broken ledger must be detected by its effects.
         outcome = _outcome(plan, history, Replay(history))
     outcome.cpu_s = time.process_time() - began
     gc.collect()

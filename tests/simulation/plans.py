@@ -1,8 +1,8 @@
 """A fault plan: what happens to the simulated cluster and when, drawn from a seed or kept in a text file.
 
-A line is `12.50 pause alerter for 6.00`: when, what, whom, and as a fault needs it how long and how much.
-Whom may be a role (`alerter`, `leader`, `follower`), looked up when the time has come, so that a plan hits
-what it means to hit. Nothing here touches a world; acts.py does what a line says.
+A line such as `12.50 pause alerter for 6.00` gives the time, the fault, its target, and optionally a duration
+and an amount. The target may be a role (`alerter`, `leader`, `follower`), which is resolved when the fault
+occurs. injector.py applies the faults.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ IDEAL_FAULTS_S: Final = 30.0
 HEALING_S: Final = 60.0
 TRIES: Final = 10
 FIRST_S: Final = 5.0
-"""The cluster is founded by then: it is not the founding that is put to the test."""
+"""Faults start after the cluster has been founded, because founding is not under test."""
 ROLES: Final = ("alerter", "alerter", "leader", "follower", "sender")
 SERVICES: Final = ("web", "api", "db", "cache")
 CHANNELS: Final = ("chat", "hook", "mail")
@@ -32,7 +32,7 @@ PODS: Final = tuple(f"pod{number}" for number in range(1, 7))
 
 
 class Fault(Struct, frozen=True, kw_only=True):
-    """One thing that happens. `for_s` 0: it is over at once. `much`: seconds, a rate, whatever it needs."""
+    """One fault. It is instantaneous if `for_s` is 0. `much` is its amount, such as seconds or a rate."""
 
     at: float
     kind: str
@@ -51,15 +51,18 @@ class Fault(Struct, frozen=True, kw_only=True):
 
 
 class Shape(Struct, frozen=True, kw_only=True):
-    """What kind of cluster it is: `witness` names the peer that is one, `profile` how far apart all are.
+    """The kind of cluster that a plan runs on.
 
-    `reference`: what each peer compares its network with, something `outside` or the other `peers`.
-    `hourly`: how many messages a channel takes in an hour before it is slowed down; 0: as many as come.
-    `partial`: so long a minority must see a service fail until that is notified. `older`: this peer runs the
-    release before, until the fault `upgrade` strikes it. `repeat`: so often users are reminded; 0: as ever.
-    `heartbeat`: this service is one in the file that the fault `config` rolls out, and is probed before.
-    `features`: with `all` the file has dependencies, pagers, an escalation, a rotation and Prometheus too;
-    with `groups` also what grouping.py adds.
+    - `witness`: the peer that is a witness.
+    - `profile`: the timing profile.
+    - `reference`: what each peer checks its network against, a target `outside` or the other `peers`.
+    - `hourly`: the hourly message limit of a channel, or 0 for none.
+    - `partial`: how long a minority must see a failure before it is notified.
+    - `older`: the peer that runs the previous release until the fault `upgrade`.
+    - `repeat`: the reminder interval, or 0 for the default.
+    - `heartbeat`: the probed service that the fault `config` turns into a heartbeat.
+    - `features`: `all` adds dependencies, pagers, an escalation, a rotation and Prometheus; `groups` also
+      adds the features of grouping.py.
     """
 
     witness: str = ""
@@ -86,12 +89,12 @@ class Plan(Struct, frozen=True, kw_only=True):
     faults: tuple[Fault, ...]
     expects: str = ""
     without: tuple[str, ...] = ()
-    """Rules of the product that are switched off (guard_off.py, mutants.py)."""
+    """The faults of tests/planted/faults.py that are planted for this run."""
     shape: Shape = Shape()
     level: str = "raft"
     """`raft`, or `ideal` for the ideal log."""
     lasts: float = 0.0
-    """For how many seconds there are faults; 0: for as long as the level has it."""
+    """For how many seconds faults are injected, or 0 for the default."""
 
     def text(self) -> str:
         """The plan as a readable file."""
@@ -153,7 +156,7 @@ def load(path: Path) -> Plan:
 def tries(plan: Plan) -> tuple[Plan, ...]:
     """The plan with its own seed and the next ones.
 
-    What a missing rule breaks depends on luck as well, and any change of the product changes that luck.
+    Whether a planted fault shows depends on the schedule, which any change to the product can alter.
     """
     return tuple(replace(plan, seed=plan.seed + number) for number in range(TRIES))
 
@@ -169,7 +172,7 @@ class Draw:
         self.peers = peers
 
     def role(self) -> str:
-        """Somebody: mostly whoever matters just then."""
+        """A random target, usually a role."""
         return self.random.choice((*ROLES, *self.peers))
 
     def pair(self) -> tuple[str, ...]:
@@ -239,8 +242,11 @@ KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "sick-all": lambda d: _on((d.role(),), d.span(5, 30), d.random.choice((0, 1))),
     "no-beat": lambda d: _on((), d.span(5, 30)),
 }
-"""Every kind of fault, and how one of it is drawn. `upgrade` comes with a peer of an older release alone,
-revisions by `with_revisions`, `slow-lookups` by itself, and what else people do by together.py."""
+"""Every kind of fault, and how to generate one.
+
+`upgrade` is added only with an older peer, revisions by `with_revisions`, `slow-lookups` separately, and
+other user actions by together.py.
+"""
 
 HOST_KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "slow-disk": lambda d: _on((d.role(),), much=d.span(0.3, 8)),
@@ -249,7 +255,7 @@ HOST_KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "loses-large": lambda d: _on(d.random.choice(((), (), ("leader",), (d.role(),))), much=_size(d)),
     "sends-small": lambda d: _on((d.role(),), much=_size(d)),
 }
-"""What makes the peers slow without parting them."""
+"""Faults that slow the peers down without partitioning them."""
 TROUBLED_HOSTS: Final = 0.2
 
 WITNESSES: Final = 0.15
@@ -288,12 +294,12 @@ def usual_plan(seed: int, peers: int, level: str = "raft") -> Plan:
     faults = [
         draw.kind(random.choice(TARGET_KINDS), random.uniform(FIRST_S, faults_s * 0.75)) for _ in range(3)
     ]
-    # Each plan dwells on a few kinds, so that the same fault meets its own consequences.
+    # Each plan concentrates on a few kinds, so that a fault recurs while its effects last.
     dwelt = random.sample(sorted(KINDS), 5)
     count = random.randint(4, 10) if random.random() > STORMS else random.randint(12, 25)
     faults += [draw.kind(random.choice(dwelt), random.uniform(FIRST_S, faults_s - 2)) for _ in range(count)]
     kinds = sorted(KINDS)
-    # One kind comes in turn, so that none is left out of a long row of seeds.
+    # One kind is chosen round-robin, so that a long series of seeds covers all kinds.
     extra = [*random.choices(kinds, k=random.randint(1, 3)), random.choice(RARE), kinds[seed % len(kinds)]]
     faults += [draw.kind(kind, random.uniform(FIRST_S, faults_s - 2)) for kind in extra]
     if random.random() < 0.7:
@@ -359,7 +365,7 @@ def _slow_lookups(draw: Draw, faults_s: float) -> list[Fault]:
 
 
 def _blow(draw: Draw, random: Random, faults_s: float) -> list[Fault]:
-    """Something breaks while its channel is in trouble, and the alerter is struck with the news unsaid."""
+    """A service fails while its channel is failing, and the alerter is hit before the alert is sent."""
     at = random.uniform(FIRST_S, faults_s * 0.6)
     service = random.choice(SERVICES)
     news = Fault(at=round(at, 2), kind="fail", who=(service, "refuses"), for_s=draw.span(15, 30))
@@ -412,10 +418,10 @@ RARE: Final = (
     "transfer",
     "resize",
 )
-"""Kinds that happen once in a plan at most, or are refused often: drawn once more."""
+"""Kinds that occur at most once in a plan, or are often skipped, get an extra draw."""
 CHANNEL_OF: Final = {"web": "chat", "api": "hook", "db": "mail", "cache": "chat"}
 
 
 def names(peers: int) -> tuple[str, ...]:
-    """The names of so many peers."""
+    """The names of this many peers."""
     return tuple("abcde"[:peers])

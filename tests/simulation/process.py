@@ -1,8 +1,8 @@
 """One process of one peer: the real Peer on a simulated loop, disk, network and channels.
 
-Wired as app.build wires it, with these stand-ins: SimRaft for the thread, SimTransport for what leaves,
-Targets for what is probed, a reference that says what the world says, and no web. A crash drops all of it;
-`stop` asks the peer to leave in an orderly way.
+It is assembled like a real peer, except that SimRaft replaces the Raft thread, SimTransport the outgoing
+requests, and Targets the probes. The reference is simulated, and there is no web server. A crash drops all of
+it; `stop` asks the peer to shut down gracefully.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from watchtower.web.api.refused_pings import RefusedPings
 
 
 class Host:
-    """A machine: what outlives the processes on it. `slow_s`: what a sync costs there just now."""
+    """A machine, with the state that outlives its processes. `slow_s` is the current duration of a sync."""
 
     def __init__(self, name: str, clock: HostClock, disk: SimDisk) -> None:
         self.name = name
@@ -114,7 +114,7 @@ class Surroundings(Protocol):
 
 
 class Process:
-    """A process. `id` is the peer's name and the number of the birth."""
+    """A process. `id` is the peer's name and a count of its starts."""
 
     def __init__(self, host: Host, world: Surroundings) -> None:
         host.births += 1
@@ -239,7 +239,7 @@ class Process:
             self.note(f"finds: {finding}")
         return Engine(settings, storage, self.replica, clock, send)
 
-    # ---- what the shells ask
+    # ---- called by the peer's components
 
     def _on_applied(self, state: State, index: int) -> None:
         self.peer.on_applied(state, index)
@@ -389,7 +389,7 @@ class Process:
         return not self.is_dead and self.lease.is_held(self.host.clock.now())
 
     def stop(self) -> None:
-        """Ask it to leave in an orderly way."""
+        """Request a graceful shutdown."""
         self.is_leaving = True
         self.note("is asked to stop")
         self.loop.call_soon(self.peer.stop)
@@ -405,7 +405,7 @@ class Process:
         self.loop.call_soon(lambda: self.loop.create_task(read()))
 
     def propose(self, command: Command) -> None:
-        """As an operator's command line would, through this peer."""
+        """Propose a command through this peer, as the command line would."""
         self.loop.call_soon(lambda: self.loop.create_task(self.cluster.submit(command)))
 
     def drain(self, for_s: float) -> None:
@@ -417,7 +417,7 @@ class Process:
         self.loop.call_soon(lambda: self.loop.create_task(self.cluster.transfer()))
 
     def pause(self) -> None:
-        """As SIGSTOP."""
+        """Pause the process, like SIGSTOP."""
         self.is_paused = self.loop.is_paused = True
         self.note("is paused")
 
@@ -432,7 +432,7 @@ class Process:
         self.note("is busy no more")
 
     def resume(self) -> None:
-        """As SIGCONT."""
+        """Resume the process, like SIGCONT."""
         self.is_paused, self.loop.is_paused = False, self.is_blocked
         self.note("goes on")
         self.raft.call()

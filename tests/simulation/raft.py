@@ -1,8 +1,8 @@
 """The Raft of one simulated process: the real engine, ticked by the world instead of by a thread.
 
-Stands in for cluster.raft.RaftThread. What arrives waits in an inbox while the process is paused or its
-disk is slow, and is taken in order, with one sync and one tick after it; otherwise it ticks at its deadlines.
-Time spent on the disk passes for this peer's Raft alone: what it says meanwhile leaves later.
+It replaces `RaftThread`. Incoming data waits in an inbox while the process is paused or its disk is slow, and
+is taken in order, with one sync and one tick after it; otherwise it ticks at its deadlines. Time spent on the
+disk passes for this peer's Raft alone: its outgoing messages are delayed.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Process(Protocol):
         """A proposal was answered."""
 
     def note_quorum(self) -> None:
-        """Record whether it has a quorum."""
+        """Record whether it has a majority."""
 
     @property
     def has_power(self) -> bool:
@@ -72,17 +72,17 @@ class RaftTime:
 
     @property
     def wait_s(self) -> float:
-        """As DiskTimes has it, by the world's time."""
+        """The value of DiskTimes, in simulated time."""
         return self._time.now - self._busy_since if self.busy_until > self._time.now else 0.0
 
     @property
     def waited_s(self) -> float:
-        """As DiskTimes has it, by the world's time."""
+        """The value of DiskTimes, in simulated time."""
         return self._waited_s - (self.true - self._time.now)
 
     @property
     def true(self) -> float:
-        """The true time that it is for this Raft."""
+        """The true time as this Raft experiences it."""
         return max(self._time.now, self.busy_until)
 
     def pass_time(self, seconds: float) -> None:
@@ -102,7 +102,7 @@ class RaftTime:
 
 
 class Running:
-    """Whose code is running just now: pysyncobj asks one clock per process, and here are many peers."""
+    """Tracks which peer is running, because pysyncobj has one clock per process and all peers share it."""
 
     time: RaftTime | None = None
 
@@ -156,12 +156,12 @@ class SimRaft:
 
     @property
     def tick_gap_s(self) -> float:
-        """Of no use to anybody here."""
+        """The simulation does not use this value."""
         return 0.0
 
     @property
     def commit_age_s(self) -> float:
-        """As the engine has it."""
+        """The engine's value."""
         return self._engine.commit_age_s if self._engine else 0.0
 
     def start(self, on_tick: Callable[[int], None], on_fault: OnReason) -> Future[None]:
@@ -258,7 +258,7 @@ class SimRaft:
         self.call()
 
     def call(self) -> None:
-        """Take a turn as soon as it can be taken."""
+        """Schedule a turn as soon as possible."""
         if not self._is_called and not self._process.is_paused:
             self._is_called = True
             self._time.at(self.clock.busy_until, self._turn)
@@ -295,7 +295,7 @@ class SimRaft:
         self._time.at(self._due_at, self._timer, self._due_at)
         answers, self._answers = self._answers, []
         if self.clock.busy_until > self._time.now:
-            # Nobody sees what this tick did before the disk has let it go on.
+            # The effects of this tick become visible only after its disk operations finish.
             self._time.at(self.clock.busy_until, self._tell, is_good, answers)
         else:
             self._tell(is_good, answers)

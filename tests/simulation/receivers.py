@@ -17,7 +17,7 @@ _OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Mo
 _TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
 _POD: Final = re.compile(r"pod=(\w+)")
 _REST: Final = re.compile(r"^Still firing in this group.*(?:\n- .*)*", re.MULTILINE)
-"""An aside, which must not pass for the alert of any that it lists."""
+"""A side note, which must not count as an alert for the services that it lists."""
 _MORE: Final = re.compile(r"and \d+ more(?:: (.*))?$")
 
 
@@ -41,12 +41,12 @@ _HEADINGS: Final = {
 
 
 class Delivery(Struct, frozen=True, kw_only=True):
-    """One request that a channel has taken. `key` and `closes` are for pagers.
+    """One request that a channel has accepted. `key` and `closes` are for pagers.
 
-    `posted_at`: when the sender began; `entries`: how much of the log it knew then.
-    `is_first`: nothing was tried before under this `id`. `is_confirmed`: it was sent with a majority.
-    `everything`: the services that a message means which says that nothing answers.
-    `body`: Alertmanager's JSON, which its receiver reads in place of subject and text.
+    `posted_at`: when the sender began; `entries`: how much of the log it knew then. `is_first`: nothing was
+    tried before under this `id`. `is_confirmed`: it was sent with a majority. `everything`: the services
+    covered by a message that says that nothing answers. `body`: Alertmanager's JSON, which its receiver reads
+    in place of subject and text.
     """
 
     at: float
@@ -66,7 +66,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
 
 
 def read(delivery: Delivery) -> dict[str, Word]:
-    """What the message says, by service. Of two words about one service, DOWN counts."""
+    """What the message says, by service. If it mentions a service twice, DOWN wins."""
     if delivery.body:
         return _of_alerts(delivery.body["alerts"])
     tagged = _TAGGED.match(delivery.subject)
@@ -125,7 +125,7 @@ def _name(line: str, text: str) -> str:
 
 
 class Reader:
-    """A chat or a mailbox. `last` has the latest word on the present state of each service."""
+    """A chat or a mailbox. `last` has the latest statement about the present state of each service."""
 
     def __init__(self) -> None:
         self.last: dict[str, tuple[Word, Delivery]] = {}

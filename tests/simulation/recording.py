@@ -1,4 +1,4 @@
-"""Writes down all that leaves the peers in a few simulated runs, to compare two versions of the code.
+"""Records all output of the peers in a few simulated runs, to compare two versions of the code.
 
 A change that only moves or renames code leaves the recording as it was, byte for byte: frames between peers,
 writes to their disks, messages in every format, and the answers of API, pages and `/metrics`.

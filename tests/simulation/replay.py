@@ -1,7 +1,7 @@
-"""The one true log of a run, read once from the beginning: what the checkers need to know of each entry.
+"""Replays the log of a run to collect the facts that the checkers need.
 
-Applies every entry to an empty State, as a peer with nothing but the log would, and keeps what opened and
-closed, who claimed and settled what, and whether the votes justified it. Judges nothing itself.
+It applies every entry to an empty State. It records which incidents opened and closed, with the votes at that
+time, and who claimed and settled each notification.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class Settled(Struct, frozen=True, kw_only=True):
 
 
 class Replay:
-    """The log from its first entry to its last; `state` is what it comes to, `gaps` what is missing."""
+    """A replay of the whole log. `state` is the final state, and `gaps` lists missing entries."""
 
     def __init__(self, history: History) -> None:
         self.state = State()
@@ -89,7 +89,7 @@ class Replay:
         self.opened: dict[int, Opened] = {}
         self.closed: dict[int, Closed] = {}
         self.shifts: list[tuple[float, str]] = []
-        """When the incident of which service changed its level."""
+        """Each change of an incident's status, with its time and service."""
         self.items: dict[str, Item] = {}
         self.digest_of: dict[str, str] = {}
         """Which digest contains a notification, by ids."""
@@ -98,7 +98,7 @@ class Replay:
         self.claims: list[Claimed] = []
         self.settles: list[Settled] = []
         self.strangers: list[str] = []
-        """Entries with an effect that came from another process than the ledger's session names."""
+        """Entries that took effect although they came from a process without the current session."""
         self.overlapping_runs: list[str] = []
         self.moved_with_news = 0
         self.moved = 0
@@ -192,7 +192,7 @@ class Replay:
         )
 
     def _voters(self, state: State) -> list[str]:
-        """Who judges services just then: the members but the witness."""
+        """The peers that vote on services at that point: all members except the witness."""
         return [name for name in state.members if name != self._witness]
 
     def _claim(self, command: c.Claim, applied: Applied) -> None:
@@ -249,7 +249,7 @@ def members(command: c.Command) -> tuple[c.Command, ...]:
 
 
 def votes_on(state: State, service: str, voters: list[str]) -> dict[Opinion, int]:
-    """What those of the voters say of a service that have a session; with another file, what they name."""
+    """The votes on a service of voters with a session. With another file, only explicit votes count."""
     counts = dict.fromkeys(Opinion, 0)
     for name in voters:
         row = state.row(name)

@@ -1,8 +1,8 @@
-"""Makes the fault plan of a failing run small, and writes it as a scenario file ready to commit.
+"""Shrinks the fault plan of a failing run, and writes it to a file that is ready to commit.
 
-Faults are dropped while the same checker still objects: first halves, then single ones; then the durations
-of what is left are cut. The result names the checker it fails, and lies in seeds/ once a person has copied
-it there; every file in seeds/ is run by a test.
+Faults are dropped while the same checker still fails: first halves, then single ones; then the durations of
+what is left are cut. The result names the checker that it fails. Copy it to seeds/, where the tests run every
+file.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def _with(plan: Plan, place: int, fault: Fault) -> Plan:
 
 
 def report(bad: Outcome) -> str:
-    """What a person needs of a failing run: the shrunken plan, in a file and as text."""
+    """Shrink the plan of a failing run, save it, and return a report."""
     plan = smallest(bad.plan, bad.checkers[0])
     name = f"{bad.checkers[0]}-{plan.level}-{plan.peers}-{plan.seed}.txt"
     path = Path(tempfile.mkdtemp(prefix="simulation-")) / name

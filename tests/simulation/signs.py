@@ -1,6 +1,6 @@
-"""What somebody sees who looks at a peer while nobody can be notified: page, `/readyz`, log, watchdog ping.
+"""Checks what a peer shows while nobody can be notified: its page, `/readyz`, log and watchdog ping.
 
-All of it is the product's own; here it is only asked. A place that looks as if all were well is named.
+It calls the product's own code, and lists the outputs that still look healthy.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from watchtower.web.api.status import alarms
 
 
 def untroubled(process: Process, *, is_hopeless: bool) -> Iterator[str]:
-    """The places of a peer that show nothing. A page is enough unless it `is_hopeless`: no channel works."""
+    """The outputs that show no problem. The page is enough, unless no channel works (`is_hopeless`)."""
     snap = process.peer.snapshot()
     process.watchdog._log_reachability(snap)
     shown = alarms(snap)

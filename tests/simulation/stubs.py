@@ -1,7 +1,6 @@
-"""What stands in for the shells that the simulation does not run, and the real lease with a bell on it.
+"""Stubs for the components that the simulation does not run, and an instrumented real lease.
 
-The reference answers as set on the host; the web server answers only the other peers. None of
-them judges.
+The reference answers as set on the host; the web server answers only the other peers.
 """
 
 from __future__ import annotations
@@ -28,15 +27,13 @@ class WatchedLease(Lease):
         super().__init__(me, settings.cluster.timing)
         self._moved = moved
         self.leads: Callable[[], bool] = lambda: False
-        """Asked by a mutant alone (mutants.py): whether this peer leads Raft."""
+        """Whether this peer is the Raft leader. Only a planted fault uses this."""
 
     def observe(self, state: State, now: Instant) -> None:
-        """As the real one."""
         super().observe(state, now)
         self._moved(self.valid_until)
 
     def step(self, *arguments: Any, **named: Any) -> Any:
-        """As the real one."""
         proposal = super().step(*arguments, **named)
         self._moved(self.valid_until)
         return proposal
@@ -52,7 +49,7 @@ class SimReference:
         self._wake = asyncio.Event()
 
     def reload(self, settings: Settings) -> None:
-        """There is nothing in it that the simulation reads."""
+        """The simulated reference has no settings to reload."""
 
     def check_soon(self) -> None:
         """Something has just failed."""
@@ -90,7 +87,7 @@ class SimOtherPeers:
         self._round_trip_s = round_trip_s
 
     async def ask_patiently(self, peer: PeerSettings) -> QuorumDoc | None:
-        """What one says that is too far for a round. Any other that has not answered is away."""
+        """The response of a peer that is too slow for a round. Other peers that did not respond are away."""
         if not self._is_far(peer.name):
             return None
         trip_s = self._round_trip_s(peer.name)
@@ -107,7 +104,7 @@ class SimOtherPeers:
         return lost
 
     async def ask(self, settings: Settings) -> dict[str, QuorumDoc]:
-        """What they say; one that is not reached is waited for."""
+        """Query the peers. A query to an unreachable peer waits for its timeout."""
         names = [name for name in settings.cluster.peer_names if name != settings.me]
         found = {name: snap for name in names if not self._is_far(name) and (snap := self._asked(name))}
         await asyncio.sleep(0.02 if len(found) == len(names) else TIMEOUT_S)  # noqa: TID251 - an answer takes its time
@@ -130,7 +127,7 @@ def _quorum_doc(snap: Snapshot) -> QuorumDoc:
 
 
 async def no_reply(_peer: str, _body: bytes, _timeout_s: float) -> bytes:
-    """Pings are only judged here, not sent, so no peer is asked for one."""
+    """Pings are only evaluated here, not sent, so no peer is asked for one."""
     return b""
 
 
@@ -145,12 +142,12 @@ class HostFile:
         return self.content
 
     async def save(self, content: bytes) -> None:
-        """Kept at once."""
+        """Save immediately."""
         self.content = content
 
 
 class NoWeb:
-    """Nobody asks over HTTP."""
+    """A web server that does nothing."""
 
     def on_state(self, state: State, index: int) -> None:
         """Nobody listens."""
@@ -159,7 +156,7 @@ class NoWeb:
         """Nobody listens."""
 
     def reload(self, settings: Settings) -> None:
-        """Nothing to take."""
+        """Nothing to reload."""
 
     async def start(self) -> None:
         """Nothing to start."""

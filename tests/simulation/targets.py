@@ -1,8 +1,7 @@
-"""The services that the simulated peers watch: what each is like now, in truth and as each peer sees it.
+"""The monitored services: their actual condition, and how each peer sees them.
 
-A service has one true condition; an unhealthy vantage point sees something else. `probe` is the probe
-function of one peer's scheduler: it takes its time on that peer's loop and answers by the condition at its
-end.
+A service has one true condition; an unhealthy vantage point sees something else. `look` is the probe function
+of one peer's scheduler: it takes its time on that peer's loop and answers by the condition at its end.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ class Targets:
             self.history.append((self._time.now, service, condition))
 
     def mislead(self, peer: str, service: str, condition: str) -> None:
-        """What `peer` alone sees of the service from now on; "" puts it right."""
+        """Set what only `peer` sees of the service. An empty string ends that."""
         if condition:
             self._seen[peer, service] = condition
             self._misled.setdefault((peer, service), self._time.now)
@@ -70,7 +69,7 @@ class Targets:
         return self._true[service]
 
     def is_down(self, service: str) -> bool:
-        """Whether every probe of it fails now. A job that does not call is none that is probed."""
+        """Whether every probe of it fails now. Heartbeats are not probed, so they do not count."""
         return service != "nightly" and CONDITIONS[self._true[service]][0] is Opinion.DOWN
 
     @property

@@ -14,7 +14,7 @@ peers 3
 
 
 def test_a_channel_that_fails_is_left_alone_and_receives_everything_in_the_end() -> None:
-    """Broken for half a minute: a breaker opens, one message is tried, and everything is delivered."""
+    """The channel fails for 30 s: a breaker opens, one message is tried, and all are delivered."""
     outcome = run(parse(PLAN), keeps_trace=True)
     assert outcome.violations == []
     trace = "\n".join(outcome.trace)

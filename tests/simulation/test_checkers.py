@@ -1,6 +1,6 @@
-"""Every checker bites: an honest history passes all of them, and a doctored one fails the one it should.
+"""Every checker can fail: a real history passes all of them, and a falsified one fails the right one.
 
-The honest history is that of a plan with two plain incidents and a restart; each test changes one fact.
+The real history comes from a plan with two incidents and a restart. Each test changes one fact.
 """
 
 from __future__ import annotations
@@ -81,22 +81,20 @@ def test_an_honest_history_passes(honest: History) -> None:
     assert receipt_of(honest, "resolved", "chat").service == "web"
 
 
-def test_agreement_sees_two_entries_at_one_place(honest: History) -> None:
-    """Another entry applied at a place of the log that is taken."""
+def test_agreement_sees_two_entries_at_one_index(honest: History) -> None:
     history = doctored(honest, clashes=[], log=dict(honest.log))
     history.applied("x1", 7, honest.log[8].entry, ok=True)
     assert "agreement" in who_objects(history)
 
 
-def test_agreement_sees_two_states_at_one_place(honest: History) -> None:
-    """Two peers with as many entries and different states."""
+def test_agreement_sees_two_states_at_one_index(honest: History) -> None:
     finals = dict(honest.finals)
     finals["b"] = replace(finals["a"], shed=1)
     assert "agreement" in who_objects(doctored(honest, finals=finals))
 
 
 def test_acknowledged_sees_a_write_that_is_gone(honest: History) -> None:
-    """An answer for an entry that no log holds, and a peer that ends without one that was answered."""
+    """An acknowledged entry is missing from the log, or from one peer at the end."""
     text = honest.acks[0].text.replace('"seq":', '"seq":90000')
     lost = doctored(honest, acks=[*honest.acks, Ack(at=1.0, process="a1", text=text)])
     assert who_objects(lost) == {"acknowledged"}
@@ -105,7 +103,7 @@ def test_acknowledged_sees_a_write_that_is_gone(honest: History) -> None:
 
 
 def test_restore_sees_another_state(honest: History) -> None:
-    """All peers agree, and yet not with what the log says."""
+    """The peers agree with each other, but not with the log."""
     finals = {peer: replace(state, shed=7) for peer, state in honest.finals.items()}
     assert who_objects(doctored(honest, finals=finals)) == {"restore"}
 
@@ -117,8 +115,8 @@ def test_lease_sees_two_alerters(honest: History) -> None:
     assert who_objects(doctored(honest, tenures=[*honest.tenures, other])) == {"lease"}
 
 
-def test_rights_sees_a_message_without_right(honest: History) -> None:
-    """A first byte of a process without a claim, after the claim's time, and after the lease's."""
+def test_rights_sees_a_message_without_a_valid_claim(honest: History) -> None:
+    """It is sent without a claim, after the claim has expired, or after the lease has expired."""
     let, *others = honest.lets
     alike = (
         replace(let, process="x1"),
@@ -130,7 +128,6 @@ def test_rights_sees_a_message_without_right(honest: History) -> None:
 
 
 def test_repeats_sees_a_repeat(honest: History) -> None:
-    """The same message again, with nothing that excuses it."""
     first = receipt_of(honest, "firing", "chat")
     again = replace(first, at=first.at + 1.0)
     place = honest.receipts.index(first) + 1
@@ -138,8 +135,7 @@ def test_repeats_sees_a_repeat(honest: History) -> None:
     assert who_objects(doctored(honest, receipts=receipts)) == {"repeats"}
 
 
-def test_order_sees_an_end_before_the_beginning(honest: History) -> None:
-    """The resolved notice arrives first."""
+def test_order_sees_a_recovery_before_its_alert(honest: History) -> None:
     receipts = sorted(honest.receipts, key=lambda one: one.kind, reverse=True)
     assert "order" in who_objects(doctored(honest, receipts=receipts))
 
@@ -158,8 +154,8 @@ def test_silence_sees_what_a_channel_missed() -> None:
     assert who_objects(doctored(history, receipts=others)) == {"silence"}
 
 
-def test_outages_sees_what_nobody_knows(honest: History) -> None:
-    """A service is down for two minutes without a notification; that is in order once a reason is named."""
+def test_outages_sees_an_outage_without_a_notification(honest: History) -> None:
+    """A service is down for two minutes without a notification; that is allowed once a reason is named."""
     seconds = [Outage(at=float(at), service="web", notifiers=("a",), reason="") for at in range(200, 320)]
     assert who_objects(doctored(honest, outages=seconds)) == {"outages"}
     blind = [replace(second, service="cluster") for second in seconds]
@@ -170,7 +166,7 @@ def test_outages_sees_what_nobody_knows(honest: History) -> None:
 
 
 def test_outages_sees_that_short_ones_add_up(honest: History) -> None:
-    """Down for half of every minute; an alert about the failing channel is enough."""
+    """The service is down for half of every minute; an alert about the failing channel is enough."""
     seconds = [
         Outage(at=float(at), service="web", notifiers=("a",), reason="")
         for at in range(200, 500)
@@ -182,23 +178,22 @@ def test_outages_sees_that_short_ones_add_up(honest: History) -> None:
     assert who_objects(known) == set()
 
 
-def test_ends_sees_what_users_still_believe(honest: History) -> None:
-    """A service is well for more than a minute, and nobody says so; it is in order when nobody could."""
+def test_ends_sees_an_overdue_recovery(honest: History) -> None:
+    """No recovery is sent for over a minute, which is allowed only if no peer could send one."""
     seconds = [Outage(at=float(at), service="web", notifiers=("a",), reason="") for at in range(30, 110)]
     assert who_objects(doctored(honest, unended=seconds)) == {"ends"}
     mute = [replace(second, notifiers=()) for second in seconds]
     assert who_objects(doctored(honest, unended=mute)) == set()
 
 
-def test_alarms_sees_a_false_one(honest: History) -> None:
-    """An incident of a service that was well all the time; and one in perfect calm."""
+def test_alarms_sees_a_false_alarm(honest: History) -> None:
+    """An incident opens for a service that never failed, and another after the healing."""
     well = [one for one in honest.truth if one[2] == "well"]
     assert "alarms" in who_objects(doctored(honest, truth=well))
     assert "alarms" in who_objects(doctored(honest, calm_service="cache"))
 
 
 def test_alarms_sees_a_late_reminder(honest: History) -> None:
-    """Users are reminded of a service half a minute after it is well."""
     first = receipt_of(honest, "firing", "chat")
     for at, who in ((first.at + 1.0, set()), (60.0, {"alarms"})):
         again = replace(first, kind="reminder", at=at, delivery_id="new")
@@ -206,26 +201,26 @@ def test_alarms_sees_a_late_reminder(honest: History) -> None:
 
 
 def test_detection_sees_what_took_too_long(honest: History) -> None:
-    """The calm failure was earlier than it was found."""
+    """The start of the final outage is moved to long before its detection."""
     assert who_objects(doctored(honest, calm_at=honest.calm_at - 10.0)) == {"detection"}
 
 
-def test_convergence_sees_what_is_not_at_rest(honest: History) -> None:
-    """Two leaders, a peer without a session, and an incident that the truth does not bear out."""
+def test_convergence_sees_a_cluster_that_has_not_converged(honest: History) -> None:
+    """There are two leaders, a peer without a session, or an incident without an outage."""
     statuses = {**honest.statuses, "a": "leader of a, term 9", "b": "leader of b, term 9"}
     assert who_objects(doctored(honest, statuses=statuses)) == {"convergence"}
     conditions = {**honest.final_conditions, "cache": "refuses"}
     assert who_objects(doctored(honest, final_conditions=conditions)) == {"convergence"}
 
 
-def test_retry_after_sees_haste(honest: History) -> None:
+def test_retry_after_sees_an_early_retry(honest: History) -> None:
     """A channel asked for a minute, and was tried again after a few seconds."""
     asked = [(at, process, delivery, 60.0) for at, process, delivery, _ in honest.asked]
     assert who_objects(doctored(honest, asked=asked)) == {"retry_after"}
 
 
 def test_sessions_sees_an_earlier_process(honest: History) -> None:
-    """An entry with an effect whose process had no session."""
+    """An entry takes effect although its process had no session."""
     number, applied = next(
         (number, one) for number, one in honest.log.items() if one.entry.boot == "b2" and one.entry.session
     )
@@ -239,7 +234,6 @@ def test_terms_sees_endless_elections(honest: History) -> None:
 
 
 def test_runs_sees_a_run_that_is_left_open(honest: History) -> None:
-    """Nobody has ended it."""
     left = replace(honest.finals["a"], runs=(Run(id="1", experiment="api-down", deadline_s=1.0),))
     assert "runs" in who_objects(doctored(honest, finals={**honest.finals, "a": left}))
 
@@ -252,14 +246,13 @@ def test_revisions_sees_one_that_nobody_runs(honest: History, stage: RevisionSta
     assert "revisions" in who_objects(doctored(honest, finals={**honest.finals, "a": left}))
 
 
-def test_resources_sees_a_heap(honest: History) -> None:
+def test_resources_sees_a_size_over_its_limit(honest: History) -> None:
     assert who_objects(doctored(honest, peaks=honest.peaks + type(honest.peaks)(timers=10_000))) == {
         "resources"
     }
 
 
-def test_crashes_sees_an_end_that_nobody_asked_for(honest: History) -> None:
-    """An exception in the product, and a process that ended by itself."""
+def test_crashes_sees_an_exception_and_an_unexpected_exit(honest: History) -> None:
     assert who_objects(doctored(honest, problems=["1.00 a pass failed"])) == {"crashes"}
     processes = {**honest.processes, "b1": replace(honest.processes["b1"], how="ends with 1")}
     assert who_objects(doctored(honest, processes=processes)) == {"crashes"}
@@ -313,7 +306,6 @@ def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
         assert who_objects(doctored(history, deliveries=rest)) == {checker}
 
 
-def test_every_checker_is_tried_here() -> None:
-    """No checker is without a test of its own in this file."""
+def test_every_checker_has_a_test_in_this_file() -> None:
     tried = {name.removeprefix("test_").split("_sees_")[0] for name in globals() if "_sees_" in name}
     assert tried == set(CHECKERS)

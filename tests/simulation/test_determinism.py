@@ -1,4 +1,4 @@
-"""The same seed gives the same trace in every process: else no failure could be looked at twice."""
+"""The same seed gives the same trace in every process, so that failures can be reproduced."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def trace_of(seed: int, hash_seed: str, *more: str) -> str:
     ("seed", "more"),
     [(3, ()), pytest.param(4, ("--peers", "5"), marks=pytest.mark.full), (5, ("--ideal", "1"))],
 )
-def test_a_seed_repeats_itself_in_any_process(seed: int, more: tuple[str, ...]) -> None:
+def test_a_seed_is_reproducible_in_any_process(seed: int, more: tuple[str, ...]) -> None:
     """Two processes with different hash seeds give the same trace to the last byte."""
     assert trace_of(seed, "1", *more) == trace_of(seed, "424242", *more)
 
 
-def test_a_recording_repeats_itself() -> None:
+def test_a_recording_is_reproducible() -> None:
     """So a difference between two recordings is a difference between two versions of the code."""
     recorded = recording.record(1)
     assert sorted(recorded) == ["disk", "http", "messages", "wire"]

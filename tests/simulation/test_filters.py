@@ -12,7 +12,7 @@ from watchtower.core.commands import Split
 
 @pytest.mark.parametrize("channel", ["chat", "pager"])
 def test_the_rest_of_a_wave_arrives_meanwhile(channel: str) -> None:
-    """The one follows when the filter is gone, and all pages are closed in the end."""
+    """The rejected alert follows when the filter is gone, and all pages are closed in the end."""
     wave = "".join(f"10 fail {name} refuses for 45\n" for name in NODES)
     head = "seed 1\npeers 3\nlevel ideal\nlasts 60\nfeatures all\n"
     plan = parse(f"{head}6 slow {channel} for 50 much 1.5\n8 filter {channel} node6 for 35\n{wave}")

@@ -1,9 +1,9 @@
-"""The power goes at every single operation on the disk: nothing acknowledged is lost, and every start works.
+"""Cuts the power at every disk operation. No acknowledged data may be lost, and every start must work.
 
-One workload is counted, then run again for each of its operations with the power going before, amid and
-after it; each time many crash images are drawn, and each must start, go on, and start again. One image in
-four loses power once more while it is starting; in another one only the process was killed, and the power
-goes after what it found at its next start was acknowledged.
+The workload is repeated with a power cut before, during and after each of its operations. Each time, many
+crash images are generated, and each must start, continue and start again. One image in four loses power again
+during the start. In another one, only the process is killed, and the power is cut after the next process has
+acknowledged the data that it found.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ TRUTH = truth()
 
 
 class Acked(Struct, kw_only=True):
-    """What the last good flush acknowledged. `floor`: from there on entries were cut since."""
+    """What the last good flush acknowledged. `floor`: entries from here on were truncated."""
 
     entries: dict[int, LogEntry] = {}
     floor: int = 10**9
@@ -52,7 +52,7 @@ class Process:
         self.acked = Acked()
 
     def run(self) -> None:
-        """All of it. Raises SimCrash when the power goes."""
+        """Run the whole workload. Raises SimCrash when the power is cut."""
         for step in (self.begin, self.follow, self.shorten, self.fall_behind, self.suffer, self.restart):
             step()
 
@@ -66,13 +66,13 @@ class Process:
         self.acked = acked_by(self.memory)
 
     def grow(self, count: int) -> None:
-        """Entries of the truth, each acknowledged on its own."""
+        """Append entries of the agreed log, and acknowledge each separately."""
         for entry in TRUTH[self.memory.last[1] :][:count]:
             self.memory.journal.add(*entry)
             self.ack()
 
     def begin(self) -> None:
-        """A first start, the end of its quarantine, a vote, and a tail that will lose."""
+        """A first start, the end of its quarantine, a vote, and a tail that will be replaced."""
         self.memory = Memory(self.disk)
         self.acked.quarantines = (self.memory.journal.quarantine, "")
         self.memory.journal.set_quarantine("")
@@ -163,7 +163,7 @@ def operations() -> int:
 
 
 def killed_at(number: int, when: When) -> Process:
-    """The workload, its power gone at one operation."""
+    """Run the workload with a power cut at one operation."""
     process = Process(SimDisk(Random(number)))  # noqa: S311 - the same run every time
     process.disk.fail_at(number, when)
     with pytest.raises(SimCrash):
@@ -197,13 +197,13 @@ def acked_at_start(disk: SimDisk) -> Acked:
 
 
 def start_for_ever(disk: SimDisk) -> None:
-    """Start, write anew, and start again, until the power goes."""
+    """Start, rewrite and restart repeatedly until the power is cut."""
     while True:
         Memory(disk).journal.flush()
 
 
 def check(disk: SimDisk, acked: Acked) -> None:
-    """A start finds everything that was acknowledged, nothing that cannot be, and the state that follows."""
+    """A start must find every acknowledged entry, no impossible one, and the matching state."""
     memory = Memory(disk)
     storage, entries = memory.storage, memory.entries()
     assert not [name for name in disk.names() if "damaged" in name], storage.findings
@@ -240,7 +240,7 @@ def assert_vote(memory: Memory, acked: Acked) -> None:
 def test_a_power_cut_at_any_operation_loses_nothing_acknowledged(
     full: bool, measured: Callable[[str], None]
 ) -> None:
-    """Before, amid and after every write, sync, rename and removal of journal, snapshot and identity."""
+    """This covers every write, sync, rename and removal of the journal, snapshot and identity files."""
     count = operations()
     tried = 0
     for number in range(1, count + 1):
@@ -248,7 +248,7 @@ def test_a_power_cut_at_any_operation_loses_nothing_acknowledged(
             process = killed_at(number, when)
             for disk, acked in images(process, number, IMAGES_FULL if full else IMAGES):
                 check(disk, acked)
-                # It goes on from there: what it holds now is written anew, and found again.
+                # The peer continues: it rewrites its data, and finds it again at the next start.
                 memory = Memory(disk)
                 memory.journal.flush()
                 again = Memory(disk)
@@ -269,7 +269,7 @@ FORGOTTEN = (
 
 @pytest.mark.parametrize("names", REPAIRED + FORGOTTEN, ids=" and ".join)
 def test_a_power_cut_while_damage_is_dealt_with_changes_nothing(names: tuple[str, ...]) -> None:
-    """What can be repaired is repaired at the next start; what was forgotten is not remembered."""
+    """The next start completes the repair, and discarded data does not come back."""
     disk, entries = used_disk()
     for name in names:
         disk.flip(name, len(disk.content(name)) // 2)

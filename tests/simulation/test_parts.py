@@ -1,4 +1,4 @@
-"""The parts of the simulation by themselves: time, wires, plans and the shrinking of plans."""
+"""Unit tests of the simulation itself: time, the network, plans and shrinking."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_fast_clock_wakes_early_and_a_paused_loop_late() -> None:
     assert [when for _, when in woke] == pytest.approx([5.0, 20.0])
 
 
-def test_a_buried_loop_leaves_nothing() -> None:
+def test_a_crashed_loop_leaves_no_tasks() -> None:
     """A crash ends every task, also one that waits while it cleans up."""
     time = Timeline()
     loop, ended = loop_of(time), []
@@ -69,7 +69,7 @@ def test_a_buried_loop_leaves_nothing() -> None:
 
 
 class Ear:
-    """A process that notes what its links do."""
+    """A process that records the events of its links."""
 
     answers = True
 
@@ -77,15 +77,12 @@ class Ear:
         self.heard: list[str] = []
 
     def opened(self, peer: str) -> None:
-        """Note it."""
         self.heard.append(f"up {peer}")
 
     def closed(self, peer: str) -> None:
-        """Note it."""
         self.heard.append(f"down {peer}")
 
     def arrived(self, peer: str, frame: bytes) -> None:
-        """Note it."""
         self.heard.append(frame.decode())
 
 
@@ -102,7 +99,7 @@ def linked() -> tuple[Timeline, Network, Ear, Ear]:
 
 
 def test_a_short_cut_only_delays() -> None:
-    """What is sent while a way is cut arrives in order once it is open again, over the same link."""
+    """Data sent during a cut arrives in order afterwards, over the same link."""
     time, network, _, other = linked()
     network.cut("a", "b")
     for word in (b"one", b"two"):
@@ -129,8 +126,8 @@ def test_a_long_cut_ends_the_link_and_loses_what_was_held() -> None:
     assert one.heard == ["up b", "down b", "up b"]
 
 
-def test_the_first_words_on_a_new_link_are_not_taken_for_old_bytes() -> None:
-    """What the old link still held arrives as the new one comes up; what is said on that one is received."""
+def test_the_first_frames_on_a_new_link_are_not_mistaken_for_old_ones() -> None:
+    """The held frames of the old link arrive just as the new link comes up."""
     time, network, _, other = linked()
     for way in (("a", "b"), ("b", "a")):
         network.cut(*way)
@@ -144,7 +141,7 @@ def test_the_first_words_on_a_new_link_are_not_taken_for_old_bytes() -> None:
     assert other.heard == ["up a", "down a", "up a", "hello"]
 
 
-def test_a_dead_process_is_noticed_after_its_last_words() -> None:
+def test_a_dead_process_is_noticed_after_its_last_frames() -> None:
     """What a process sent before it died arrives, then its link is down."""
     time, network, _, other = linked()
     network.send("a", "b", b"last words", time.now)
@@ -167,8 +164,7 @@ def rounded(fault: Fault) -> Fault:
     return replace(fault, for_s=float(f"{fault.for_s:.2f}"), much=float(f"{fault.much:g}"))
 
 
-def test_a_plan_is_drawn_alike_each_time() -> None:
-    """The plan of a seed is the same, and that of another is not."""
+def test_a_plan_depends_only_on_its_seed() -> None:
     assert draw_plan(7, 3) == draw_plan(7, 3)
     assert draw_plan(7, 3) != draw_plan(8, 3)
 

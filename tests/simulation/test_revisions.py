@@ -28,7 +28,6 @@ HEAD = "seed 1\npeers 3\n"
     ],
 )
 def test_a_revision_under_faults(faults: str, stages: str) -> None:
-    """No checker objects, and the history is as expected."""
     history = World(plans.parse(HEAD + faults.replace("; ", "\n"))).run()
     replay = Replay(history)
     assert outcome.violations(history, replay) == []

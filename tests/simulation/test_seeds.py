@@ -1,7 +1,7 @@
-"""The same seeds on both levels each time, and every plan that once failed: no checker may object.
+"""Runs fixed seeds on Raft and on the ideal log, and every plan that once failed.
 
-A change is judged by what it changes, never by the luck of the day: fresh seeds have a command of their own,
-which README.md describes.
+The seeds are fixed so that only a change in the code can cause a failure. README.md describes how to run new
+ones.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def test_five_peers_on_real_raft(place: int, measured: Callable[[str], None]) ->
 @pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_three_peers_on_an_ideal_log(place: int, measured: Callable[[str], None]) -> None:
-    """The same on a log that is never wrong, where what is proposed may be late, lost or doubled."""
+    """The log is always consistent, but proposals may be delayed, lost or duplicated."""
     seeds = range(place * 8, place * 8 + 8)
     must_be_good([outcome.run(plans.draw_plan(seed, 3, "ideal")) for seed in seeds], measured)
 
@@ -64,7 +64,7 @@ def test_all_features_together(place: int, measured: Callable[[str], None]) -> N
 @pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES[:8])
 def test_groups_among_all_features(place: int, measured: Callable[[str], None]) -> None:
-    """The same with groups, inhibitions, declined ends and a dead man's switch."""
+    """The plans add groups, inhibitions, disabled recovery messages and a dead man's switch."""
     level = "raft" if place % 4 == 3 else "ideal"
     drawn = (together.draw_plan(together.GROUPED_FROM + number, 3, level) for number in range(40))
     must_be_good([outcome.run([one for one in drawn if one.shape.has_groups][place])], measured)

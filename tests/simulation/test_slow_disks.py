@@ -1,4 +1,4 @@
-"""Disks so slow that a write takes about as long as it is waited for."""
+"""Disks so slow that a write takes about as long as its timeout."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ peers 3
 
 
 def test_a_late_claim_still_delivers() -> None:
-    """It is luck whether the incident opens at all. Once it has, its alert leaves."""
+    """Whether the incident opens depends on the seed. If it does, its alert must be sent."""
     opened = 0
     for seed in (3, 5, 6):
         outcome = run(parse(PLAN.format(seed=seed)), keeps_trace=True)

@@ -12,7 +12,7 @@ from watchtower.core.model import Opinion
 
 @pytest.mark.parametrize("paused_at", [15.1, 15.6, 16.1, 16.6])
 def test_the_first_report_after_a_suspension_takes_back_old_votes(paused_at: float) -> None:
-    """Whichever of its timers is due first. The outage lasts, so that no new success replaces the vote."""
+    """This holds whichever timer is due first. The outage lasts, so that no new success replaces the vote."""
     plan = parse(f"seed 1\npeers 3\nlevel ideal\n10 fail web refuses for 30\n{paused_at} pause b for 12\n")
     with paced():
         history = IdealWorld(plan, keeps_trace=False).run()

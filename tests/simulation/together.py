@@ -173,7 +173,7 @@ def _others(draw: Draw, random: Random, lasts: float) -> list[Fault]:
 
 
 def pairs(history: History) -> list[str]:
-    """The pairs of features that were at work at the same time in a run."""
+    """The pairs of features that were active at the same time in a run."""
     spans: dict[str, list[tuple[float, float]]] = {feature: [] for feature in FEATURES}
     for feature, since, until in _spans(history):
         spans[feature].append((since, until))

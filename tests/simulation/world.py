@@ -1,8 +1,7 @@
-"""The simulated world: hosts, wires, channels and services of one cluster, and the two minutes of one run.
+"""The simulated world: hosts, network, channels and services of one cluster, and the two minutes of one run.
 
 World(plan).run() founds a cluster, lets the faults of the plan happen for a minute, heals everything, and
-gives it a minute to come to rest; what happened stands in the History it returns. Equal plans give equal
-traces. Nothing is judged here.
+gives it a minute to converge. It returns the History of the run. Equal plans give equal traces.
 """
 
 from __future__ import annotations
@@ -40,27 +39,27 @@ from watchtower.core.verdicts.quorum import is_clock_off
 from watchtower.probes.health import STEP_REMEMBERED_S
 
 RESTART_S: Final = 1.0
-"""Whoever supervises a process starts it again after this."""
+"""The supervisor restarts a process after this time."""
 POLL_S: Final = 1.0
 PART_BYTES: Final = 700
 BOOT_S: Final = 5_000.0
 WATCHED_HEALING_S: Final = 85.0
-"""With all features, so that what a receiver has wrong at the healing outlasts the promised time."""
+"""With all features, runs continue long enough for a wrong receiver to exceed the guaranteed time."""
 STEADY_S: Final = 15.0
 
 
 class SeededRandom:
-    """pysyncobj's random module: only `random` is ever asked."""
+    """A replacement for pysyncobj's random module, of which it calls only `random`."""
 
     def __init__(self, random: Random) -> None:
         self.random = random.random
 
 
 class World:
-    """One run of one plan: `faults_s` of faults, `healing_s` to come to rest.
+    """One run of one plan: `faults_s` of faults, `healing_s` to converge.
 
-    `calm_s` after the healing one service fails in perfect calm for `calm_lasts_s`, to see that it is found
-    and notified in time.
+    `calm_s` after the healing one service fails for `calm_lasts_s`, to check that it is detected and notified
+    in time.
     """
 
     faults_s = FAULTS_S
@@ -107,11 +106,10 @@ class World:
 
     @property
     def true_wall(self) -> float:
-        """What a right clock shows."""
+        """The correct wall-clock time."""
         return WALL_S + self.time.now
 
     def run(self) -> History:
-        """All of it."""
         adapter.use(now_s=Running.now_s, dice=SeededRandom(self._random("pysyncobj")))
         watch = _Watch(self.history)
         move = incidents.move
@@ -154,7 +152,7 @@ class World:
             self.time.after(SEND_EVERY_S, self.prometheus.send)
 
     def _heal(self) -> None:
-        """Faults end; whether what was failing fails on is the seed's choice."""
+        """End all faults. The seed determines whether failing services recover."""
         self.history.note("HEAL")
         self.history.healed_at = self.time.now
         self.injector.heal()
@@ -164,7 +162,7 @@ class World:
                 self.targets.become(service, "well")
 
     def _fail_in_calm(self) -> None:
-        """One service that is well fails for a while, with nothing else wrong."""
+        """One service that is healthy fails for a while, with nothing else wrong."""
         well = [name for name in ("web", "db") if self.targets.true(name) == "well"]
         newest = self.newest()
         well = [name for name in well if newest and not newest.state.open_incident(name)]
@@ -194,7 +192,7 @@ class World:
 
     @property
     def living(self) -> list[Process]:
-        """All processes there are."""
+        """All running processes."""
         return [host.process for host in self.hosts.values() if host.process is not None]
 
     def newest(self) -> Process | None:
@@ -216,7 +214,7 @@ class World:
         return newest.name if newest is not None else ""
 
     def sender(self) -> str:
-        """Whoever is sending something just now."""
+        """Whoever is sending something now."""
         for process in self.living:
             for item in process.state.notifications.values():
                 if item.stage is Stage.CLAIMED and item.owner == process.name:
@@ -240,7 +238,7 @@ class World:
         return self.network.is_cut(me, other) or self.network.is_cut(other, me)
 
     def has_reference(self, name: str) -> bool:
-        """Whether a probe of this peer at its reference succeeds; of another peer, a refusal is enough."""
+        """Whether this peer's reference probe succeeds. If it targets a peer, a refused connection counts."""
         if self.plan.shape.reference == "peers" and all(
             self._is_unreachable(name, other) for other in self.peers if other != name
         ):
@@ -251,7 +249,7 @@ class World:
         """Whether there is a link."""
         return self.network.is_open(me, other)
 
-    # ---- what goes on all the time
+    # ---- periodic tasks
 
     def _ping(self) -> None:
         """The nightly job calls a peer, and another one when the first does not answer."""
@@ -274,7 +272,7 @@ class World:
             process.refused_pings.keep(ping)
 
     def _sample(self) -> None:
-        """Sizes and outages, once a second; and who has got its memory back."""
+        """Once a second, record sizes, outages, and which peers have been refilled."""
         self.time.after(POLL_S, self._sample)
         history = self.history
         has_majority = any(process.cluster.status().has_quorum for process in self.living)
@@ -351,7 +349,7 @@ class World:
         return self._down
 
     def _unended(self, service: str) -> Outage:
-        """Who could notify users that a service is up again: enough of those that may judge it see it."""
+        """The peers that could send a service's recovery, if enough eligible peers see it."""
         newest = self.newest()
         incident = newest.state.open_incident(service) if newest else None
         evidence = incident.evidence if incident else ()
@@ -362,7 +360,7 @@ class World:
         return outage if is_enough else replace(outage, notifiers=())
 
     def _watchers(self) -> list[Process]:
-        """Who sees what is watched, and may judge it. A slow peer among fast ones is as good as away."""
+        """The peers that can probe the services and vote. A slow peer among fast ones counts as absent."""
         slow = set(filter(self._is_slow, self.peers))
         is_minority = 2 * sum(process.name not in slow for process in self.living) > len(self.peers)
         return [
@@ -381,7 +379,7 @@ class World:
         return is_narrow or self.hosts[name].slow_s > LAN.raft_min_s
 
     def _outage(self, service: str) -> Outage:
-        """What is known of a service that fails just now, and could be done about it."""
+        """What is known of a service that fails now, and could be done about it."""
         watchers = self._watchers()
         notifiers = tuple(
             process.name for process in watchers if self._reaches(process, configuration.listeners(service))
@@ -406,7 +404,7 @@ class World:
         )
 
     def _reaches(self, process: Process, channels: Iterable[str]) -> bool:
-        """Whether one of these channels takes what this peer sends."""
+        """Whether one of these channels accepts messages from this peer."""
         return any(self.channels[name].mode_for(process.name) == "accepts" for name in channels)
 
     def _finish(self) -> None:
@@ -447,7 +445,7 @@ class _Watch(logging.Handler):
         """Keep exceptions; the rest only shows in the trace."""
         error = record.exc_info[1] if record.exc_info else None
         if record.name.startswith("pysyncobj"):
-            # It knows that it does what a replica must not do, says so once, and goes on.
+            # pysyncobj logs a problem and continues, so anything that it logs fails the run.
             self._history.problem(record.getMessage())
         elif error is not None and not isinstance(error, SimCrash):
             self._history.problem(f"{record.getMessage()} {type(error).__name__}: {error}")
@@ -456,7 +454,7 @@ class _Watch(logging.Handler):
             self._history.trace.append(f"           log: {record.getMessage()}")
 
     def end(self) -> None:
-        """Listen no more."""
+        """Stop capturing the log."""
         for logger, level, propagate in self._before:
             logger.removeHandler(self)
             logger.setLevel(level)

@@ -9,7 +9,7 @@ import socket
 from ipaddress import ip_address
 
 OWN_ADDRESSES: set[str] = set()
-"""Those of the network namespaces that exist now."""
+"""The addresses of the network namespaces that currently exist."""
 REFUSED: list[str] = []
 
 _SENDS = ("socket.connect", "socket.sendto", "socket.sendmsg")

@@ -1,8 +1,8 @@
 """Ports that belong to one test, also while nothing listens on them.
 
-A port found by binding to 0 is anybody's again once the socket is closed: before its server has started,
-while that is killed, or when it is meant to refuse. So these lie below the range from which the kernel
-chooses (32768 and up by default), and all test processes take them in turn from one counter.
+A port found by binding to 0 can be reused by anyone once the socket is closed: before its server has started,
+while the server is down, or when it is meant to refuse. These ports are therefore below the range from which
+the kernel chooses (32768 and up by default), and all test processes take them in turn from one counter.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def free_port() -> int:
 
 
 def free_ports(count: int) -> list[int]:
-    """That many of `free_port`."""
+    """Several ports from `free_port`."""
     return [free_port() for _ in range(count)]
 
 

@@ -155,7 +155,7 @@ class Walk:
         self.book.report(peer, row.votes | votes, at_wall=self.now.wall, config_hash=file)
 
     def vote(self) -> None:
-        """Some peers change their minds about some services."""
+        """Some peers change their votes on some services."""
         random = self.random
         opinion = random.choice((Opinion.DOWN, Opinion.DOWN, *Opinion, None, None))
         vote = opinion and Vote(opinion=opinion, since_wall=self.now.wall, suspect=random.random() < 0.2)
@@ -198,7 +198,7 @@ class Walk:
         self.book.do("a", c.AddSwap(swap=swap, at_wall=wall))
 
     def fault(self) -> None:
-        """Other peers and channels fail than before; perhaps the clock is set, or the file reloaded."""
+        """Change which peers and channels fail. Sometimes also set the clock or reload the file."""
         random = self.random
         self.silent = random.sample("bc", random.choice((0, 0, 0, 1, 2)))
         self.other_file = random.sample("bc", random.choice((0, 0, 0, 1)))
@@ -228,7 +228,7 @@ def _without_safety_net(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("first", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (4, 8, 12))])
 def test_each_pass_equals_the_full_one(first: int) -> None:
-    """Verdicts, commands and their order; so no reminder or escalation is even one pass late."""
+    """Statuses, commands and their order are equal, so no reminder or escalation is even one pass late."""
     proposed: set[type] = set()
     for seed in range(first, first + 4):
         walk = Walk(seed)

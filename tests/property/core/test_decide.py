@@ -1,7 +1,7 @@
-"""Decide as a reconcile loop: whatever state the log has led to, its passes come to rest.
+"""`decide` as a reconciliation loop: its passes converge from any state that the log can produce.
 
-A pass whose commands were applied is not proposed again at the same instant, nothing it proposes is
-refused for ever, and every entry it makes fits into the log.
+Applied commands are not proposed again at the same instant, no command is refused forever, and every entry
+fits into the log.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ heard_sets = st.sets(st.sampled_from(("b", "c"))).map(lambda some: ("a", *sorted
 
 
 @given(plans, heard_sets)
-def test_passes_come_to_rest(plan: list[Deed], reporting: tuple[str, ...]) -> None:
+def test_passes_converge(plan: list[Deed], reporting: tuple[str, ...]) -> None:
     book = lived(plan)
     early = view(boot=BOOT - 10, reporting=reporting)
     held_verdicts = evaluate.observe(book.state, CONFIG, early, instant(BOOT - 10))
@@ -84,8 +84,8 @@ def test_passes_come_to_rest(plan: list[Deed], reporting: tuple[str, ...]) -> No
 
 
 @given(plans, heard_sets)
-def test_a_pass_is_a_function(plan: list[Deed], reporting: tuple[str, ...]) -> None:
-    """Equal facts give equal commands, also when the rows of the ledger stand in another order."""
+def test_a_pass_is_deterministic(plan: list[Deed], reporting: tuple[str, ...]) -> None:
+    """Equal facts give equal commands, also when the rows of the ledger are in another order."""
     book = lived(plan)
     peer_view = view(boot=BOOT, reporting=reporting)
     turned = State(
@@ -99,7 +99,7 @@ def test_a_pass_is_a_function(plan: list[Deed], reporting: tuple[str, ...]) -> N
 
 
 @given(plans)
-def test_at_rest_nothing_is_without_a_living_sender(plan: list[Deed]) -> None:
+def test_after_convergence_every_notification_has_a_live_sender(plan: list[Deed]) -> None:
     book = lived(plan)
     peer_view = view(boot=BOOT, reporting=("a",))
     for _ in range(ROUNDS_MAX):
@@ -108,6 +108,6 @@ def test_at_rest_nothing_is_without_a_living_sender(plan: list[Deed]) -> None:
             book.do("a", command)
     in_force = book.state.config.hash == CONFIG.config_hash
     items = book.state.notifications.values()
-    # A test is to show that this very peer can send.
+    # A test message stays with its peer, because it must show that this peer can send.
     waiting = [one for one in items if not one.stage.finished and one.kind is not NoticeKind.TEST]
     assert not in_force or all(item.sender == "a" for item in waiting)

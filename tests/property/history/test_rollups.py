@@ -41,10 +41,10 @@ probes = st.tuples(opinions, latencies)
 
 
 @given(st.integers(0, TICKS_MAX), opinions, kinds, latencies)
-def test_a_sample_comes_back_from_four_bytes(
+def test_a_sample_round_trips_through_four_bytes(
     offset: int, opinion: Opinion, kind: ResultKind, ms: float
 ) -> None:
-    """Time to the tick, opinion and kind exactly, latency within 0.13 %."""
+    """The time is exact to the tick, the opinion and kind are exact, and the latency is within 0.13 %."""
     data = pack(offset, opinion, kind, ms)
     (back,) = unpack(ticks(START), data)
     assert len(data) == SAMPLE_BYTES
@@ -54,7 +54,7 @@ def test_a_sample_comes_back_from_four_bytes(
 
 @given(st.floats(allow_nan=True, allow_infinity=True), st.text(max_size=5))
 def test_any_latency_and_any_kind_can_be_packed(ms: float, kind: str) -> None:
-    """A latency that cannot be and a kind of a later release do no harm."""
+    """An impossible latency and a kind from a later release do no harm."""
     (back,) = unpack(0, pack(0, Opinion.UP, kind, ms))
     assert 0 <= back.latency_ms <= 1_000_001
     assert back.kind == (kind if kind in set(KINDS) else OTHER)
@@ -67,14 +67,13 @@ def test_every_kind_has_a_code() -> None:
 
 
 @given(st.binary(max_size=40))
-def test_what_is_no_chunk_is_read_without_harm(data: bytes) -> None:
-    """Bytes from a damaged row are samples that mean nothing, and no error."""
+def test_a_damaged_chunk_is_read_without_an_error(data: bytes) -> None:
     assert len(list(unpack(0, data))) == len(data) // SAMPLE_BYTES
     assert all(0 <= bucket <= 255 for bucket in decode(data))
 
 
 @given(st.dictionaries(st.integers(0, 255), st.integers(1, 2**40), max_size=60))
-def test_a_histogram_comes_back(histogram: dict[int, int]) -> None:
+def test_a_histogram_round_trips(histogram: dict[int, int]) -> None:
     assert decode(encode(histogram)) == histogram
 
 
@@ -87,7 +86,7 @@ def _rolled(seen: list[tuple[Opinion, float]]) -> Rollup:
 
 @given(st.lists(st.lists(probes, max_size=30), max_size=6))
 def test_parts_merge_to_the_whole(parts: list[list[tuple[Opinion, float]]]) -> None:
-    """Hours from five minutes, days from hours: the same as counting every probe."""
+    """Merging five-minute rollups into hours, and hours into days, equals counting every probe."""
     assert merged(map(_rolled, parts)) == _rolled([probe for part in parts for probe in part])
 
 
@@ -126,7 +125,7 @@ def _series(steps: list[tuple[float, Opinion]]) -> list[tuple[float, Opinion]]:
 
 
 def _stood(seen: list[tuple[float, Opinion]], end: float, opinion_wanted: Opinion, around: int) -> float:
-    """Brute force: how long probes of an opinion stand within five minutes, at most HOLD_S each."""
+    """The time that probes with this opinion cover within five minutes, at most HOLD_S each."""
     total = 0.0
     for (at, opinion), (until, _) in pairwise([*seen, (end, Opinion.UP)]):
         if opinion is opinion_wanted:
@@ -136,10 +135,8 @@ def _stood(seen: list[tuple[float, Opinion]], end: float, opinion_wanted: Opinio
 
 
 @given(st.lists(st.tuples(gaps_s, opinions), min_size=1, max_size=80), st.booleans())
-def test_five_minutes_are_what_the_probes_in_them_come_to(
-    steps: list[tuple[float, Opinion]], advances: bool
-) -> None:
-    """Counts by probe, time by what each probe stands for, with and without the thread closing on time."""
+def test_a_five_minute_rollup_sums_its_probes(steps: list[tuple[float, Opinion]], advances: bool) -> None:
+    """Counts and times are right whether or not the thread closes the rollup on time."""
     seen = _series(steps)
     tally = Tally(7, hold_s=HOLD_S, chunk_s=450)
     closed: list[Bucket] = []
@@ -180,7 +177,7 @@ def test_whatever_the_clock_does_no_sample_is_lost(steps: list[tuple[float, Opin
 
 
 def test_time_counts_again_when_a_clock_comes_back_from_far_ahead() -> None:
-    """A year too far for one probe: afterwards the probes stand for time as before."""
+    """The clock is a year ahead for one probe."""
     tally = Tally(7, hold_s=HOLD_S, chunk_s=450)
     closed = tally.add(START + 366 * 86_400, Opinion.UP, ResultKind.OK, 5.0)[1]
     for step in range(10):
@@ -189,7 +186,7 @@ def test_time_counts_again_when_a_clock_comes_back_from_far_ahead() -> None:
     assert sum(bucket.rollup.up_ms for bucket in closed if bucket.start < START + 300) == 90_000
 
 
-def test_time_that_was_lived_twice_is_no_more_than_there_was() -> None:
+def test_repeated_time_is_not_counted_twice() -> None:
     """Shares stay, seconds are scaled down to the window."""
     shown = figures(Rollup(up_ms=5_400_000, down_ms=1_800_000), START, START + 3_600)
     assert (shown.up_s, shown.down_s, shown.unwatched_s) == (2_700, 900, 0)

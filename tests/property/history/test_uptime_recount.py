@@ -58,7 +58,7 @@ class Peer:
 
 
 def exchange(peers: list[Peer]) -> None:
-    """Everybody asks everybody, in two steps."""
+    """Every peer pulls from every other, in two steps."""
     for one, other in 2 * list(permutations(peers, 2)):
         other.recorder.flush()
         one.pull(other, 7)

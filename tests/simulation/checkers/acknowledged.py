@@ -1,4 +1,4 @@
-"""No acknowledged write is lost: whatever was answered stands in the one log, and every peer ends with it."""
+"""No acknowledged write is lost: it is in the log, and every peer has it at the end."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from simulation.replay import Replay
 from watchtower.core.commands import decode
 
 ON_THE_WAY_S: Final = 3.0
-"""What was written so shortly before the end may not have reached everybody."""
+"""Entries written this close to the end may not have reached every peer."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Agreement: the same entry with the same effect at each place of the log, in every process of every peer."""
+"""Agreement: every process applies the same entry, with the same effect, at each index of the log."""
 
 from __future__ import annotations
 

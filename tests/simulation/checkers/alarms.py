@@ -1,8 +1,7 @@
-"""No false alarm: nothing opens unless enough peers saw it fail, in the ledger's votes and in truth.
+"""No false alarms: an incident opens only if enough peers really saw the service fail and voted so.
 
-In truth: when the service was well all the time, and fewer than a majority of the peers were misled about
-it, over as long as a vote may be old, then no incident of it may open. In the calm after the healing
-nothing opens at all but what the run itself breaks there.
+No incident may open if, for the maximum age of a vote, the service was healthy and fewer than a majority of
+the peers saw it fail. After the healing, only the deliberate final outage may open one.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ from watchtower.probes.health import STEP_REMEMBERED_S
 OLD_VOTE_S: Final = 22.0
 CALM_AFTER_S: Final = 20.0
 OF_RUNS: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
-"""What an experiment has left undone is alerted when its time is up."""
+"""An experiment that was not restored is alerted after its deadline."""
 HOST_TROUBLES: Final = ("slow lookups", "slow disk", "size limit")
 UNHEALTHY_S: Final = 10.0
 """A lasting outage may be detected this long after a peer trusts its clock again."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every opening, and every end, that the votes or the truth do not bear out."""
+    """Every opening or closing of an incident that the votes or the actual events do not justify."""
     services = {service for _, service, _ in history.truth if service != "nightly"}
     for opened in replay.opened.values():
         if opened.service in services:
@@ -56,7 +55,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         ):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, in perfect calm"
     for closed in replay.closed.values():
-        # Nobody votes on what the file has made a heartbeat.
+        # Peers do not vote on a service that has become a heartbeat.
         if closed.service in services and closed.service != history.shape.heartbeat:
             yield from _too_soon(closed)
         yield from _dead_peer_recovers(history, replay.opened[closed.number], closed)
@@ -84,7 +83,7 @@ def _late_reminders(history: History) -> Iterator[str]:
 
 
 def _was_away(history: History, opened: Opened) -> bool:
-    """Whether its peer has just hung, or it or all others were cut off: they have truly not reached it."""
+    """Whether the peer really was unreachable, because it hung or because it or all others were cut off."""
     if any(0 <= opened.at - one.until < UNHEALTHY_S for one in history.of("paused", opened.by)):
         return True
     peers = {one.peer for one in history.processes.values()}
@@ -97,7 +96,7 @@ def _was_away(history: History, opened: Opened) -> bool:
 
 
 def _distrusts_itself(history: History, opened: Opened) -> bool:
-    """Whether its peer's wall clock has just jumped, or its probes or its host have failed: it may say so."""
+    """Whether the peer has reason to be unhealthy: a clock jump, or a failure of its probes or its host."""
     misled = (ended for peer, _, began, ended in history.misled if peer == opened.by and began < opened.at)
     if any(opened.at < ended + UNHEALTHY_S for ended in misled):
         return True
@@ -122,7 +121,7 @@ def _unjustified(opened: Opened) -> Iterator[str]:
 
 
 def _too_soon(closed: Closed) -> Iterator[str]:
-    # What fewer than a majority opened, as many may end when nobody sees it fail any more.
+    # If a minority opened the incident, as many peers may close it once none sees the failure.
     is_failing = closed.votes[Opinion.DOWN] + closed.votes[Opinion.DEGRADED] > 0
     needed = closed.majority if is_failing else min(closed.majority, closed.opened_by)
     if closed.votes[Opinion.UP] < needed and closed.reason != "no longer configured":

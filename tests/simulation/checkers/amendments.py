@@ -1,4 +1,4 @@
-"""A bot's first message turns green at its end and not before; an acknowledgement is in its thread once."""
+"""A bot's message turns green at the recovery and not before. Its thread shows an acknowledgement once."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from simulation.replay import Replay
 from watchtower.core.model import Notification, Stage
 
 WITHIN_S: Final = 45.0
-"""Backoff, and a queue of others."""
+"""This allows for backoff and for other queued edits."""
 APART_S: Final = 1.2
 """Slack's 50 edits a minute."""
 
@@ -31,7 +31,8 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         begun |= places
         sent_at = max(one.at for one in replay.settles if one.id == item.id)
         is_due = max(_ended_at(item, replay), sent_at, history.healed_at) + WITHIN_S < history.ended_at
-        # A lasting refusal is not tried again, and a wrong clock makes a starting peer take it for old.
+        # A permanent rejection is not retried, and a peer that starts with a wrong clock considers the edit
+        # outdated.
         if not is_due or history.of("forbids", item.channel) or history.clock_set_at:
             continue
         if item.id not in edited:

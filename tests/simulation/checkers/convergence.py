@@ -1,4 +1,4 @@
-"""A minute after the last fault all is at rest: one leader, equal states, nothing unfinished, no untruth."""
+"""A minute after the last fault there is one leader, states are equal and correct, and nothing is pending."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
 from watchtower.probes.health import STEP_REMEMBERED_S
 
 SETTLED_S: Final = 8.0
-"""What was written so shortly before the end may still be on its way."""
+"""Entries written this close to the end may still be in flight."""
 APPLIED_S: Final = 2.0
-"""Every peer has applied an entry so long after the first."""
+"""Every peer has applied an entry this long after the first peer did."""
 CRASHES: Final = "keeps crashing"
 BEHIND: Final = "does not run revision"
 LEVELS: Final = {"well": (None,), "refuses": (Level.DOWN,), "hangs": (Level.DOWN,), "slow": (Level.DEGRADED,)}
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Everything that is not as it should be in a cluster in which nothing is wrong."""
+    """Every difference from the expected state of a healthy cluster."""
     yield from _apart(history)
     state = max(history.finals.values(), key=lambda one: one.entries, default=None)
     if state is None:

@@ -1,4 +1,4 @@
-"""Nothing that no fault explains: exceptions in the product, and processes that ended by themselves."""
+"""The product raises no exceptions, and no process exits without a fault that explains it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ BY_THE_DISK: Final = ("No space left", "cannot be used")
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every problem noted while the run went on, and every end that nobody asked for."""
+    """Every problem recorded during the run, and every unexpected exit."""
     yield from history.problems
     for process in history.processes.values():
         if not any(phrase in process.how for phrase in (*ON_PURPOSE, *BY_THE_DISK)):

@@ -1,4 +1,4 @@
-"""Detection in time: what fails in calm is found within the bound that `watchtower check` prints."""
+"""Without other faults, an outage is detected within the time that `watchtower check` prints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CLAIM_S: Final = 60.0
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """The service that failed in the calm at the end, when it was found or notified too late."""
+    """Report the outage after the healing if it was detected or notified too late."""
     if not history.calm_service:
         return
     members = replay.state.members
@@ -48,7 +48,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _is_claimed(history: History, replay: Replay, channel: str) -> bool:
-    """Whether a sender has died with a message about the service, whose claim lasts into the calm."""
+    """Whether a sender has died with a message about the service, whose claim lasts into the final outage."""
     lane = {
         id_
         for id_, one in replay.items.items()

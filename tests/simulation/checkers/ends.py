@@ -1,7 +1,7 @@
-"""No outage outlives itself: what is well again is said to be so in time, as soon as enough peers can see it.
+"""A recovery is notified in time once enough peers can see it.
 
-Without a resolution, users take the next outage of a service for the old one. Counted are
-the seconds with a majority; silence.py checks what is sent without one.
+Without a resolution, users mistake the next outage of a service for the old one. Only seconds with a majority
+count; silence.py checks what is sent without one.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from simulation.history import History
 from simulation.replay import Replay
 
 ALLOWED_S: Final = 60
-"""A service that was well and failed again in this time may have been down all the time."""
+"""A service that was healthy and failed again in this time may have been down all the time."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:

@@ -1,6 +1,6 @@
-"""Groups wait and stay apart, what is inhibited or declined is not sent, and a dead man's switch is fed.
+"""Groups wait and stay separate, inhibited or disabled messages are not sent, and switches are fed.
 
-That nothing is lost or late on the way is judged by pages.py and mentions.py, as for any alert.
+A switch is a dead man's switch. pages.py and mentions.py check for lost and late messages.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from simulation.receivers import Delivery, Word, read
 from simulation.replay import Replay
 
 COMMIT_S: Final = 2.0
-"""A wait begins when the alerter decides, which is up to so long before the entry is applied."""
+"""A wait begins when the alerter decides, which is up to this long before the entry is applied."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every message that breaks one of these rules, and every time that the switch goes off in vain."""
+    """Every message that breaks one of these rules, and every false alarm of the switch."""
     if not history.shape.has_groups:
         return
     for one in history.deliveries:
@@ -100,7 +100,7 @@ def _untrue(history: History) -> Iterator[str]:
 
 
 def _unfed(history: History) -> Iterator[str]:
-    """Counted are the seconds in which Prometheus sends, the switch accepts and a peer could feed it."""
+    """Count only seconds in which Prometheus sends, the switch accepts and a peer could feed it."""
     fed, unfed_s = [one.at for one in history.deliveries if one.channel == SWITCH], 0
     for second in history.seconds:
         if WATCHDOG not in second.down or any(second.at - 1 < at <= second.at for at in fed):

@@ -1,4 +1,4 @@
-"""Every outage is mentioned at least once, however short, and nothing that lasts is called recovered.
+"""Every outage is mentioned at least once, however short, and no ongoing one is called recovered.
 
 An outage counts if a majority confirmed it, or if the peer that reported the loss of the majority watched it.
 """
@@ -30,7 +30,7 @@ LOSS_S: Final = 10
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every outage that no message names, and every false word."""
+    """Every outage that no message names, and every false statement."""
     words = [
         (one, name, word) for one in history.deliveries if not one.closes for name, word in read(one).items()
     ]
@@ -57,7 +57,7 @@ def _confirmed(replay: Replay, promises: dict[str, Promise]) -> Iterator[tuple[P
 
 
 def _watched(history: History, promises: dict[str, Promise]) -> Iterator[tuple[Promise, float, float]]:
-    """Outages that began and ended without a majority, before a peer that said so and is not lost later."""
+    """Outages entirely without a majority, seen by a peer that reported the loss and kept its data."""
     for notice in history.deliveries:
         process = history.processes[notice.process]
         if "MONITORING IS BLIND" not in notice.subject or _is_lost(history, process.peer, notice.at):
@@ -99,7 +99,7 @@ def _may_be_muted(history: History, promise: Promise, since: float, until: float
 
 
 def _may_wait(history: History, promise: Promise) -> bool:
-    """A channel with a fallback is tried again five minutes after it has refused for good."""
+    """A channel with a fallback is tried again five minutes after it has refused permanently."""
     return any(one in configuration.FALLBACKS and history.of("forbids", one) for one in promise.channels)
 
 
@@ -112,7 +112,7 @@ def _never_recovered(history: History, name: str, at: float) -> bool:
 
 
 def _knows_the_time(history: History, at: float) -> bool:
-    """Not guaranteed: the ends of Prometheus' alerts, while a wrong clock is not outvoted."""
+    """Not guaranteed: the end times of Prometheus' alerts, while a wrong clock is not outvoted."""
     peers = {one.peer for one in history.processes.values()}
     spells = [(peer, one) for peer in peers for one in history.of("clock", peer)]
     spells = [(peer, one) for peer, one in spells if one.since <= at <= one.until + EARLY_S]

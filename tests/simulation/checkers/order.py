@@ -12,7 +12,7 @@ from watchtower.core.model import NoticeKind
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every message that arrives after a younger one of its lane."""
+    """Every message that arrives after a newer one in its lane."""
     youngest: dict[tuple[str, str], Item] = {}
     for receipt in history.receipts:
         for item in _latest_parts(receipt, replay):

@@ -1,9 +1,9 @@
-"""Every outage is notified in time: no service is down while nobody knows, and the product names no reason.
+"""Every outage is notified in time, unless the product states a reason for muting it.
 
-In true time and over the whole run, also without a majority. An outage has to be found before anybody can be
-notified, so each is granted the time that `watchtower check` prints. What is left adds up over short outages,
-until users learn of the service; once they know that its channel takes nothing, only a long one counts. Where
-nobody can be notified, every status endpoint must show it.
+This applies to the whole run, with or without a majority. Each outage is allowed the detection time that
+`watchtower check` prints. The remaining time accumulates over short outages until users are notified of the
+service. Once they know that its channel is failing, only a long outage counts. If nobody can be notified,
+every status endpoint must show that.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFI
 from watchtower.core.verdicts.evaluate import CONFIG_DIFFERS_ALERT_AFTER_S
 
 ALLOWED_S: Final = {Severity.CRITICAL: 60.0, Severity.WARNING: 300.0, Severity.INFO: 300.0}
-"""docs/guarantees.md: what is critical is delivered within a minute, the rest within five."""
+"""docs/guarantees.md: critical alerts are delivered within a minute, the rest within five."""
 TRIES: Final = 2
-"""That nobody can be notified is known once a channel, and then its fallback, took nothing for so long."""
+"""Peers know that nobody can be notified once a channel and then its fallback have failed this long."""
 POLL_S: Final = 1.0
 
 
@@ -48,7 +48,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _found_s(name: str, services: dict[str, Service]) -> float:
-    """How long it may take until the product knows."""
+    """The maximum detection time."""
     if name == CLUSTER_SUBJECT:
         return configuration.WITHOUT_QUORUM_AFTER_S
     if name.startswith(PEER_PREFIX):

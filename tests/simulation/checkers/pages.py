@@ -1,7 +1,8 @@
-"""What the receivers hold agrees with what is broken, within the promised time.
+"""The receivers reflect the actual outages within the guaranteed time.
 
-What is down, routed and not muted has an open page, or DOWN as its last word. What is well has neither, and
-no page outlasts the services that it names. Counted are the seconds in which a peer could have put it right.
+A service that is down, routed and not muted has an open page, or DOWN as its last message. A healthy service
+has neither, and no page outlasts the outages that it names. Only seconds in which a peer could have corrected
+the receiver count.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from simulation.receivers import OWN, Delivery, Pager, Reader, Word, read
 from simulation.replay import Replay
 
 PROMISED_S: Final = 60
-"""docs/guarantees.md: what is critical is delivered within a minute, whatever is in the way."""
+"""docs/guarantees.md: critical alerts are delivered within a minute, despite faults."""
 UNHINDERED_S: Final = 15
-"""The same while no peer and no channel has had a fault, however slow the pager and however much recovers."""
+"""The limit while no peer or channel has had a fault, even with a slow pager and many recoveries."""
 HANDOVER_S: Final = configuration.WITHOUT_QUORUM_AFTER_S + 15
-"""More without a majority: until its loss counts, and a peer has announced that it sends."""
+"""Extra time without a majority, until the loss is confirmed and a peer has become the sender."""
 UNCONFIRMED_BURST: Final = 3
-"""After so many alerts without a majority, a channel gets one a minute."""
+"""After this many alerts without a majority, a channel gets one a minute."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -39,7 +40,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 class _Ends:
-    """All receivers, and for how long each thing that they hold or lack has been wrong."""
+    """All receivers, and how long each has shown a wrong status."""
 
     def __init__(self, history: History, replay: Replay) -> None:
         self._history = history
@@ -68,7 +69,7 @@ class _Ends:
         self._unconfirmed[delivery.channel] += is_alert and not delivery.is_confirmed
 
     def compare(self, second: Second) -> Iterator[str]:
-        """Count this second for all that is wrong in it."""
+        """Add this second to every current mismatch."""
         before, self._wrong = self._wrong, {}
         for what, counts, more_s in (*self._lacking(second), *self._stale(second)):
             counted, allowances = before.get(what, (0, frozenset()))
@@ -109,7 +110,7 @@ class _Ends:
         return any(spell.since <= second.at <= spell.until for spell in spells)
 
     def _stale(self, second: Second) -> Iterator[tuple[str, bool, tuple[float, ...]]]:
-        """Pages and last words that say DOWN of what is well."""
+        """Pages and last messages that show a healthy service as DOWN."""
         found_s = max(promise.found_s for promise in self._promises if not promise.is_step)
         # Each page takes a request to close.
         found_s += self._history.peaks["seconds for a request"] * len(NODES)
@@ -117,7 +118,7 @@ class _Ends:
         for channel, receiver in self._receivers.items():
             for named, by in receiver.claims():
                 if channel == SWITCH or (channel == NO_ENDS and named.issubset(PODS)):
-                    continue  # it declines these ends
+                    continue  # the channel has disabled these recoveries
                 if named & second.failing or (OWN in named and self._may_be_troubled(second)):
                     continue
                 if self._is_unreturned(by, second.at) or self._may_wait(channel, named):
@@ -129,7 +130,7 @@ class _Ends:
                 yield what, counts, (found_s + held_s,)
 
     def _may_be_troubled(self, second: Second) -> bool:
-        """Whether a peer, a channel or an experiment may still be in trouble. convergence.py judges that."""
+        """Whether a peer, a channel or an experiment may still be in trouble. convergence.py checks that."""
         incidents = self._replay.state.incidents.values()
         watched = {promise.service for promise in self._promises}
         own = (one for one in incidents if not one.alert and one.service not in watched)
@@ -138,7 +139,7 @@ class _Ends:
         )
 
     def _is_known(self, named: frozenset[str], by: Delivery, at: float) -> bool:
-        """Not guaranteed: the end of what only peers that are now away have seen, or heard of."""
+        """Not guaranteed: the recovery from an outage that only currently absent peers know of."""
         history = self._history
         running, then = history.running(at), history.running(by.at)
         if not by.is_confirmed:

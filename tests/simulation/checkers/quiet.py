@@ -1,7 +1,7 @@
-"""What is muted is not paged, and what is acknowledged is not escalated.
+"""Muted incidents are not paged, and acknowledged ones are not escalated.
 
-Judged is the first attempt at a message, by a sender that knew: without a majority a peer has only its last
-ledger, and what may have been delivered is repeated whole.
+Only the first attempt at a message is checked, and only if its sender could know. A peer without a majority
+has only its last ledger, and a message that may have been delivered is repeated unchanged.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from simulation.replay import Replay
 from watchtower.core import commands as c
 
 KNOWN_S: Final = 3.0
-"""So long it may take until a silence or an acknowledgement stops what is under way."""
+"""A silence or an acknowledgement may take this long to stop messages in progress."""
 CAUSE_KNOWN_S: Final = 20.0
-"""So long a cause may have failed before the peers know."""
+"""The peers may take this long to detect that a cause has failed."""
 CLOCKS_KNOWN_S: Final = 20.0
-"""After so long with all peers, a process knows that its clock is wrong."""
+"""After this long in contact with all peers, a process knows that its clock is wrong."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -57,7 +57,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
-    """Whether it is a plain alert to a channel whose last word is a recovery in the midst of the outage."""
+    """Whether it is a plain alert to a channel whose last message is a recovery during the outage."""
     earlier = (one for one in history.deliveries if one.channel == delivery.channel and one.at < delivery.at)
     last = max((one for one in earlier if name in read(one)), key=lambda one: one.at, default=None)
     is_false = (
@@ -80,7 +80,7 @@ def _began_with_wrong_time(history: History, delivery: Delivery) -> bool:
 
 
 def _is_last_resort(history: History, delivery: Delivery) -> bool:
-    """Without a majority, any channel gets what the first one has not taken."""
+    """Without a majority, any channel may get a message that the first one did not accept."""
     recent = (one for one in history.seconds if delivery.at - 120 < one.at < delivery.at + 1)
     return any(configuration.FIRST_CHANNEL not in one.accepting for one in recent)
 
@@ -138,7 +138,7 @@ def _covered(
     since = min(began, delivery.posted_at - CAUSE_KNOWN_S)
     if not cause or not began or not _lasts(history, cause, since + 1, delivery.at):
         return ""
-    # What is unknown explains nothing: peers that restart or distrust themselves have not seen the cause.
+    # A cause with unknown status mutes nothing, and restarting or unhealthy peers have not seen it fail.
     if any(not one.is_steady for one in history.seconds if since < one.at < delivery.at):
         return ""
     if _is_muted(history, known, cause, delivery):

@@ -1,8 +1,8 @@
-"""Repeats: a message arrives twice only in the named window, says so, and never on a searchable channel.
+"""A message is repeated only in the documented window, with a mark, and never on a searchable channel.
 
-The window: after the channel had taken it and before that was in the log, its sender crashed, was paused, was
-cut off, had no disk, or lost the answer. What a channel was notified without a majority, the ledger does not
-begin anew.
+The window lies between the delivery and its commit: the sender crashed, was paused or cut off, lost its disk,
+or lost the response. The ledger does not announce an outage as new if the channel was notified of it without
+a majority.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk", "size limit"
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every repeat that nothing excuses, and every one that does not say what it is."""
+    """Every repeat that is outside the window or is not marked."""
     before: dict[tuple[str, str], Receipt] = {}
     for receipt in history.receipts:
         if receipt.delivery_id not in replay.items:
@@ -39,11 +39,11 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
-    """Outages that the ledger announced again after they were notified without a quorum."""
+    """Outages that the ledger announced again after they were notified without a majority."""
     notified: dict[tuple[str, str], Receipt] = {}
     sent: set[str] = set()
     for receipt in history.receipts:
-        # A repeat is judged above, and one of what may have arrived says so.
+        # Repeats are checked above, and a repeat of a possible delivery is marked.
         is_new = receipt.delivery_id not in sent and not receipt.is_marked
         sent.add(receipt.delivery_id)
         for service, kind in receipt.about:
@@ -51,7 +51,7 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
             earlier = notified.pop(key, None)
             if (
                 kind == NoticeKind.FIRING and receipt.kind == NOTICE and receipt.channel != SWITCH
-            ):  # it is fed
+            ):  # a dead man's switch expects repeats
                 notified[key] = receipt
             elif kind == NoticeKind.FIRING and is_new and earlier and _could_know(history, earlier, receipt):
                 if _is_news(history, replay, service, earlier, receipt):
@@ -95,7 +95,7 @@ def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
     hangs = (one for one in history.of("paused", earlier.peer) if one.until >= since)
     unanswered = (*(cut for way in ways for cut in history.of("cut", way)), *hangs)
     if any(spell.since <= since + history.slower_s and spell.until > back[-1].until for spell in unanswered):
-        return False  # it asked in vain, and no alert waits for a peer that does not answer
+        return False  # its query failed, and alerts do not wait for a peer that does not answer
     return not any(
         spell.since <= again.at and spell.until > since for spell in history.of("no quorum", earlier.peer)
     )
@@ -125,7 +125,7 @@ def _violations(history: History, replay: Replay, earlier: Receipt, again: Recei
 
 
 def _is_excused(history: History, earlier: Receipt, until: float) -> bool:
-    """Whether something kept the earlier sender from writing down what had happened."""
+    """Whether something kept the earlier sender from recording the delivery."""
     process = history.processes[earlier.process]
     if process.died <= until:
         return True

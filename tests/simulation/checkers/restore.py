@@ -1,4 +1,4 @@
-"""Restoring equals replaying: a state come about by snapshots and restarts is that of the whole log."""
+"""A state that went through snapshots and restarts equals a replay of the whole log."""
 
 from __future__ import annotations
 

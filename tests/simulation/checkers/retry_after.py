@@ -1,4 +1,4 @@
-"""Retry-After: as long as a channel asked one sender to wait, every sender waits with that message."""
+"""When a channel sends Retry-After to one peer, all peers wait that long before retrying the message."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from simulation.replay import Replay
 from watchtower.core.model import Outcome
 
 POLL_S: Final = 1.5
-"""No clock that is wrong shortens a wait by more than one read of the state."""
+"""A wrong clock shortens a wait by at most one polling interval."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every message that left again before the time that its channel had asked for."""
+    """Every message that was retried before its Retry-After had passed."""
     for at, process, delivery_id, wait_s in history.asked:
         known = min(
             (

@@ -1,4 +1,4 @@
-"""Nothing leaves without a right: each first byte is covered by a granted claim that has not run out.
+"""Every message is sent under a granted claim that has not expired.
 
 So an alerter that is cut off, paused or replaced sends nothing after its lease or its claim's time, by its
 own clock.

@@ -9,5 +9,5 @@ from simulation.replay import Replay
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every entry with an effect whose proposer had no session any more."""
+    """Every entry that took effect although its proposer's session had ended."""
     yield from replay.strangers

@@ -1,6 +1,7 @@
-"""No silence: in the end every open incident was notified, and every notified one that ended was resolved.
+"""By the end, every open incident has been alerted, and every alerted recovery has been sent.
 
-What users receive without a majority counts for the incident that the ledger opens later, and has an end.
+What users receive without a majority counts for the incident that the ledger opens later, and also needs a
+recovery.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ ENDING_S: Final = 30.0
 NOTIFY_S: Final = 5.0
 """The notification of an incident younger than this may still be under way at the end."""
 NEWS_S: Final = 10.0
-"""What had ended sooner is no news to a channel that could not be reached."""
+"""Shorter outages need not be reported to a channel that was unreachable."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """Every incident whose alert or resolution is missing."""
     if history.shape.features:
-        return  # muting and shared pages are judged at the receivers
+        return  # muting and shared pages are checked at the receivers
     arrived = {(receipt.channel, receipt.delivery_id) for receipt in history.receipts}
     received = arrived | set(_within_digests(history, replay))
     known = received | set(_known_before(history, replay))
@@ -41,7 +42,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         elif closed is not None and closed.at < latest:
             ends = [item for item in items if item.kind is NoticeKind.RESOLVED]
             refused = {item.channel for item in ends if item.id in dead or _is_left_alone(replay, item)}
-            # pages.py judges the pagers, and the ends that a peer has sent without a majority.
+            # pages.py checks the pagers, and the recoveries that a peer has sent without a majority.
             mine = [item for item in notified if item.incident == number and item.id not in replay.retracted]
             yield from _unended(number, closed.service, mine, refused)
     yield from _unended_notices(history)
@@ -49,7 +50,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _is_left_alone(replay: Replay, item: Item) -> bool:
-    """Whether it still waits for a channel that had refused for good, which is tried again after minutes."""
+    """Whether it waits for a channel that refused permanently, which is retried only after minutes."""
     row, channel = replay.state.notifications.get(item.id), replay.state.channels.get(item.channel)
     if row and row.stage is Stage.DIGESTED:
         row = replay.state.notifications.get(row.digest)
@@ -86,7 +87,7 @@ def _unended_notices(history: History) -> Iterator[str]:
 
 
 def _within_digests(history: History, replay: Replay) -> Iterator[tuple[str, str]]:
-    """What arrived as a part of a digest. Of what had ended by then, a digest announces nothing."""
+    """The notifications that arrived in a digest. A digest does not alert incidents that are already over."""
     receipts = {receipt.delivery_id: receipt for receipt in history.receipts}
     for member, digest_id in replay.digest_of.items():
         item, receipt = replay.items.get(member), receipts.get(digest_id)
@@ -111,7 +112,7 @@ def _unended(number: int, service: str, notified: list[Item], refused: set[str])
     announced = {item.channel for item in notified if item.kind is not NoticeKind.RESOLVED}
     resolved = [item for item in notified if item.kind is NoticeKind.RESOLVED]
     ended = {name for item in resolved for name in (item.channel, item.instead_of)}
-    # A channel with a fallback that has refused for good is tried again after minutes.
+    # A channel with a fallback that has refused permanently is tried again after minutes.
     ended |= {name for name in refused if name in FALLBACKS}
     ended |= {name for name, way in CHANNEL_KINDS.items() if way == "merging"}
     for channel in sorted(announced - ended):
@@ -124,7 +125,7 @@ def _unmentioned(history: History, replay: Replay, latest: float) -> Iterator[st
         return
     gone = {let.delivery_id for let in history.lets}
     rows = replay.state.notifications.values()
-    # Whether such a note may still wait, convergence.py knows.
+    # convergence.py checks whether such a summary may still be pending.
     noted = {row.channel for row in rows if row.kind is NoticeKind.MISSED and not row.stage.finished}
     for item in replay.items.values():
         closed, row = replay.closed.get(item.incident), replay.state.notifications.get(item.id)

@@ -1,4 +1,4 @@
-"""Elections: a fault costs a few terms, not one for every second that it lasts; nobody deposes for ever."""
+"""A fault causes only a few elections, however long it lasts, and no peer keeps deposing leaders."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ NO_LEADER: Final = ("size limit", "slow disks", "far apart")
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """More terms than the faults explain."""
+    """Report more terms than the faults explain."""
     strikes = sum(count * STRIKES.get(kind, 1) for kind, count in history.faults.items())
-    # No leader lasts while its entries do not pass, or every answer is later than its fallback.
+    # No leader lasts while its entries are lost, or while every response exceeds its fallback timeout.
     leaderless = {
         (one.since, min(one.until, history.healed_at)) for one in history.spells if one.what in NO_LEADER
     }

@@ -36,18 +36,17 @@ class Account:
         self.clients: dict[tuple[str, str], Any] = {}
 
     def client(self, service: str = "route53", region: str = "us-east-1") -> Any:
-        """A boto3 client."""
         if (service, region) not in self.clients:
             session = boto3.Session("test", "test", region_name=region)
             self.clients[service, region] = session.client(service, endpoint_url=self.endpoint)
         return self.clients[service, region]
 
     def control(self, what: str, /, **arguments: Any) -> None:
-        """`reset`, or the stand-in's method `set_<what>`."""
+        """Call `reset`, or the stand-in's method `set_<what>`."""
         self._ask(what, json.dumps(arguments).encode())
 
     def calls(self) -> dict[str, dict[str, int]]:
-        """Calls and DNS questions, counted by the second."""
+        """The numbers of API calls and DNS queries in each second."""
         return self._ask("calls", None)
 
     def _ask(self, what: str, body: bytes | None) -> Any:
@@ -67,7 +66,7 @@ class Account:
         return made["HealthCheck"]["Id"]
 
     def record(self, zone: str, name: str, *values: str, **fields: Any) -> None:
-        """Create or replace a record, by default of type A with a TTL of 60 s. `fields` as in the API."""
+        """Create or replace a record, by default of type A with a TTL of 60 s. `fields` are as in the API."""
         record: dict[str, Any] = {"Name": name, "Type": "A"}
         if values:
             record |= {"TTL": 60, "ResourceRecords": [{"Value": value} for value in values]}

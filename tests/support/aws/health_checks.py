@@ -1,6 +1,4 @@
-"""Route 53's health checks: kept here, since moto forgets half of their settings, and shown by API
-and in CloudWatch.
-"""
+"""Route 53 health checks, as shown by the API and CloudWatch. moto drops half of their settings."""
 
 import re
 import time
@@ -24,7 +22,7 @@ REGIONS = ("us-east-1", "us-west-1", "us-west-2", "eu-west-1", "ap-southeast-1",
 
 
 class Refused(Exception):
-    """An answer in AWS' form that says no."""
+    """An error response in the format of AWS."""
 
     def __init__(self, status: int, code: str, message: str) -> None:
         super().__init__(message)
@@ -63,7 +61,7 @@ class HealthCheck:
         )
 
     def observations(self, failures: bool) -> str:
-        """One for each checker: what it saw last, or why it failed last (also when that is long past)."""
+        """The latest observation of each checker, or its latest failure, however old."""
         regions = self.items("Regions") or REGIONS
         now = timestamp()
         seen = dict.fromkeys(range(self.healthy), (now, "Success: HTTP Status Code 200, OK"))

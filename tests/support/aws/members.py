@@ -1,4 +1,4 @@
-"""Corrects what moto keeps otherwise than AWS: cache nodes, a standby's zone, the spread of instances."""
+"""Corrects moto where it differs from AWS: cache nodes, a standby's zone, the spread of instances."""
 
 import inspect
 from collections import Counter
@@ -33,7 +33,7 @@ def all_nodes(original: Callable[..., Any], backend: Any, **settings: Any) -> An
 
 
 def spread(original: Callable[..., None], group: Any, count: int, tags: dict[str, str]) -> None:
-    """New instances go where the fewest are. moto puts all into the first subnet."""
+    """Put new instances into the subnet with the fewest. moto puts all into the first subnet."""
     subnets = group.vpc_zone_identifier
     for _ in range(count):
         if subnets:

@@ -1,6 +1,6 @@
-"""Route 53's documented rules, without any server: which health checks are healthy, and which
-records a name server answers with. Each rule names the page of the AWS documentation it follows;
-without another name that is the Route 53 Developer Guide.
+"""Route 53's documented rules for which health checks are healthy and which records are returned.
+
+Each rule cites the AWS page that it follows, from the Route 53 Developer Guide unless stated otherwise.
 """
 
 import random
@@ -43,8 +43,9 @@ def alarm_healthy(stream: str, insufficient: str, last_known: bool) -> bool:
 
 
 def final_status(measured: bool, disabled: bool, inverted: bool) -> bool:
-    """Same page: a disabled check is always healthy; inverted turns even that round, which is
-    AWS' own way to send traffic away by hand.
+    """Same page: a disabled check is always healthy, unless it is inverted.
+
+    AWS recommends that combination for diverting traffic manually.
     """
     return (measured or disabled) != inverted
 
@@ -80,7 +81,7 @@ class Zone:
 
 @dataclass(frozen=True)
 class Host:
-    """A name outside the zones: a load balancer, or a name server."""
+    """A name outside the zones: a load balancer, or a nameserver."""
 
     addresses: tuple[str, ...]
     healthy: bool = True
@@ -88,7 +89,7 @@ class Host:
 
 @dataclass(frozen=True)
 class World:
-    """All that answers depend on at one moment; a name server that lags keeps an old one."""
+    """A snapshot of everything that DNS answers depend on. A lagging nameserver keeps an old one."""
 
     zones: tuple[Zone, ...] = ()
     checks: Mapping[str, bool] = field(default_factory=dict)
@@ -148,7 +149,7 @@ class World:
         return values, min(ttls_s, default=0)
 
     def answer(self, query: dns.message.Message, client: str) -> dns.message.Message:
-        """An authoritative answer, as each of a zone's name servers gives it."""
+        """An authoritative answer, as each of a zone's nameservers gives it."""
         response = dns.message.make_response(query)
         question = query.question[0]
         name, wanted = question.name.to_text().lower(), dns.rdatatype.to_text(question.rdtype)

@@ -24,7 +24,7 @@ FOREIGN = ("WATCHTOWER_PEER", "WATCHTOWER_CONFIG", "WATCHTOWER_URL", "WATCHTOWER
 
 
 def watchtower(*arguments: str, cwd: Path | None = None, timeout_s: float = 120.0, **environ: str) -> Done:
-    """`watchtower ARGUMENTS` to its end, with its output; `environ` are variables beside the usual ones."""
+    """Run `watchtower ARGUMENTS` and capture its output. `environ` adds environment variables."""
     clean = {name: value for name, value in os.environ.items() if name not in FOREIGN} | environ
     return subprocess.run(
         [sys.executable, "-m", "watchtower", *arguments],
@@ -39,7 +39,7 @@ def watchtower(*arguments: str, cwd: Path | None = None, timeout_s: float = 120.
 
 
 def in_process(*arguments: str, cwd: Path | None = None, **environ: str) -> Done:
-    """As `watchtower`, without the cost of starting Python. Only one may run at a time."""
+    """Like `watchtower`, without the cost of starting Python. Only one may run at a time."""
     runner = CliRunner(env=dict.fromkeys(FOREIGN) | environ)
     with contextlib.chdir(cwd or Path.cwd()):
         done = runner.invoke(main, arguments, prog_name="watchtower", catch_exceptions=False)

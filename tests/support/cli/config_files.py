@@ -1,6 +1,6 @@
-"""A file on disk and what the loader makes of it, for tests of the configuration.
+"""Writes a configuration file and loads it.
 
-No defaults are hidden here: what a test needs, it writes into its file.
+No defaults are added: each test writes all the settings that it needs.
 """
 
 from __future__ import annotations

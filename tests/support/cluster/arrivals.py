@@ -1,10 +1,7 @@
-"""What arrived at the sinks, in one form for webhook and mail, readable while a stream is running.
+"""Parses the webhooks and mails that reached the sinks into one format, while a test is running.
 
-A digest is read as one arrival for each member; those of a mail come from the ledger of a peer.
-
-Defines how an arrival is read: channel, delivery id (a mail's is its Message-ID), subject, kind,
-attempt, sender, and what it says about itself (may be a repeat, the alert may be unheard of). What is
-right stands in judging.py.
+A digest yields one arrival per member. For a mail, the members come from a peer's ledger, and the delivery id
+is the Message-ID. judging.py checks the arrivals.
 """
 
 from __future__ import annotations
@@ -45,9 +42,9 @@ Member = tuple[int, str, str]
 
 
 class Arrivals:
-    """Everything that several sinks recorded; each thing is read once, whoever asks.
+    """Everything that several sinks recorded; each message is parsed only once.
 
-    `members_of` gives the members of a digest by its id; None when no peer can say just now.
+    `members_of` gives the members of a digest by its id; None when no peer can answer at the moment.
     """
 
     def __init__(
@@ -62,7 +59,7 @@ class Arrivals:
         self._lock = threading.Lock()
 
     def read_all(self) -> list[Arrival]:
-        """Everything up to now: a list that only grows at its end, from any thread."""
+        """All arrivals so far. The list is append-only, and any thread may call this."""
         with self._lock:
             for number, (items, read) in enumerate(self._sources):
                 for item in items[self._known[number] :]:
@@ -71,7 +68,7 @@ class Arrivals:
                     if arrived and arrived[0].kind == "digest":
                         notified = self._members_of(arrived[0].id)
                         if notified is None:
-                            break  # asked again at the next poll, before anything that came later
+                            break  # retried at the next poll, before any later message
                         arrived = [_member(arrived[0], *one) for one in notified]
                     self._known[number] += 1
                     self._seen.extend(arrived)

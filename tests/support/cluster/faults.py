@@ -1,8 +1,8 @@
-"""The ways in which a running cluster is broken, one function each; every one notes what it does and when.
+"""Faults for a running cluster, one function each. Each records what it does and when.
 
-A fault begins at a random moment, or the moment a message was sent and is not yet settled, lasts, and
-leaves the repairing to `Rig.heal` where peers must only run and be linked again. What is asserted here is
-only what belongs to the fault itself; what users receive is judged afterwards (judging.py).
+A fault begins at a random moment, or between the sending and the settling of a message. `Rig.heal` restarts
+and reconnects the peers afterwards. These functions assert only the direct effects of the fault; judging.py
+checks the messages that users receive.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Break = Callable[[Rig], None]
 
 NOTICED_S = 20.0
 IN_FLIGHT_S = 45.0
-"""A mail may take its server 31 s: so long nobody else sends what a dead peer was sending."""
+"""Sending a mail may take 31 s, so other peers wait that long before they take over from a dead sender."""
 PEER_NOTIFIED_S = 25.0
 
 
@@ -46,9 +46,9 @@ def kill_any(rig: Rig) -> None:
 
 
 def _kill(rig: Rig, kind: str, victim: str, *, is_long: bool = True) -> None:
-    """What the victim held in flight is notified before anything else breaks, and in time.
+    """Kill the victim, and check that its messages in flight are delivered in time, before the next fault.
 
-    It is dead for some seconds, or (unless `is_long`) until users know that it is.
+    It stays dead for a few seconds or, unless `is_long`, until users have been notified of its death.
     """
     with rig.broken(kind, victim):
         rig.cluster.kill(victim)
@@ -70,7 +70,7 @@ def _kill(rig: Rig, kind: str, victim: str, *, is_long: bool = True) -> None:
 
 
 def kill_all(rig: Rig) -> None:
-    """Kill -9 all peers at once while messages are on their way."""
+    """Kill -9 all peers at once while messages are in flight."""
     rig.wait_for_message()
     with rig.broken("kill -9 of all at once", EVERYBODY):
         rig.cluster.kill()
@@ -89,7 +89,7 @@ def lose_majority(rig: Rig) -> None:
 
 
 def kill_minority(rig: Rig) -> None:
-    """As many as can be spared, the alerter among them, are killed at once."""
+    """Kill the largest possible minority, including the alerter."""
     gone = _some(rig, (len(rig.cluster.processes) - 1) // 2)
     with rig.broken("kill -9 of a minority at once", *gone):
         rig.cluster.kill(*gone)
@@ -101,7 +101,7 @@ def kill_minority(rig: Rig) -> None:
 
 
 def _some(rig: Rig, count: int) -> tuple[str, ...]:
-    """So many peers, the alerter first."""
+    """This many peers, the alerter first."""
     alerter = rig.cluster.alerter()
     others = list(rig.others(alerter))
     rig.rng.shuffle(others)
@@ -128,7 +128,7 @@ def _stop(rig: Rig, kind: str, victim: str) -> None:
 
 
 def cut_off_with_backlog(rig: Rig) -> None:
-    """The alerter loses both others while messages wait for a channel that refuses; then it takes them."""
+    """Isolate the alerter while messages wait for a failing channel, then repair the channel."""
     rig.hook.set_mode("500")
     rig.elapse(4.0)
     alerter = rig.cluster.alerter()
@@ -169,7 +169,7 @@ def deafen(rig: Rig) -> None:
 
 
 def cut_pair(rig: Rig) -> None:
-    """The alerter and one other lose each other, one way or both; the third reaches both."""
+    """Cut the link between the alerter and one other peer, in one direction or both."""
     alerter = rig.cluster.alerter()
     other = rig.rng.choice(rig.others(alerter))
     with rig.broken("one link cut", alerter, other):
@@ -181,9 +181,9 @@ def cut_pair(rig: Rig) -> None:
 
 
 def cut_sites(rig: Rig) -> None:
-    """The alerter's site (its zone: peers whose names begin alike) and the other lose each other.
+    """Cut the links between the alerter's site and the other site. Peers of a site share a name prefix.
 
-    Whoever is in neither, as a witness, reaches both.
+    A peer in neither site, such as a witness, still reaches both.
     """
     alerter = rig.cluster.alerter()
     names = [name for name in rig.cluster.names if not name.startswith("w")]
@@ -207,7 +207,7 @@ def slow_link(rig: Rig) -> None:
 
 
 def fill_disk(rig: Rig) -> None:
-    """The alerter's disk is full for a while: it says so and steps back, and is well when there is room."""
+    """Fill the alerter's disk. It must report that, step down, and recover when space is freed."""
     alerter = rig.cluster.alerter()
     with rig.broken("full disk", alerter):
         _wait_while_full(rig, alerter, lambda: not rig.cluster.is_true(alerter, "/readyz"), "it is noticed")
@@ -219,10 +219,10 @@ def fill_disk(rig: Rig) -> None:
 
 
 def _wait_while_full(rig: Rig, full: str, condition: Callable[[], bool], what: str) -> None:
-    """Until `condition` is true, while the disk of peer `full` stays full.
+    """Wait until `condition` is true, while the disk of peer `full` stays full.
 
-    What the peer gives back is taken again: a snapshot that did not fit is removed, a history that cannot
-    be written is closed and its log emptied, and their bytes are room for many seconds of journal.
+    Space that the peer frees is filled again. It deletes a snapshot that did not fit and empties the log of
+    an unwritable history, which would make room for many seconds of journal.
     """
 
     def filled() -> bool:
@@ -243,7 +243,7 @@ def wipe_disk(rig: Rig) -> None:
 
 
 def step_clock(rig: Rig) -> None:
-    """The alerter's wall clock is an hour off for a while: it goes on by the time that the others have."""
+    """Shift the alerter's wall clock by an hour. It must keep using the time of the other peers."""
     alerter = rig.cluster.alerter()
     with rig.broken("wall clock +-1 h", alerter):
         rig.cluster.inject(alerter, f"clock {rig.rng.choice((3600, -3600))}")
@@ -253,7 +253,7 @@ def step_clock(rig: Rig) -> None:
 
 
 def block_loops(rig: Rig) -> None:
-    """Each app loop in turn stands still for 2 s: no leader changes."""
+    """Block each peer's event loop in turn for 2 s. The leader must not change."""
     before = rig.term()
     with rig.broken("app loop blocked for 2 s", *rig.cluster.processes):
         for peer in tuple(rig.cluster.processes):
@@ -263,7 +263,7 @@ def block_loops(rig: Rig) -> None:
 
 
 def restart_in_turn(rig: Rig) -> None:
-    """Each peer leaves in the planned way, the first one after it was drained, and starts again."""
+    """Restart each peer gracefully. The first one is drained beforehand."""
     rig.wait_well()
     for number, peer in enumerate(tuple(rig.cluster.processes)):
         with rig.broken("planned stop", peer):
@@ -275,7 +275,8 @@ def restart_in_turn(rig: Rig) -> None:
             assert codes[peer] == 0, f"peer {peer} ended with code {codes[peer]}"
             rig.cluster.start(peer)
             rig.cluster.wait_ready()
-            # Two failed probes after it is back it has votes again; before that a majority needs both others.
+            # The restarted peer needs two failed probes to vote again. Until then a majority needs both
+            # others.
             rig.elapse(4.0)
 
 

@@ -2,7 +2,7 @@
 
 It runs under Debian's Python, which has fusepy. Each line of its input sets the fault, and is echoed once
 that holds: `fail` (every call gives an I/O error), `hang` (no call returns), `fsync 0.7` or `open 3` (that
-call takes so many seconds). As on a real disk, not even SIGKILL ends a process that waits for it.
+call takes that many seconds). As on a real disk, not even SIGKILL ends a process that waits for it.
 """
 
 from __future__ import annotations

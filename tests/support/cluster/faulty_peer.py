@@ -18,7 +18,7 @@ _true_time = time.time
 
 
 def inject(_number: int, _frame: object) -> None:
-    """Do what the file says, in the thread of the app loop."""
+    """Inject the fault that the file describes, in the thread of the event loop."""
     kind, amount = Path(os.environ["WT_FAULT"]).read_text().split()
     if kind == "block":
         time.sleep(float(amount))

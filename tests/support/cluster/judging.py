@@ -1,9 +1,9 @@
-"""Judges a run: the truth of the outages and of the faults against what arrived. Pure.
+"""Compares the outages and faults of a run with the messages that arrived. It does no I/O.
 
-Lost: a long outage that some channel never notified, or a firing that was never resolved. Repeated: one
-delivery id more than once on a channel, or one transition under two ids. It names the window in which a
-repeat may happen (the sender was hit between accept and commit), and counts everything outside of it, an
-alarm without an outage, and a message out of order as a violation of its own.
+A message is lost if a channel never got the alert for a long outage, or the recovery after an alert. It is
+repeated if a channel got one delivery id twice, or one transition under two ids. A repeat is allowed only if
+a fault hit the sender between delivery and commit. Other repeats, false alarms and messages out of order are
+violations.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ from support.cluster.arrivals import Arrival
 from support.cluster.outages import Outage
 
 DETECTED_S = 2.5
-"""At an interval of 1 s and two failures a verdict stands at the latest so long after the failure."""
+"""The longest time to detect an outage, with an interval of 1 s and two failed probes."""
 
 COMMIT_S = 2.0
-"""An accepted message is committed so long after it at the latest, while nothing is broken."""
+"""The longest time from the delivery of a message to its commit, while nothing is broken."""
 
 LATE_ALARM_S = 3.0
-"""A verdict may lag so far behind the end of an outage."""
+"""A status may lag this far behind the end of an outage."""
 
 TAKE_OVER_S = 5.0
-"""What is due later than this after a fault is no matter of the take-over any more."""
+"""Messages that are due later than this after a fault are not affected by the failover."""
 
 SILENT_S = 3.5
-"""Who is cut off falls silent when its lease of 3 s has run out; the last byte may take a moment."""
+"""An isolated peer stops sending when its 3 s lease expires. The last byte may take a moment longer."""
 
 TAKEN_OVER_S = 20.0
-"""What was in flight when its sender was hit is taken over, and its lane free again, after so long."""
+"""After this time, another peer has taken over a failed sender's message and its lane is free."""
 
 SILENCING = ("kill", "SIGSTOP", "cut off", "majority", "full disk", "wiped disk")
 """Kinds of faults after which a sender cannot settle what it has sent."""
@@ -41,7 +41,7 @@ EVERYBODY = ""
 
 @dataclass
 class Fault:
-    """One thing that was broken, and whom it hit; EVERYBODY stands for a lost majority."""
+    """One injected fault and the peers that it hit. EVERYBODY means that the majority was lost."""
 
     kind: str
     peers: tuple[str, ...]
@@ -84,7 +84,7 @@ HEAD = (
     "| fault | rounds | incidents | lost | repeats webhook | repeats mail | notified after p50/p99/worst, s "
     "| late p99/worst, s (number) | in flight worst, s (number) |\n|---|---|---|---|---|---|---|---|---|"
 )
-"""Repeats are marked + unmarked; `late` is over what detection takes, for what a take-over could delay."""
+"""Repeats are marked + unmarked. `late` is the delay beyond detection, for messages during a failover."""
 
 
 def table(rows: list[Row]) -> str:
@@ -104,7 +104,7 @@ def percentile(values: list[float], percent: int) -> float:
 
 @dataclass
 class Judgement:
-    """What came of a run: a row per kind of fault, and every violation as text."""
+    """The result of a run: one row per kind of fault, and a description of every violation."""
 
     rows: list[Row]
     violations: list[str]
@@ -115,7 +115,7 @@ class Judgement:
 
 
 class Judge:
-    """Everything known about a run, and the questions to ask about it."""
+    """The records of a run, and the checks on them."""
 
     def __init__(self, outages: list[Outage], arrivals: list[Arrival], faults: list[Fault]) -> None:
         self._outages = outages
@@ -165,7 +165,7 @@ class Judge:
         return next(firing, None)
 
     def _fault_of(self, outage: Outage, notified_wall: float) -> Fault | None:
-        """The latest fault that could have to do with how this outage was notified."""
+        """The latest fault that could have affected the notification of this outage."""
         near = [
             fault
             for fault in self._faults
@@ -187,13 +187,13 @@ class Judge:
         row.late_s.append(max(0.0, arrival.at_wall - due_wall))
 
     def _waited_for_a_claim(self, arrival: Arrival, outage: Outage) -> bool:
-        """Whether it, or what was before it in its lane, was in flight when its sender was hit."""
+        """Whether this message, or an earlier one in its lane, was in flight when its sender was hit."""
         lane = self._lanes[arrival.channel, arrival.service]
         since = outage.began_wall - TAKEN_OVER_S
         before = [one for one in lane if since <= one.at_wall < arrival.at_wall][-1:]
         if any(one.attempt > 1 or one.may_repeat for one in (*before, arrival)):
             return True
-        # One that was found by a search arrived once, and yet kept its lane until its claim had run out.
+        # A message found by a search arrived only once, but still blocked its lane until its claim expired.
         faults = (self._window(one) for one in before)
         return any(fault is not None and fault.kind.startswith(SILENCING) for fault in faults)
 
@@ -219,12 +219,12 @@ class Judge:
                 yield f"repeat outside the window: {about} by {earlier.peer} at {earlier.at_wall:.1f}"
 
     def _window(self, accepted: Arrival) -> Fault | None:
-        """The fault that hit the sender between accept and commit of what arrived first."""
+        """The fault that hit the sender between the delivery and the commit of the first copy."""
         since, until = accepted.at_wall - COMMIT_S, accepted.at_wall + COMMIT_S
         return next((fault for fault in self._faults if fault.hits(accepted.peer, since, until)), None)
 
     def _disorder(self, lane: list[Arrival]) -> Iterator[str]:
-        """Firing, then what it worsened to, then resolved; and nothing of an older incident after it."""
+        """Check the order: firing, worsened, resolved, and no message about an older incident afterwards."""
         seen: set[str] = set()
         is_open, number = False, 0
         for arrival in lane:
@@ -243,7 +243,7 @@ class Judge:
         if is_open:
             yield f"lost: {lane[-1].channel} got no recovery for incident {number} of {lane[-1].service}"
 
-    # ---- said without reason, or by somebody who should not
+    # ---- false alarms, and messages from a peer that must not send
 
     def _false_alarms(self) -> Iterator[str]:
         for (channel, service), lane in self._lanes.items():
@@ -253,7 +253,7 @@ class Judge:
                     yield f"false alarm: {channel}: {service} at {arrival.at_wall:.1f}"
 
     def _is_explained(self, arrival: Arrival, spans: list[Outage]) -> bool:
-        """An outage before it, and if it has ended, a fault or a retry that explains the delay."""
+        """Whether an outage preceded it and, if that is over, a fault or a retry explains the delay."""
         for outage in spans:
             ended_wall = outage.ended_wall or float("inf")
             if outage.began_wall <= arrival.at_wall <= ended_wall + LATE_ALARM_S:
@@ -267,7 +267,7 @@ class Judge:
         return False
 
     def _said_by_the_cut_off(self) -> Iterator[str]:
-        """Who is cut off from every majority may send until its lease has run out."""
+        """A peer that is cut off from the majority may send only until its lease expires."""
         for fault in self._faults:
             if not fault.kind.startswith("cut off"):
                 continue
@@ -279,7 +279,7 @@ class Judge:
                         yield f"{one.peer}, cut off, said {one.kind} of {one.service} after {late_s:.1f} s"
 
     def _needless(self) -> Iterator[str]:
-        """A planned restart is nobody's business."""
+        """A planned restart must not cause a notification."""
         for fault in self._faults:
             if not fault.kind.startswith("planned"):
                 continue

@@ -51,7 +51,7 @@ class Machines:
             (root / "etc" / name).write_text(text)
 
     def boot(self, name: str) -> None:
-        """Return when it takes logins."""
+        """Boot, and wait until logins are accepted."""
         command = [
             *("systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--resolv-conf=off"),
             *("--link-journal=no", f"--directory={self.folder / name}", f"--bind-ro={downloads()}:/wheels"),
@@ -78,7 +78,7 @@ class Machines:
         return [one / self._networks.space(name) for one in folders if (one / "cgroup.procs").exists()]
 
     def shut_down(self, *names: str) -> None:
-        """In good order; all if none is named."""
+        """Shut down the named machines cleanly, or all if none is named."""
         for name in names or tuple(self._booted):
             process = self._booted.pop(name)
             process.terminate()

@@ -68,7 +68,7 @@ class Networks:
         self._ip("-n", space, "addr", "add", f"{self.address[name]}/24", "dev", "eth0")
         self._ip("-n", space, "link", "set", "eth0", "up")
         self._ip("-n", space, "link", "set", "lo", "up")
-        # What is cut must be looked up before the addresses of this host, which are first by default.
+        # Rules for cuts must come before the lookup of local addresses, which is first by default.
         self._ip("-n", space, "rule", "add", "pref", "100", "lookup", "local")
         self._ip("-n", space, "rule", "del", "pref", "0")
 
@@ -97,13 +97,13 @@ class Networks:
         self._ip("-n", self.space(name), "addr", "add", *_with_net(address), "dev", "eth0")
 
     def send_single_packets(self) -> None:
-        """Packets have the size that a wire carries. A veth otherwise passes on up to 64 KiB as one."""
+        """Limit packets to their size on a real network. A veth otherwise passes up to 64 KiB as one."""
         self._ip("link", "set", self._tag, "gso_max_segs", "1")
         for name in self._names:
             self._ip("-n", self.space(name), "link", "set", "eth0", "gso_max_segs", "1")
 
     def limit_packets(self, name: str, size_bytes: int) -> None:
-        """The named one knows from now on that no path carries larger packets."""
+        """Set the MTU of the named namespace."""
         self._ip("-n", self.space(name), "link", "set", "eth0", "mtu", str(size_bytes))
 
     def filter(self, name: str | None, rule: str) -> None:
@@ -113,7 +113,7 @@ class Networks:
         subprocess.run([*inside, "nft", "-f", "-"], input=table, text=True, check=True)
 
     def prefix(self) -> dict[str, list[str]]:
-        """What stands before the command of each name to run it in its namespace."""
+        """The command prefix that runs a program in each namespace."""
         return {name: ["ip", "netns", "exec", self.space(name)] for name in self._names}
 
     def outside(self, _folder: Path) -> Target:
@@ -138,7 +138,7 @@ class Networks:
         )
 
     def cut_egress(self, name: str) -> None:
-        """The named one reaches the other peers, and nothing on the gateway, from now on."""
+        """Cut the named peer off from the gateway. It still reaches the other peers."""
         self._ip("-n", self.space(name), "route", "add", "blackhole", f"{self.gateway}/32")
 
     def cut(self, sender: str, receiver: str) -> None:
@@ -159,7 +159,7 @@ class Networks:
             self._rule("del", *self._cuts.pop())
 
     def reroute(self, name: str, to: str, device: str) -> None:
-        """Move a device into the namespace of `name` and send by way of it what goes to a name or address."""
+        """Move a device into the namespace of `name`, and route a peer or an address through it."""
         space = self.space(name)
         self._ip("link", "set", device, "netns", space)
         self._ip("-n", space, "link", "set", device, "up")
@@ -167,7 +167,7 @@ class Networks:
         self._ip("-n", space, "route", "add", *route)
 
     def reroute_outside(self, name: str, source: str, device: str) -> None:
-        """Send to `name` by way of a device what the test process sends from its address `source`."""
+        """Route packets from the test process's address `source` to `name` through a device."""
         table = str(100 + self._names.index(name))
         self._ip("link", "set", device, "up")
         self._ip("route", "add", f"{self.address[name]}/32", "dev", device, "table", table)
@@ -193,15 +193,15 @@ def _with_net(address: str) -> tuple[str, ...]:
 
 
 def _skip_if_forbidden(refusal: str) -> None:
-    """What the kernel does not allow or does not have is no failure of a test."""
+    """Skip the test if the kernel forbids or does not support the operation."""
     if any(phrase in refusal for phrase in FORBIDDEN):
         pytest.skip(f"the kernel forbids network namespaces: {refusal}")
 
 
 def _free_net(number: int) -> str:
-    """The first three parts of a net of its own, so that tests may run side by side.
+    """The first three octets of an unused subnet, so that tests may run side by side.
 
-    A run that was killed leaves its bridge behind: a second one with the same net would get no answer.
+    A run that was killed leaves its bridge behind: a second one with the same subnet would get no answer.
     """
     shown = subprocess.run(["ip", "-o", "-4", "addr"], capture_output=True, text=True, check=False).stdout
     nets = (f"10.{64 + (os.getpid() + further) % 64}.{number % 256}" for further in range(64))
@@ -253,8 +253,8 @@ if sys.platform != "linux":
 
 
 # ---- a slow link: packets go through this process, which delays them
-# Works where the kernel has no netem: each end is a TUN device with a route to the other peer's address, so
-# open connections slow down as they are. Packets keep their order, as on most wires, and nothing is lost.
+# This works without netem. Each end is a TUN device with a route to the other peer's address, so open
+# connections slow down too. Packets stay in order, and none is lost.
 
 
 _TUNSETIFF = 0x400454CA

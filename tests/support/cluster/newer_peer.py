@@ -9,7 +9,7 @@ from watchtower.core import model
 
 
 def main() -> None:
-    """Raise the version before anything takes it over, then be `watchtower`."""
+    """Raise the version before other modules import it, then run `watchtower`."""
     model.COMMAND_VERSION = model.COMMAND_VERSION + 1  # type: ignore[misc] # the one constant that differs
     from watchtower.cli.main import main as command_line  # noqa: PLC0415 - after the change, or it would be late
 

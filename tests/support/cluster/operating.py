@@ -27,7 +27,7 @@ SERVICES = "web: {{url: {url}, interval: 1s, timeout: 1s}}"
 
 
 class Operated(Cluster):
-    """Up to five peers, of which the files name some; every peer's file names the same ones."""
+    """Up to five peers. All configuration files list the same subset of them."""
 
     def __init__(self, folder: Path, *, url: str, sink_port: int, **more: Any) -> None:
         self._services = SERVICES.format(url=url)
@@ -55,11 +55,11 @@ class Operated(Cluster):
             )
 
     def move(self, peer: str) -> None:
-        """Give `peer` other ports; its file and those of the others say so once they are written."""
+        """Give `peer` new ports. They appear in the files at the next `write`."""
         self.raft[peer], self.http[peer] = free_ports(2)
 
     def keep_secrets(self, *texts: str) -> None:
-        """The cluster's secrets, the first is the one to present."""
+        """Set the cluster's secrets. Peers present the first one."""
         for number, text in enumerate(texts):
             (self.folder / f"secret{number}").write_text(text)
         listed = ", ".join(f"'${{file:{self.folder}/secret{number}}}'" for number in range(len(texts)))
@@ -69,7 +69,7 @@ class Operated(Cluster):
             self.file(peer).write_text("\n".join(said) + "\n")
 
     def wipe(self, *peers: str) -> None:
-        """The disk of each is empty."""
+        """Empty the disks of these peers."""
         for peer in peers:
             shutil.rmtree(self.disk(peer), ignore_errors=True)
 
@@ -79,7 +79,7 @@ class Operated(Cluster):
         return list(doc["members"]) if isinstance(doc, dict) and "members" in doc else []
 
     def fit(self, peer: str) -> list[str]:
-        """The peers that `peer` takes for fit to judge and to alert."""
+        """The peers that `peer` considers eligible to vote and to alert."""
         doc = self.get(peer, "/api/v1/peers")
         rows = doc["peers"] if isinstance(doc, dict) else doc
         return [row["name"] for row in rows or [] if row["eligible"]]
@@ -112,20 +112,20 @@ class Operated(Cluster):
                 process.kill()
 
     def verb(self, *arguments: str, peer: str = "a", name: bool = False) -> subprocess.CompletedProcess[str]:
-        """As `begin`, but to its end."""
+        """Like `begin`, but wait for the command to exit."""
         with self.begin(*arguments, peer=peer, name=name) as process:
             printed = process.communicate(timeout=60 * BUSY_FACTOR)
         return subprocess.CompletedProcess(process.args, process.returncode, *printed)
 
     def must(self, *arguments: str, peer: str = "a", name: bool = False) -> str:
-        """What the verb prints, having succeeded."""
+        """Run a command that must succeed, and return its output."""
         done = self.verb(*arguments, peer=peer, name=name)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
 
 class Watched:
-    """Within `with`: for how long at most nobody of the cluster had a quorum, polled continuously."""
+    """A context manager that measures the longest time in which no peer had a majority."""
 
     def __init__(self, cluster: Cluster, *peers: str) -> None:
         self._cluster = cluster

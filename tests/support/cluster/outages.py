@@ -1,8 +1,8 @@
-"""A steady stream of incidents whose truth is known: targets that fail and recover by a schedule.
+"""A steady stream of known outages: targets that fail and recover on a schedule.
 
-One HTTP server holds a path per service. A long outage ends when its time is over and every channel has
-notified it, so what was never notified is lost for certain; a short one ends by the clock alone, notified or
-not. The next outage of a service waits until what was notified of the last one is resolved.
+One HTTP server has a path for each service. A long outage lasts until its time is up and every channel has
+received the alert, so a missing alert is certainly lost. A short outage ends on time in any case. The next
+outage of a service waits until the alerts for the previous one are resolved.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from support.ports import free_port
 
 POLL_EVERY_S = 0.05
 GIVEN_UP_AFTER_S = 120.0
-"""A long outage that nobody was notified of for so long is lost."""
+"""The alert for a long outage counts as lost after this time."""
 
 
 @dataclass
 class Outage:
-    """One failure of one service, as it truly was."""
+    """One actual failure of one service."""
 
     service: str
     began_wall: float
@@ -97,7 +97,7 @@ class Server:
 
 @dataclass
 class Outages:
-    """The stream: `with` starts it, paused; `go` and `pause` steer it; `log` is the truth."""
+    """The stream of outages. It starts paused, `go` and `pause` control it, and `log` records it."""
 
     services: tuple[str, ...]
     server: Server
@@ -131,11 +131,11 @@ class Outages:
         self._is_running = True
 
     def pause(self) -> None:
-        """Begin no further outage; those under way go on to their end."""
+        """Start no more outages. Those in progress run to their end."""
         self._is_running = False
 
     def begin_one(self) -> None:
-        """Have a service that is well fail now, and for long enough to be notified."""
+        """Make a healthy service fail now, for long enough to be alerted."""
         for name, turn in self._turns.items():
             if turn.current is None and self._is_resolved(name):
                 turn.is_wanted, turn.next_wall = True, 0.0
@@ -143,7 +143,7 @@ class Outages:
 
     @property
     def is_idle(self) -> bool:
-        """Whether every target is well and every lane is resolved."""
+        """Whether every target is healthy and every lane is resolved."""
         turns = self._turns.items()
         return not any(turn.current for _, turn in turns) and all(
             self._is_resolved(name) for name, _ in turns

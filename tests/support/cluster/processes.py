@@ -1,7 +1,7 @@
 """Three real peers on loopback for tests: processes, configuration, targets that can be broken.
 
-Starts `python -m watchtower run` once per peer as a user would, asks them over HTTP, and waits for
-conditions with deadlines. Never sleeps and hopes, never kills by name.
+Starts `python -m watchtower run` once per peer as a user would, queries them over HTTP, and waits for
+conditions with deadlines. It uses no fixed sleeps, and kills processes only by id.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PEERS = ("a", "b", "c")
 TESTS = Path(__file__).resolve().parents[2]
 ADMIN_TOKEN = "admin-0123456789abcdef"
 FAULTY = ["-m", "support.cluster.faulty_peer"]
-"""The program of a peer that `inject` can hurt."""
+"""The program of a peer that supports `inject`."""
 NO_WORKER = """
 import sys
 from watchtower.cli.main import main
@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 
 def wait_for(condition: Callable[[], T], timeout_s: float, what: str, every_s: float = 0.1) -> T:
-    """The first truthy answer of `condition`; AssertionError naming `what` when the deadline has passed."""
+    """Wait for a truthy result of `condition`. At the deadline, raise an AssertionError naming `what`."""
     deadline = time.monotonic() + timeout_s * BUSY_FACTOR
     while True:
         answer = condition()
@@ -79,7 +79,7 @@ class Target:
         return f"http://{self.host}:{self.port}/healthz"
 
     def hang(self) -> None:
-        """Take connections and requests, and answer none until opened again."""
+        """Accept connections and requests, but do not respond until `open` is called."""
         self._answers.clear()
 
     def open(self) -> None:
@@ -121,7 +121,7 @@ class Target:
 class Cluster:
     """Peers (a, b and c) with one configuration each, equal unless a test writes another.
 
-    `peer_extra` is text that follows in the line of a peer, as `, zone: east`.
+    `peer_extra` is appended to a peer's line in the file, such as `, zone: east`.
     """
 
     def __init__(
@@ -158,7 +158,7 @@ class Cluster:
             self.configure(peer, services=services, notify=notify, extra=extra)
 
     def configure(self, peer: str, *, services: str, notify: str, extra: str = "") -> None:
-        """Write the peer's file: the same text on all, but for where it listens and stores."""
+        """Write the peer's file. The files differ only in the listen address and the data folder."""
         peers = "\n".join(
             f"    {name}: {{raft: '{self.host[name]}:{self.raft[name]}', "
             f"http: 'http://{self.host[name]}:{self.http[name]}'{self._peer_extra.get(name, '')}}}"
@@ -175,7 +175,6 @@ class Cluster:
         self.file(peer).write_text(text)
 
     def file(self, peer: str) -> Path:
-        """The peer's configuration file."""
         return self.folder / f"{peer}.yaml"
 
     def log(self, peer: str) -> str:
@@ -183,11 +182,11 @@ class Cluster:
         return (self.folder / f"{peer}.log").read_text(errors="replace")
 
     def disk(self, peer: str) -> Path:
-        """Where the peer stores; a folder of its own, as on a host of its own."""
+        """The peer's own data folder."""
         return self.folder / f"disk-{peer}"
 
     def fault_file(self, peer: str) -> Path:
-        """What the peer reads when it is hurt."""
+        """The file from which the peer reads an injected fault."""
         return self.folder / f"{peer}.fault"
 
     def start(self, *peers: str) -> None:
@@ -209,11 +208,10 @@ class Cluster:
                 self.processes[peer] = subprocess.Popen(command, env=environ, stdout=output, stderr=output)
 
     def signal(self, peer: str, number: signal.Signals) -> None:
-        """Send a signal to the peer's process."""
         self.processes[peer].send_signal(number)
 
     def inject(self, peer: str, fault: str) -> None:
-        """`block SECONDS` or `clock SECONDS` to a peer that runs FAULTY (support/cluster/faulty_peer.py)."""
+        """Send `block SECONDS` or `clock SECONDS` to a peer that runs FAULTY (faulty_peer.py)."""
         self.fault_file(peer).write_text(fault)
         self.signal(peer, signal.SIGUSR1)
 
@@ -272,7 +270,7 @@ class Cluster:
             return False
 
     def wait_ready(self, *peers: str, timeout_s: float = 30.0) -> None:
-        """Until these peers (all without arguments) are ready to serve."""
+        """Wait until these peers (all without arguments) are ready to serve."""
 
         def is_ready(peer: str) -> bool:
             self.check_alive(peer)
@@ -282,13 +280,13 @@ class Cluster:
             wait_for(partial(is_ready, peer), timeout_s, f"peer {peer} ready")
 
     def check_alive(self, *peers: str) -> None:
-        """None of these peers (all without arguments) has ended that nobody killed."""
+        """Assert that none of these peers (by default all) has exited unexpectedly."""
         for name in peers or tuple(self.processes):
             code = self.processes[name].poll()
             assert code is None, f"peer {name} ended by itself with code {code}:\n{self.log(name)[-2000:]}"
 
     def wait_command_version(self, timeout_s: float) -> None:
-        """Until every peer accepts all commands. A new cluster is ready a moment before that."""
+        """Wait until every peer accepts all commands. A new cluster is ready a moment before that."""
 
         def lowest() -> int:
             docs = (self.get(peer, "/api/v1/cluster", token=ADMIN_TOKEN) or {} for peer in self.processes)
@@ -305,7 +303,7 @@ class Cluster:
         )
 
     def wait_verdict(self, service: str, level: str, *, timeout_s: float = 20.0) -> None:
-        """Until every running peer shows this verdict for the service."""
+        """Wait until every running peer shows this status for the service."""
         for peer in tuple(self.processes):
             wait_for(
                 lambda name=peer: self.verdict(name, service) == level,  # type: ignore[misc] # the default binds the name
@@ -314,7 +312,7 @@ class Cluster:
             )
 
     def verdict(self, peer: str, service: str) -> str:
-        """The verdict one peer shows; "" when it does not answer."""
+        """The status one peer shows; "" when it does not answer."""
         answer = self.get(peer, f"/api/v1/services/{service}")
         return str(answer.get("verdict", "")) if isinstance(answer, dict) else ""
 
@@ -325,7 +323,7 @@ def _indented(text: str) -> str:
 
 @contextlib.contextmanager
 def running(cluster: Cluster, *, timeout_s: float = 30.0) -> Iterator[Cluster]:
-    """All peers started and ready, with an alerter and the newest commands; killed by pid afterwards."""
+    """Start all peers, and wait for an alerter and the newest command version. Kill them afterwards."""
     cluster.start()
     try:
         cluster.wait_ready(timeout_s=timeout_s)

@@ -1,7 +1,8 @@
 """A cluster in namespaces under a steady stream of incidents, real channels, and a record of every fault.
 
-`with Rig(...)` starts everything; `broken(kind, peers)` notes what a test breaks and when; `heal` brings
-every peer back; `settle` waits until all is notified, then judges. It breaks nothing itself (faults.py does).
+`with Rig(...)` starts everything; `broken(kind, peers)` records what a test breaks and when; `heal` brings
+every peer back; `settle` waits until everything is delivered, then checks the run. The faults are in
+faults.py.
 """
 
 from __future__ import annotations
@@ -30,16 +31,16 @@ from support.sinks.mail import MailSink
 
 CHANNELS = ("hook", "post")
 POLL_S = 0.5
-"""So often peers are asked for long lists: the sinks live in this process and must not starve."""
+"""The interval for polling long lists. The sinks run in this process and must not be starved."""
 ANSWER_S = 0.3
-"""A sink has taken a message, and answers so much later, as chat and mail do: the window for repeats."""
+"""A sink responds this long after it accepts a message. Repeats can arise in this window."""
 
 READY_AGAIN_S = 60.0
 PACE = {
     True: Pace(pause_s=(6.0, 14.0), long_s=(5.0, 15.0), short_s=(1.0, 5.0)),
     False: Pace(pause_s=(4.0, 9.0), long_s=(4.0, 9.0), short_s=(1.0, 4.0)),
 }
-"""Of a long run and of a short one."""
+"""The pace of a long run and of a short one."""
 
 STUCK_S = 5.0
 WELL_AGAIN_S = 90.0
@@ -47,7 +48,7 @@ RESOLVED_S = 90.0
 
 
 class Rig:
-    """Everything of one long run. `rng` makes its choices, so a seed repeats them (not their timing)."""
+    """One long run. A seed reproduces the choices of `rng`, but not their timing."""
 
     def __init__(
         self,
@@ -110,7 +111,7 @@ class Rig:
         self._stack.__exit__(kind, error, trace)
 
     def _members_of(self, digest: str) -> list[Member] | None:
-        """What a digest contains, by a peer that knows it to have left: until then more may come to it."""
+        """The members of a digest, from a peer that knows it was sent. Until then more can join."""
         for name in self._names:
             doc = self.cluster.get(name, f"/api/v1/notifications/{digest}", timeout_s=2.0)
             if doc and "told" in doc and doc["stage"] != "pending":
@@ -120,7 +121,7 @@ class Rig:
     def _cluster(self, server: Server) -> Cluster:
         gateway = self.networks.gateway
         hook, post = self.networks.forward(self.hook.port), self.networks.forward(self.post.port)
-        # How soon another peer notifies is the question, not how much a channel takes.
+        # The test measures failover, so rate limits must not interfere.
         rate = "{every: 100ms, burst: 10, hour: 10000}"
         cluster = Cluster(
             self._folder,
@@ -133,9 +134,9 @@ class Rig:
                 f"post: {{url: 'mailto://{gateway}:{post}?from=watchtower@example.test&to=ops@example.test',"
                 f" rate: {rate}}}"
             ),
-            # A stream of outages is what this is about: nothing counts as flapping.
+            # The constant outages must not count as flapping.
             extra="defaults:\n  alert: [hook, post]\nalerting: {flap: {window: 60, high: 100%}}",
-            # On a busy machine a restart can outlast `after`, and the judge reads no unconfirmed alerts.
+            # On a busy machine a restart can outlast `after`, and `Judge` does not handle unconfirmed alerts.
             cluster_extra=f"reference: ['tcp://{gateway}:{server.port}']\n  without_quorum: {{policy: hold}}",
             names=self._names,
             peer_extra=self._peer_extra,
@@ -158,7 +159,7 @@ class Rig:
             fault.ended_wall = time.time()
 
     def heal(self) -> None:
-        """Every peer runs, reaches the others and is ready."""
+        """Restart and reconnect all peers, and wait until they are ready."""
         self.networks.repair()
         self.hook.set_mode("late")
         for name, disk in self.disks.items():
@@ -169,7 +170,7 @@ class Rig:
         self.cluster.wait_ready(timeout_s=READY_AGAIN_S)
 
     def wait_well(self) -> None:
-        """Until nothing is left of earlier faults: the watching is well, trusts itself and owes nothing."""
+        """Wait until the cluster has recovered: all peers are healthy and no message is overdue."""
         wait_for(self._is_well, WELL_AGAIN_S, "the cluster itself to be well again", every_s=POLL_S)
 
     def _is_well(self) -> bool:
@@ -184,7 +185,7 @@ class Rig:
         return are_up and statuses[0]["cluster_verdict"] == "up" and not owed and self._are_resolved(ours)
 
     def _are_resolved(self, subjects: tuple[str, ...]) -> bool:
-        """Whether all that was notified of these, on each channel, was resolved."""
+        """Whether every alert about these subjects was resolved on each channel."""
         last = {(one.channel, one.service): one.kind for one in self.arrivals() if one.service in subjects}
         return all(kind == "resolved" for kind in last.values())
 
@@ -223,7 +224,7 @@ class Rig:
         return next(int(document["term"]) for document in known if isinstance(document, dict))
 
     def wait_for_message(self, timeout_s: float = 12.0) -> str:
-        """The peer that sends the next message to the webhook, the moment it has arrived; "" if none does."""
+        """Wait for the next message at the webhook and return its sender, or "" if none arrives."""
         known = len(self.hook.log.items)
         with contextlib.suppress(AssertionError):
             items = self.hook.log.wait_for(known + 1, timeout_s)
@@ -245,7 +246,7 @@ class Rig:
         return judgement
 
     def write_down(self) -> None:
-        """The whole run as JSON beside the peers' logs, for whoever has to find out what happened."""
+        """Save the whole run as JSON next to the peers' logs, for debugging."""
         things = {"outages": self.outages.log, "faults": self.faults, "arrivals": self.arrivals()}
         notified = {name: [asdict(one) for one in ones] for name, ones in things.items()}  # type: ignore[attr-defined] # three lists of dataclasses
         (self._folder / "run.json").write_text(json.dumps(notified, indent=1))
@@ -278,7 +279,7 @@ class Rig:
             cursor = page["next"]
 
     def _ledger_disagrees(self, asked: str) -> Iterator[str]:
-        """What the ledger calls delivered and no sink has seen."""
+        """The messages that the ledger records as delivered but that no sink has received."""
         # Members of a digest have its id and a path; a digest has none if all were resolved.
         ids = (arrival.id.strip("<>").partition("@")[0] for arrival in self.arrivals())
         arrived = {one.partition("/")[0] for one in ids}

@@ -1,7 +1,7 @@
 """Three peers whose routes to Slack can be cut one by one: a proxy for each of them, Slack's own host names.
 
-Proxy and authority are configured as an operator would; the plugin is not redirected. Behind
-the proxies stand one Slack-shaped sink over TLS and a mail server.
+The proxy and the CA are configured as an operator would; the plugin is not redirected. Behind the proxies are
+a mock Slack server with TLS and a mail server.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SLACK_HOSTS = ("hooks.slack.com", "slack.com")
 
 @dataclass(frozen=True)
 class SlackProxies:
-    """What stands in for the outside."""
+    """The proxies and the servers behind them."""
 
     slack: HttpSink
     mail: MailSink
@@ -37,15 +37,15 @@ class SlackProxies:
         return f"mailto://127.0.0.1:{self.mail.port}?from=watchtower@example.test&to=ops@example.test"
 
     def cut(self, peer: str, how: str) -> None:
-        """`refused` or `silent` from now on, for one peer; "" repairs it."""
+        """Set one peer's proxy to `refused` or `silent`. An empty string repairs it."""
         self.proxies[peer].is_cut = how
 
     def arrived(self, name: str) -> list[Received]:
-        """What the webhook of that name took, without what it refused."""
+        """The requests that the named webhook accepted."""
         return [item for item in self.asked(name) if item.mode == "ok"]
 
     def asked(self, name: str) -> list[Received]:
-        """What the webhook of that name was asked to take."""
+        """All requests to the named webhook, including rejected ones."""
         return [item for item in self.slack.received if token(name) in item.path]
 
 
@@ -55,13 +55,12 @@ def token(name: str) -> str:
 
 
 def webhook(name: str) -> str:
-    """A channel for a webhook of Slack, by Slack's own name."""
+    """A channel for a Slack webhook, with Slack's real host name."""
     return f"slack://T00000000/B00000000/{token(name)}/"
 
 
 @contextlib.contextmanager
 def slack_proxies(folder: Path) -> Iterator[SlackProxies]:
-    """Everything outside at work."""
     ca = make_ca(folder, *SLACK_HOSTS)
     with contextlib.ExitStack() as stack:
         slack = stack.enter_context(HttpSink(tls=ca.context))

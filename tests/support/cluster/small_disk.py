@@ -39,7 +39,7 @@ class SmallDisk:
         subprocess.run(["umount", "-l", str(self.path)], capture_output=True, check=False)
 
     def fill(self) -> None:
-        """Take every byte that is left."""
+        """Fill the disk completely."""
         descriptor = os.open(self.path / "filler", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         try:
             for size in (2**20, 4096, 1):
@@ -57,12 +57,11 @@ class SmallDisk:
                 raise
 
     def free(self) -> None:
-        """Give the space back."""
         with contextlib.suppress(FileNotFoundError):
             (self.path / "filler").unlink()
 
     def wipe(self) -> None:
-        """As a new disk would be: everything on it is gone."""
+        """Delete everything on the disk."""
         for entry in self.path.iterdir():
             if entry.is_dir():
                 shutil.rmtree(entry)

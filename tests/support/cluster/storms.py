@@ -1,7 +1,7 @@
-"""Many services that fail at once, who they are said to be at the sink, and what the ledger still owes.
+"""Helpers for tests in which many services fail at once.
 
-Each service has an address of its own in 127.0.0.0/8 behind one loop, so that probes of one are not counted
-as probes of another.
+One loop serves all services. Each has its own address in 127.0.0.0/8, so that its probes are counted
+separately.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ PER_NET = 250
 
 
 class Crowd:
-    """So many TCP services, which listen all or not at all."""
+    """A number of TCP services that are opened and closed together."""
 
     def __init__(self, count: int) -> None:
         self.names = [f"s{number:03}" for number in range(count)]
@@ -48,7 +48,6 @@ class Crowd:
         )
 
     def open(self) -> None:
-        """Listen (again)."""
         self._ends.clear()
         listeners = [socket.create_server((place, self.port), backlog=16) for place in self._places]
         self._thread = threading.Thread(target=self._serve, args=(listeners,), daemon=True)
@@ -75,7 +74,7 @@ class Crowd:
 
 
 class Listeners:
-    """Receives the events of every peer, and remembers when a service was first said to be down."""
+    """Receives the events of every peer, and remembers when a service was first reported as down."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.first_down_wall = 0.0

@@ -46,7 +46,7 @@ class TcpTarget:
                 self._welcome(connection)
 
     def _welcome(self, connection: socket.socket) -> None:
-        """Nothing to say on plain TCP."""
+        """Plain TCP needs no greeting."""
 
 
 class TlsTarget(TcpTarget):
@@ -72,14 +72,13 @@ class DnsTarget:
         self.open()
 
     def open(self) -> None:
-        """Answer (again)."""
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", self.port))
         self._socket.settimeout(0.2)
         threading.Thread(target=self._serve, args=(self._socket,), daemon=True).start()
 
     def close(self) -> None:
-        """Answer no more."""
+        """Stop answering."""
         udp, self._socket = self._socket, None
         if udp is not None:
             udp.close()

@@ -33,7 +33,7 @@ prometheus: {labels: [team]}
 
 
 class Alerter:
-    """`got`: each delivery with its time and channel. Nothing reaches the channels in `broken`."""
+    """The alerter. `got` lists each delivery with time and channel. Channels in `broken` get nothing."""
 
     def __init__(self, folder: Path, text: str) -> None:
         self.path, self.book, self.now_s = folder / "watchtower.yaml", Book(), 0.0
@@ -65,12 +65,12 @@ class Alerter:
             self.book.must("a", c.PutAlerts(alerts={alert_subject(alert, fingerprint(alert.labels)): alert}))
 
     def incident(self, name: str) -> Incident:
-        """The latest of an alert or a service."""
+        """The latest incident of an alert or a service."""
         known = self.book.state.incidents.values()
         return [one for one in known if one.service == name or f"/{name}/" in one.service][-1]
 
     def acknowledge(self, name: str) -> None:
-        """Somebody takes care of it."""
+        """Acknowledge the incident."""
         ack = Acknowledgement(by="ops", note="", at_wall=WALL + self.now_s)
         self.book.must(
             "a", c.Acknowledge(incident=self.incident(name).number, ack=ack, by="ops", at_wall=ack.at_wall)
@@ -98,7 +98,7 @@ class Alerter:
         return self
 
     def _send(self, wall: float) -> None:
-        """One message on each channel."""
+        """Send one message on each channel."""
         book, settings = self.book, self.settings
         wanted = [
             one
@@ -112,15 +112,15 @@ class Alerter:
             book.settle(item, Outcome.ACCEPTED if works else Outcome.NOT_SENT, item.sender, at_wall=wall)
 
     def messages(self, channel: str) -> list[Message]:
-        """What the channel has got."""
+        """The messages that the channel has received."""
         return [message for _, name, message in self.got if name == channel]
 
     def bodies(self, channel: str = "hook") -> list[dict]:
-        """The same as Alertmanager's JSON."""
+        """The channel's messages as Alertmanager's JSON."""
         return [alertmanager_body(one, self.settings.channels[channel]) for one in self.messages(channel)]
 
     def received(self, channel: str = "hook") -> list[str]:
-        """The same in short: `30 A -B` says that after 30 to 35 s A fires and B has ended."""
+        """The messages in short form: `30 A -B` means that after 30 to 35 s, A fires and B is resolved."""
 
         def short(alert: dict) -> str:
             return "-" * (alert["status"] == "resolved") + alert["labels"].get(

@@ -1,7 +1,7 @@
 """Builders for tests of the pure core: settings, a ledger that is driven by real entries, views.
 
-A Book holds one State and changes it through ledger.apply alone, so that no test starts from a state
-that the log could not have produced. Nothing here decides what is right.
+A Book holds one State and changes it only through the ledger's `apply`, so that no test starts from a state
+that the log could not have produced.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ HASH = "h1"
 WALL = 1_000_000.0
 """Wall time of all tests at boot time 0."""
 NEVER_FLAPS = Flap(high=9.0)
-"""More turns than are remembered."""
+"""The threshold is higher than the number of changes that are remembered."""
 
 
 def instant(boot: float) -> Instant:
@@ -63,7 +63,7 @@ def service(name: str, target: Target | None = None, **fields: Any) -> Service:
 
 
 def peer_services(peers: Iterable[str] = PEERS, witnesses: Iterable[str] = ()) -> list[Service]:
-    """The services by which each peer is watched by all others but the witnesses; none when it is alone."""
+    """The services by which peers other than witnesses probe each other. A single peer has none."""
     names = tuple(peers)
     if len(names) == 1:
         return []
@@ -119,7 +119,7 @@ def view(me: str = "a", boot: float = 100.0, reporting: Iterable[str] = PEERS, *
 
 
 def unchanged(before: State, after: State) -> bool:
-    """True when an entry did nothing but be counted."""
+    """Whether an entry changed nothing but the entry count."""
     return replace(after, entries=before.entries) == before
 
 
@@ -151,7 +151,7 @@ class Book:
         )
 
     def do(self, by: str, command: Command, session: int | None = None) -> Answer:
-        """Apply the command; the answer may be a refusal, which must only be counted."""
+        """Apply the command. If it is refused, only the entry count may change."""
         entry, before = self.entry(by, command, session), self.state
         self.entries.append(entry)
         self.state, answer = state_machine.apply(before, entry)
@@ -213,7 +213,7 @@ class Book:
         return c.Shift(**{"reason": "test", **fields})
 
     def fences(self, name: str) -> dict[str, Any]:
-        """What a transition of `name` is compared on, as of now."""
+        """The current values that a transition of `name` is compared with."""
         return {
             "epoch": self.state.lease.epoch,
             "gen": self.state.config.gen,
@@ -243,12 +243,12 @@ class Book:
         return self.items(number)
 
     def items(self, incident: int) -> list[Notification]:
-        """Notifications of an incident in the order of their making."""
+        """The notifications of an incident, in order of creation."""
         mine = [item for item in self.state.notifications.values() if item.incident == incident]
         return sorted(mine, key=lambda item: item.order)
 
     def item(self, old: Notification) -> Notification:
-        """The notification as it stands now."""
+        """The current version of the notification."""
         return self.state.notifications[old.id]
 
     def claim(self, item: Notification, by: str = "a", **fields: Any) -> Answer:
@@ -271,7 +271,7 @@ class Book:
         return self.do(by, c.Settle(id=item.id, outcome=outcome, **fields), session)
 
     def assign(self, item: Notification, sender: str) -> None:
-        """The alerter names another wanted sender."""
+        """Let the alerter assign another sender."""
         epoch = self.state.lease.epoch
         self.must(self.state.lease.holder, c.Assign(epoch=epoch, id=item.id, sender=sender))
 
@@ -282,7 +282,7 @@ class Book:
     ) -> tuple[tuple[Command, ...], View]:
         """What the peer of `wanted` decides at `boot`, and its view with the statuses of this pass.
 
-        Without `peer_view` the statuses of now have stood for ten seconds.
+        Without `peer_view` the current statuses have lasted for ten seconds.
         """
         seen = peer_view
         if seen is None:

@@ -41,7 +41,7 @@ class CheckedObserver(Observer):
 
 
 class CheckedAgenda(Agenda):
-    """It is compared whenever it has had room for all that is on it."""
+    """An agenda that is compared with a full pass whenever it has no backlog."""
 
     def __init__(self, on_difference: Callable[[str], None] = _fail) -> None:
         super().__init__()

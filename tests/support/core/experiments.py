@@ -50,7 +50,7 @@ def shop_settings(folder: Path, more: str = "", **keys: object) -> Settings:
 
 
 def seen(changes: str = "", **fields: Any) -> ClusterSnapshot:
-    """All is up, but for `changes` like `redis=down shop=degraded`."""
+    """A snapshot in which everything is up, except for `changes` such as `redis=down shop=degraded`."""
     levels = dict.fromkeys(("redis", "login", "shop", "mail", "blog"), Level.UP)
     levels |= {name: Level(level) for name, level in (one.split("=") for one in changes.split())}
     critical = tuple(name for name, level in levels.items() if level is Level.DOWN and name != "blog")

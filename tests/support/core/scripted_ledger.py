@@ -21,7 +21,6 @@ class ScriptedLedger:
         return seen(self.script.pop(0) if self.script[1:] else self.script[0])
 
     async def start(self, run: Run) -> Run:
-        """Keep it."""
         self.runs.append(run)
         return run
 

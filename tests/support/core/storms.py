@@ -1,4 +1,4 @@
-"""A storm on made-up time: the real passes, ledger, claims and messages of an alerter, without any I/O."""
+"""A storm in virtual time: the real passes, ledger, claims and messages of an alerter, without any I/O."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ STEP_S = 0.25
 
 
 class Storm:
-    """Peer `a` decides. What is decided reaches the log after the claims of the same step, as it may."""
+    """Peer `a` is the alerter. Its decisions reach the log after the claims of the same step."""
 
     def __init__(self, settings: Settings, gate: int = COMMAND_VERSION) -> None:
         self.settings, self.book, self.boot = settings, Book(), 100.0
@@ -69,7 +69,7 @@ class Storm:
             book.do("a", command)
 
     def _dispatch(self, peer: str) -> None:
-        """What is claimed is sent and settled, and the next is claimed."""
+        """Send and settle the claimed messages, then claim the next ones."""
         book, claims, now = self.book, self._claims[peer], instant(self.boot)
         while True:
             orders = claims.step(book.state, book.state.row(peer).session, self.settings, now)

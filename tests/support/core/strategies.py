@@ -1,8 +1,8 @@
 """Hypothesis strategies for entries of the replicated log: wild ones, and plausible ones.
 
-Wild entries combine any fields of a small alphabet and are mostly refused. A Deed is a plan that is turned
-into an entry against the state it meets, right in every fence unless `flaw` names one, so that sequences
-of deeds reach deep states. Nothing here knows what apply does with them.
+Wild entries combine any fields of a small alphabet and are mostly refused. A `Deed` is turned into an entry
+that fits the current state. It meets every precondition except the one that `flaw` names, so sequences of
+deeds reach deep states.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ names = st.sampled_from((*PEERS, "stranger", ""))
 services = st.sampled_from((*SERVICES, ""))
 ids = st.sampled_from(("x", "y", "796bc5c3eb371623", ""))
 texts = st.text(max_size=20)
-# Finite times on both sides of zero: JSON has no infinity, and a clock may stand anywhere.
+# Times are finite because JSON has no infinity, and may be negative because a clock can be wrong.
 walls = st.floats(-1e12, 1e12) | st.sampled_from((WALL, WALL + 1, 0.0))
 hashes = st.sampled_from(("h1", "h2", ""))
 opinions = st.sampled_from(Opinion)
@@ -144,7 +144,8 @@ wild_entries = st.builds(Entry, v=st.just(1), by=names, boot=ids, seq=small, ses
 class Deed(Struct, frozen=True, kw_only=True):
     """One plausible step about some service, and what is wrong with it.
 
-    Who does it is whoever may (the alerter, the wanted sender, the owner), unless the flaw is `by`.
+    It is proposed by the authorized peer (the alerter, the assigned sender, the owner), unless the flaw is
+    `by`.
     """
 
     kind: type
@@ -195,7 +196,7 @@ def _doer(state: State, deed: Deed) -> str:
 
 
 def entry_of(state: State, deed: Deed) -> Entry:
-    """The entry that `deed` means when it meets `state`."""
+    """The entry for `deed` in `state`."""
     by = _doer(state, deed)
     row = state.row(by)
     session = row.session - (deed.flaw == "session")
@@ -285,7 +286,7 @@ def _report(state: State, deed: Deed) -> c.Report:
 
 
 def _resize(state: State, deed: Deed) -> c.Resize:
-    """One peer in or out, now and then two; a founder stays, so that somebody goes on."""
+    """Add or remove one peer, occasionally two. One founding member stays, so that the run can continue."""
     turned = {"d", "e"} if deed.flaw == "incident" else {"bcde"[deed.pick % 4]}
     members = tuple(sorted(set(state.members) ^ turned))
     return c.Resize(members=members, members_gen=state.members_gen - (deed.flaw == "seq"))
@@ -351,7 +352,7 @@ def _policy(state: State, deed: Deed, identifier: str) -> Command:  # noqa: PLR0
 
 
 def _coalescing(state: State, deed: Deed, epoch: int) -> c.Coalesce:
-    """All that waits for one channel and may go together, or (by a flaw) something else."""
+    """A digest of all eligible notifications for one channel or, with a flaw, of the wrong ones."""
     channel = CHANNELS[deed.pick % 2]
     waiting = [
         item.id

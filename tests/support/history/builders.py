@@ -1,6 +1,6 @@
-"""A peer's history for tests: settings, results, a clock that a test sets, and turns taken one by one.
+"""Builders for history tests: settings, results, a manual clock, and a history that is stepped manually.
 
-It decides nothing; the file is a real one in the folder a test gives.
+The database is a real file in the test's folder.
 """
 
 from __future__ import annotations
@@ -20,14 +20,13 @@ START = 1_800_000_000 // 86_400 * 86_400.0
 
 
 class SetClock:
-    """A clock that stands until a test moves it."""
+    """A clock that moves only when the test advances it."""
 
     def __init__(self, wall: float = START) -> None:
         self.wall = wall
         self.boot = 1_000.0
 
     def now(self) -> Instant:
-        """What the test has set."""
         return Instant(wall=self.wall, boot=self.boot)
 
     def pass_s(self, seconds: float) -> None:
@@ -46,7 +45,6 @@ def history_settings(
 
 
 def result(service: str, at_wall: float, opinion: Opinion = Opinion.UP, **more: Any) -> Result:
-    """A probe result."""
     values: dict[str, Any] = {
         "kind": ResultKind.OK if opinion is Opinion.UP else ResultKind.TIMEOUT,
         "text": f"looked {opinion}",
@@ -57,12 +55,12 @@ def result(service: str, at_wall: float, opinion: Opinion = Opinion.UP, **more: 
 
 
 def file_of(folder: Path) -> Path:
-    """Where peer a's history is."""
+    """The path of peer a's history file."""
     return folder / "a" / FILE
 
 
 class Stepped:
-    """A history whose thread is the test: `turn` does what the thread does in a second."""
+    """A history without a thread. `turn` does the work that the thread does each second."""
 
     def __init__(self, config: Settings, clock: SetClock | None = None, **limits: int) -> None:
         self.clock = clock or SetClock()
@@ -78,7 +76,7 @@ class Stepped:
         self.history.take(result(service, self.clock.wall, opinion, **more))
 
     def finish(self) -> None:
-        """What happens at the end of the thread."""
+        """Do the thread's final work."""
         self.history._guarded(self.history._finish)
         if self.history._file is not None:
             self.history._file.close()

@@ -1,7 +1,7 @@
 """A process that keeps history until it is killed: `python -m support.history.child FOLDER`.
 
-A probe every ten seconds of a clock that runs by itself, another opinion every thirty probes. For each
-transition that is on the disk it prints a line: transitions written, and probes taken in by then.
+It records a probe every ten simulated seconds, and changes the result every thirty probes. After each
+transition reaches the disk, it prints the numbers of transitions and probes so far.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from watchtower.history.store import History
 
 
 async def keep(folder: Path) -> None:
-    """Until killed."""
+    """Record probes until the process is killed."""
     clock = SetClock()
     history = History(history_settings(folder, "web"), clock)
     await history.start()

@@ -1,4 +1,4 @@
-"""The environment of processes that lack a part of Linux. sitecustomize.py takes it away."""
+"""The environment for processes that run without some Linux features. sitecustomize.py removes them."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ FEATURES = ("pidfd", "spawn", "proc", "prctl", "addresses", "syscalls", "linux")
 
 
 def without(*features: str) -> dict[str, str]:
-    """Variables that take `features` from a Python process and from its children."""
+    """Variables that remove `features` from a Python process and from its children."""
     path = os.pathsep.join(filter(None, (str(Path(__file__).parent), os.environ.get("PYTHONPATH"))))
     return {"PYTHONPATH": path, "LACKING": ",".join(features)}

@@ -1,6 +1,6 @@
-"""Takes from an interpreter what LACKING names, in every process that has this folder in PYTHONPATH.
+"""Removes the features that LACKING names from every process that has this folder in PYTHONPATH.
 
-It also appends to the file OUTSIDE_LOG whatever a process addresses beyond loopback or asks the resolver.
+It also logs name lookups and non-loopback addresses to the file OUTSIDE_LOG.
 """
 
 import errno
@@ -57,7 +57,7 @@ def setrlimit_of_macos(what, limits, setrlimit=resource.setrlimit):
 
 
 def note_outside(event, host):
-    """Log anything but a loopback address. Asking for the name of one is a question to the resolver too."""
+    """Log every non-loopback address. A reverse lookup of a loopback address also queries the resolver."""
     with suppress(ValueError):
         if event != "socket.gethostbyaddr" and ipaddress.ip_address(host).is_loopback:
             return

@@ -1,7 +1,4 @@
-"""Notifications, settings and states for tests of rendering and sending.
-
-Nothing here decides what is right.
-"""
+"""Notifications, settings and states for tests of rendering and sending."""
 
 from __future__ import annotations
 
@@ -49,7 +46,7 @@ MESSAGE = Message(
     kind="firing",
     at_wall=1_767_225_600.0,
 )
-"""A message as channels get it; nothing in it needs another file."""
+"""A self-contained message, as channels receive it."""
 
 
 def settings(

@@ -1,7 +1,7 @@
-"""A configuration with a secret in every place that can hold one, and targets that say aloud what they heard.
+"""A configuration with a secret in every place that can hold one, and targets that echo their requests.
 
-Everything is on loopback: HTTPS channels ask for the hosts of their providers, and a proxy of the test
-leads them all to one sink. Decides nothing about what is right.
+Everything is on loopback: HTTPS channels use the host names of their providers, and a proxy of the test
+routes them all to one sink.
 """
 
 from __future__ import annotations
@@ -20,14 +20,12 @@ from pathlib import Path
 from support.cluster.processes import ADMIN_TOKEN, Cluster
 from support.servers.targets import Listener
 
-# ---- Secrets that can be recognised wherever they turn up: whole, in part, or in base64.
-# `Canaries` makes them, one for each place of a configuration that can hold a secret, and finds them again
-# in any text or bytes. It decides nothing about where they may be.
+# ---- Secrets that can be recognised in any output: whole, in part, or in base64
 
 
 LENGTH = 24
 PART = 10
-"""So many characters of one, at either end, are a leak as well: enough never to turn up by chance."""
+"""A prefix or suffix of this length also counts as a leak. It is too long to occur by chance."""
 
 
 class Canaries:
@@ -38,7 +36,7 @@ class Canaries:
         self._forms: dict[bytes, str] = {}
 
     def new(self, place: str, length: int = LENGTH) -> str:
-        """Hexadecimal digits that are nowhere else, as most services would take for a token."""
+        """A unique hexadecimal string, which most services would accept as a token."""
         made = secrets.token_hex(length // 2)
         self.endpoint_of[made] = place
         for form in _forms_of(made):
@@ -63,11 +61,11 @@ class Canaries:
 
 
 def _forms_of(secret: str) -> Iterable[bytes]:
-    """What betrays a secret, in lower case: its beginning, its end, and its base64 at every offset."""
+    """The forms that reveal a secret, in lower case: prefix, suffix, and base64 at every offset."""
     yield secret[:PART].encode()
     yield secret[-PART:].encode()
     for offset in range(3):
-        # What stands before and behind changes the first and the last characters, so they are left out.
+        # The first and last characters depend on the surrounding bytes, so they are left out.
         yield base64.b64encode(b"x" * offset + secret.encode())[4:-4].lower()
 
 
@@ -76,8 +74,7 @@ def bytes_under(folder: Path) -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-# ---- A configuration with a secret in every place that can hold one, and targets that say aloud what they
-# heard.
+# ---- The configuration and its targets
 
 
 PROVIDERS = (
@@ -172,7 +169,7 @@ def services(canaries: Canaries, echo_port: int, line_port: int, everybody: str)
 
 
 def watchdog(canaries: Canaries, http_port: int) -> str:
-    """Pings out, whose URLs are keys, to a place that refuses; and breakers that soon try again."""
+    """Watchdog pings with secret URLs that are refused, and circuit breakers that retry soon."""
     own = ", ".join(
         f"{peer}: 'http://127.0.0.1:{http_port}/{canaries.new(f'watchdog.peers {peer}')}'" for peer in "abc"
     )
@@ -184,7 +181,7 @@ def watchdog(canaries: Canaries, http_port: int) -> str:
 
 
 def config(canaries: Canaries, cluster: Cluster, channels: dict[str, str], watched: str) -> str:
-    """The whole file. The secret of the cluster is a list, as while it is being changed."""
+    """The whole file. The secret of the cluster is a list, as during a rotation."""
     peers = "".join(
         f"    {name}: {{raft: '127.0.0.1:{cluster.raft[name]}', http: 'http://127.0.0.1:{cluster.http[name]}'}}\n"
         for name in cluster.names
@@ -204,7 +201,7 @@ def config(canaries: Canaries, cluster: Cluster, channels: dict[str, str], watch
 
 
 async def _echo_http(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """500, with all of the request in the body and in a header."""
+    """Respond with 500, and echo the request in the body and in a header."""
     head = await reader.readuntil(b"\r\n\r\n")
     length = next(
         (
@@ -226,7 +223,7 @@ async def _echo_http(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
 
 
 async def _echo_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """An error of Redis that holds what was said."""
+    """Respond with a Redis error that echoes the command."""
     writer.write(b"-ERR you said " + (await reader.read(4096)).replace(b"\r\n", b" ") + b"\r\n")
     await writer.drain()
     await reader.read(4096)
@@ -234,7 +231,7 @@ async def _echo_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
 
 @contextmanager
 def echoing() -> Iterator[tuple[int, int]]:
-    """Ports of an HTTP server and of a line server that say aloud what they heard."""
+    """Ports of an HTTP server and of a line server that echo their requests."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, daemon=True)
     thread.start()

@@ -1,7 +1,6 @@
-"""One peer's Claims beside the one ledger, stepped by hand, with no socket.
+"""One peer's Claims and a ledger, stepped by hand, with no socket.
 
-The clock is set by hand; whether a proposal is applied, lost or late is each test's own choice. Nothing
-here decides what is right.
+The clock is set by hand; whether a proposal is applied, lost or late is each test's own choice.
 """
 
 from __future__ import annotations
@@ -58,25 +57,25 @@ class Bench:
         self.sender.answered(command, None, instant(self.boot))
 
     def claimed(self, after_s: float = 0.0) -> Sending:
-        """Claim what is due and get the order to send it; a search that must come first finds nothing out."""
+        """Claim the due notification and return its send order. Any search before it is inconclusive."""
         (claim,) = self.step(after_s).claims
         assert self.apply(claim).ok
         orders = self.step()
         return self.searched(orders).sends[0] if orders.searches else orders.sends[0]
 
     def searched(self, orders: Orders, found: Found = SILENT) -> Orders:
-        """The one search that was ordered ends; the orders that follow."""
+        """Finish the pending search, and return the orders that follow."""
         (search,) = orders.searches
         assert orders.sends == ()
         self.sender.searched(search, found)
         return self.step()
 
     def ended(self, order: Sending, ending: Ending) -> Settle:
-        """The send ends; the settlement that is proposed."""
+        """Finish sending, and return the proposed settlement."""
         self.sender.ended(order, ending, instant(self.boot))
         (settle,) = self.step().settles
         return settle
 
     def item(self, order: Sending) -> Notification:
-        """The ordered notification as it stands in the ledger."""
+        """The ordered notification as it is in the ledger."""
         return self.book.item(order.item)

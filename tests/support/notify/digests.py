@@ -1,6 +1,6 @@
-"""Incidents that hang together: a database with what needs it, and the digests of a storm, as messages.
+"""Sample messages for related incidents: a database with its dependents, and the digests of a storm.
 
-Made of the same cluster `prod` as delivery_support. Decides nothing about how they should read.
+They use the cluster `prod` of builders.py.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ REFUSED = tuple(
 
 
 def settings(dependents: int, *, timezone: str = "Europe/Berlin") -> Settings:
-    """`orders-db`, so many shops that need it, and `mail` that needs nothing."""
+    """`orders-db`, this many shops that need it, and `mail` that needs nothing."""
     base = made.settings(public_url="https://status.example.com")
     names = [f"shop-{number:03}" for number in range(1, dependents + 1)]
     services = {
@@ -113,7 +113,7 @@ def state(incidents: list[Incident], members: list[Notification] | None = None) 
 
 
 def cause_with_dependents() -> Message:
-    """The database fails; two of its three shops are folded into its incident. Berlin is an hour ahead."""
+    """The database fails; two of its three shops are grouped under its incident. Berlin is an hour ahead."""
     folded = Muted(why=MuteReason.SUPPRESSED, text="caused by Orders DB", root=7)
     incidents = [
         incident(7, "orders-db"),
@@ -126,7 +126,7 @@ def cause_with_dependents() -> Message:
 
 
 def dependent_told_late() -> Message:
-    """A shop that was hidden for as long as may be: its cause is named."""
+    """A shop whose alert was muted for the maximum time. The message names its cause."""
     ack = Acknowledgement(by="lena", note="failing over", at_wall=BEGAN + 300)
     incidents = [incident(7, "orders-db"), incident(8, "shop-002", ack=ack)]
     item = made.notification(
@@ -136,14 +136,14 @@ def dependent_told_late() -> Message:
 
 
 def database_recovers() -> Message:
-    """One of what needed it did not come back."""
+    """The database recovers, but one of its dependents does not."""
     incidents = [incident(7, "orders-db", closed_wall=BEGAN + 900), incident(8, "shop-002")]
     item = made.notification(NoticeKind.RESOLVED, service="orders-db", incident=7, notice_at_wall=BEGAN + 900)
     return render(item, state(incidents), settings(3))
 
 
 def digest(incidents: list[Incident], members: list[Notification], dependents: int) -> Message:
-    """The digest of these members, in a file with so many shops."""
+    """The digest of these members, in a file with this many shops."""
     item = Notification(
         id="0123456789abcdef",
         order=9_999,
@@ -179,7 +179,7 @@ def storm() -> Message:
 
 
 def digest_after_its_cause_was_told() -> Message:
-    """The database itself was notified before by a message of its own."""
+    """A digest that follows a separate alert about the database."""
     names = [f"shop-{number:03}" for number in range(1, 13)]
     incidents = [incident(1, "orders-db"), *(incident(at, name) for at, name in enumerate(names, 2))]
     return digest(incidents, [member(one.number, one.service) for one in incidents[1:]], 12)

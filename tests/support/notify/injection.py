@@ -1,7 +1,7 @@
-"""Hostile text as watched services may say it, and what every format of a message must never do with it.
+"""Hostile text that a monitored service could return, and checks that messages render it harmlessly.
 
-Used by the table of formats (unit) and by what arrives at real sinks (contract). `assert_inert` knows the
-rules of each format; it knows nothing of how the formats are made.
+Unit tests apply the checks to each format, and contract tests to messages at real sinks. The checks know the
+rules of each format, but not how the product renders it.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _TAGS |= {"style", "table", "tr", "td"}
 _ATTRIBUTES = {"lang", "charset", "name", "content", "style", "href", "class", "dir", "role"}
 _ATTRIBUTES |= {"width", "align", "valign", "cellpadding", "cellspacing"}
 OURS = re.compile(r"https?://(runbooks|grafana|status|shop)\.example\.com|http://10\.0\.0\.\d:8080")
-"""The addresses of links.settings of delivery_support: the only ones that may become links."""
+"""The addresses in the settings of builders.py. Only these may become links."""
 
 
 def hostile_message(text: str) -> Message:
@@ -72,7 +72,7 @@ def hostile_message(text: str) -> Message:
 
 
 def hostile_messages(text: str) -> list[Message]:
-    """The same in every kind of message: all that a kind shows may be `text`."""
+    """Like `hostile_message`, for every kind of message."""
     evidence = (Evidence(peer="a", opinion=Opinion.DOWN, text=text),)
     settings = made.settings()
     titled = replace(settings.services["shop"], title=text[:120] or "shop")
@@ -93,7 +93,7 @@ def hostile_messages(text: str) -> list[Message]:
 
 
 def assert_inert_text(text: str) -> None:
-    """Text that a channel may search for links and mentions by itself."""
+    """Check text that a channel may search for links and mentions by itself."""
     assert not _INVISIBLE.search(text), _INVISIBLE.search(text)
     assert not re.search(r"@(everyone|here|channel|all|room)\b", text)
     assert not re.search(r"(?<![\w.+-])@\w", text)
@@ -105,7 +105,7 @@ def assert_inert_text(text: str) -> None:
 
 
 def assert_inert_markdown(text: str) -> None:
-    """Markdown in which only our own marks and links mean anything (CommonMark's rules of escapes)."""
+    """Assert that only our own markup and links take effect, under CommonMark's escaping rules."""
     bare = re.sub(r"\\[\\`*_\[\]#|~<>+.)=-]", "x", text)
     for link in re.findall(r"\[[^\]]*\]\(([^)]*)\)", bare):
         assert OURS.match(link.replace("%5F", "_")), link
@@ -117,7 +117,7 @@ def assert_inert_markdown(text: str) -> None:
 
 
 def assert_inert_slack(payload: dict[str, Any]) -> None:
-    """Angle brackets only around our own links, and all within Slack's limits."""
+    """Assert that only our own links have angle brackets, and that Slack's limits are met."""
     for text in slack_texts(payload):
         for control in re.findall(r"<[^>]*>?", text):
             assert re.fullmatch(r"<https?://[^|>\s]+(\|[^<>|]+)?>", control), control
@@ -173,18 +173,16 @@ class _Tags(HTMLParser):
         self.text = ""
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        """Note the tag."""
         self.tags.append(tag)
         self.attributes += [name for name, _ in attrs]
         self.addresses += [value or "" for name, value in attrs if name in ("href", "src")]
 
     def handle_data(self, data: str) -> None:
-        """Note the text."""
         self.text += data
 
 
 def assert_inert_html(html: str) -> None:
-    """Only our own tags, attributes and addresses."""
+    """Assert that the page has only our own tags, attributes and addresses."""
     page = _Tags()
     page.feed(html)
     assert set(page.tags) <= _TAGS

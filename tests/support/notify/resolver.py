@@ -27,7 +27,7 @@ class Nameserver:
         self._answers.clear()
 
     def answer(self) -> None:
-        """Answer again, also the questions that wait."""
+        """Resume answering, including the queries that are waiting."""
         self._answers.set()
 
     def __call__(self, name: str) -> tuple[str, ...]:
@@ -43,7 +43,7 @@ class Nameserver:
 
 @contextmanager
 def as_resolver(server: Nameserver) -> Iterator[Nameserver]:
-    """`server` answers for this process, which knows no address yet."""
+    """Make `server` the resolver of this process, starting with no cached addresses."""
     with pytest.MonkeyPatch.context() as patch:
         for name, value in vars(names.Names(NAMES._clock, server)).items():
             patch.setattr(NAMES, name, value)

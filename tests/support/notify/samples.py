@@ -188,7 +188,7 @@ ALERT = UnconfirmedAlert(
 
 
 def unconfirmed(content: Content, *subjects: str, **fields: Any) -> Outgoing:
-    """What peer a sends without a quorum."""
+    """What peer a sends without a majority."""
     if content is Content.DOWN:
         fields.setdefault("seen", dict.fromkeys(subjects, SHOP))
     fields.setdefault("obstacles", Obstacles(missing=("b", "c")))

@@ -1,4 +1,4 @@
-"""One real look for a test: a Prober of peer `a`, used once and closed."""
+"""Runs one real probe for a test, with a Prober of peer `a` that is closed afterwards."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def probe_until(pattern: str, url: str, **keys: Any) -> Result:
 
 
 async def probe_all(targets: Mapping[K, Target], timeout_s: float = PATIENCE_S) -> dict[K, Result]:
-    """What one prober sees of all of them at the same time."""
+    """Probe all targets concurrently with one prober."""
     clock = SystemClock()
     prober = Prober(clock, "a", lambda _peer: True)
 
@@ -101,8 +101,9 @@ def _checked(result: Result, timeout_s: float) -> Result:
 def all_at_deadline(probe: Callable[[float], Mapping[K, Result]], texts: Mapping[K, str]) -> dict[K, Result]:
     """The results of `probe(timeout_s)` with a short timeout, which their texts give as `after N s`.
 
-    On a busy machine the deadline can come before the server has done its part. So while one has timed out
-    with another text than its pattern in `texts`, all are repeated with more time. No other result is.
+    On a busy machine the deadline can come before the server has done its part. All probes are therefore
+    repeated with a longer timeout as long as one times out with a text that does not match `texts`. Other
+    results are never retried.
     """
     for timeout_s in DEADLINES_S:
         found = {key: _without_number(result, timeout_s) for key, result in probe(timeout_s).items()}
@@ -121,12 +122,12 @@ def _without_number(result: Result, timeout_s: float) -> Result:
 
 
 def at_deadline(probe: Callable[[float], Result], text: str = "") -> Result:
-    """As `all_at_deadline`, for one probe. Without `text` no timeout is the expected result."""
+    """Like `all_at_deadline`, for one probe. Without `text` no timeout is the expected result."""
     return all_at_deadline(lambda timeout_s: {"": probe(timeout_s)}, {"": text})[""]
 
 
 def ending_with(text: str, probe: Callable[[float], Result]) -> Result:
-    """For a table of endings: `probe` gets a short timeout only where `text` is that of a timeout."""
+    """Run `probe`, with a short timeout only if `text` describes a timeout."""
     return at_deadline(probe, text) if text.startswith("timeout after") else probe(PATIENCE_S)
 
 
@@ -142,11 +143,11 @@ def condition(text: str, field: str, op: str, value: Value) -> Condition:
     return Condition(text=text, clauses=(Clause(field=field, op=op, value=value),))
 
 
-# ---- How much memory a block takes at its peak, as Python itself counts it. Judges nothing.
+# ---- The peak memory use of a block, as counted by Python
 
 
 class Traced:
-    """What a block took."""
+    """The memory use of a block."""
 
     peak_bytes = 0
 

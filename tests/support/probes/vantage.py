@@ -42,7 +42,7 @@ def result(
 
 
 def watching(*services: Service, **fields: Any) -> Settings:
-    """Settings of peer a, whose peers have addresses to compare oneself with."""
+    """Settings of peer a. The other peers have addresses, so that they can serve as references."""
     made = settings(*services, **fields)
     cluster = made.cluster
     peers = tuple(
@@ -110,7 +110,7 @@ class Watch:
         )
 
     def report(self, revision: int = 0) -> c.Report | None:
-        """The report that is due now; the log takes it."""
+        """Apply the report that is due now."""
         report = self.vantage.report(self.book.state, self.now, self.boot_id, self.blocked, revision)
         if report is not None:
             c.decode(c.encode(self.book.entry("a", report)))
@@ -119,7 +119,7 @@ class Watch:
         return report
 
     def settle(self, limit: int = 100) -> list[c.Report]:
-        """Report until there is nothing left to say; the reports that it took."""
+        """Report until nothing is pending, and return the reports."""
         made = []
         while (report := self.report()) is not None:
             made.append(report)

@@ -1,6 +1,6 @@
 """asyncio's event loop on a clock that jumps to the next timer, so that times do not depend on the machine.
 
-Only for code that waits for nothing but timers and its own tasks.
+It works only for code that waits for nothing but timers and its own tasks.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from watchtower.core.model import Instant
 
 T = TypeVar("T")
 _TURN_S = 1e-5
-"""What a turn of the loop takes, so that time also passes for code that never sleeps."""
+"""The duration of one loop iteration, so that time also passes for code that never sleeps."""
 
 
 class _Selector(selectors.SelectSelector):
@@ -56,6 +56,6 @@ def stand_still(seconds: float) -> None:
 
 
 def run_virtually(main: Coroutine[Any, Any, T]) -> T:
-    """As `asyncio.run`."""
+    """Like `asyncio.run`."""
     with asyncio.Runner(loop_factory=_Loop) as runner:
         return runner.run(main)

@@ -1,4 +1,4 @@
-"""The guard of peer a on the real library, without a network: what a test says in the name of b and c."""
+"""Peer a's guard on the real pysyncobj, without a network. The test sends the messages of b and c."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ def append(previous: int | None, term: int | None, *terms: int) -> Message:
 
 
 class Border:
-    """Peer a of three, with the messages it sent to b and c; they are what a test says in their name.
+    """Peer a of three, with a record of the messages that it sent to b and c.
 
-    It remembers everything unless the test wants otherwise, and its pysyncobj runs on `clock_s`.
+    By default it is not in quarantine. Its pysyncobj runs on `clock_s`.
     """
 
     def __init__(self, disk: Disk, *, amnesia: bool = False) -> None:
@@ -61,31 +61,31 @@ class Border:
         self.consensus.tick()
 
     def send(self, peer: str, message: Message) -> bool:
-        """What a would send."""
+        """Record a message that a sends."""
         self.sent.append((peer, message))
         return True
 
     def kinds(self, peer: str = "b") -> list[str]:
-        """The types of what went to `peer` since the last look."""
+        """The types of the messages sent to `peer` since the last call."""
         kinds = [message["type"] for to, message in self.sent if to == peer]
         self.sent.clear()
         return kinds
 
     def hear(self, peer: str, kind: str, **message: object) -> None:
-        """A message of `peer`, and the tick that follows it."""
+        """Deliver a message from `peer`, then tick."""
         self.guard.received(peer, {"type": kind, **message})
         self.consensus.tick()
 
     def greet(
         self, peer: str, term: int = 0, *, disk: str = "", blank: bool = False, votes: bool = True
     ) -> None:
-        """A new link to `peer`, and its first word on it."""
+        """Open a link to `peer`, and deliver its hello."""
         self.guard.connected(peer)
         said = Hello(disk=disk or f"disk-{peer}", term=term, is_blank=blank, votes=votes, disks={"a": "disk"})
         self.hear(peer, "hello", **structs.asdict(said))
 
     def wait(self, seconds: float) -> None:
-        """Time passes, and a tick."""
+        """Let time pass, then tick."""
         self.clock_s += seconds
         self.consensus.tick()
 
@@ -95,12 +95,12 @@ class Border:
         self.hear("b", term=leads, commit_index=commit, kind="append_entries", **sent)
 
     def append_quietly(self, previous: int, term: int, *terms: int) -> None:
-        """The same without the tick."""
+        """Like `append`, without the tick."""
         sent = append(previous, term, *terms)
         self.guard.received("b", {**sent, "term": 5, "commit_index": 1})
 
     def lead(self) -> None:
-        """Become leader of term 1 by b's word and b's vote, with a no-op at index 2."""
+        """Become leader of term 1 with b's pre-vote and vote, with a no-op at index 2."""
         self.greet("b")
         self.wait(2.5)
         self.hear("b", "pre_vote_answer", round=1, term=0, granted=True)
@@ -108,7 +108,7 @@ class Border:
         assert self.inside.role == "leader"
 
     def close(self) -> None:
-        """Let go of the journal and of the clock."""
+        """Close the journal and restore the clock."""
         self.consensus.close()
         adapter.use()
 

@@ -1,7 +1,7 @@
 """Prints how much memory Raft takes after each of ROUNDS logs that were filled and compacted, in MB.
 
-The simulated disk keeps its files in memory: something large that stays and is replaced among much that goes,
-as in a peer. It is a process of its own, because in another one there is no telling what costs what.
+The simulated disk keeps its files in memory, so large long-lived objects mix with many short-lived ones, as
+in a peer. It runs in its own process so that nothing else affects the measurement.
 """
 
 from __future__ import annotations
@@ -27,12 +27,11 @@ SERVICES = 300
 
 
 def rss_mb() -> float:
-    """What this process holds."""
+    """The resident memory of this process."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 def main() -> None:
-    """Fill, compact, measure."""
     dice = Random(1)  # noqa: S311 - the same log in every run
     storage = Storage(SimDisk(dice), cluster="test", peer="a", alone=True, new_id=lambda: "disk")
     engine = Engine(settings(peers=("a",)), storage, Replica(), SystemClock(), lambda _peer, _message: False)

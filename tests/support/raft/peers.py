@@ -20,7 +20,7 @@ from watchtower.core.settings import ClusterSettings, HttpSettings, PeerSettings
 
 SECRET = "4f1c0a7be2d94d0f8a6b3c5d7e9f1a2b"
 PATIENCE_S = 30.0
-"""Only a guard against hanging."""
+"""This deadline only guards against hanging."""
 OTHER_SECRET = "ffffffffffffffffffffffffffffffff"
 
 
@@ -52,7 +52,7 @@ def settings_of(
 
 
 def remember(settings: Settings) -> None:
-    """Make a data folder whose peer votes at once, as one of a cluster that has begun."""
+    """Create a data folder whose peer may vote immediately, as in an established cluster."""
     folder = open_folder(settings.storage_path, settings.me)
     storage = Storage(
         folder.disk, cluster=settings.cluster.name, peer=settings.me, alone=False, new_id=lambda: "disk"
@@ -63,7 +63,7 @@ def remember(settings: Settings) -> None:
 
 
 class Peer:
-    """One Cluster with a record of what it told the application."""
+    """One Cluster, with a record of its callbacks to the application."""
 
     def __init__(self, settings: Settings, boot_id: str = "boot1") -> None:
         self.settings = settings
@@ -84,7 +84,7 @@ class Peer:
 
     @property
     def is_leader(self) -> bool:
-        """True when this peer believes to be Raft leader."""
+        """Whether this peer considers itself the Raft leader."""
         return self.cluster.status().role == "leader"
 
     @property
@@ -158,7 +158,6 @@ class Trio:
 
     @property
     def followers(self) -> list[Peer]:
-        """The others."""
         return [peer for peer in self.peers.values() if not peer.is_leader]
 
     def equal(self) -> bool:

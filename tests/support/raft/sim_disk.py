@@ -1,8 +1,8 @@
-"""A disk in memory that crashes, fills up, fails and rots like a real one, with dice from outside.
+"""An in-memory disk that can crash, fill up, fail and corrupt data. The caller supplies the randomness.
 
-It keeps what programs see (volatile) and what a power cut leaves (durable) apart. A crash may keep, tear,
-zero or lose what was not synced, file by file, and may keep any of the names given since the last
-`sync_folder`. After a failed sync the bytes look fine until the crash, as on Linux. Not a test itself.
+It tracks what programs see (volatile) separately from what survives a power cut (durable). For each file, a
+crash may keep, tear, zero or lose unsynced data. It may keep any of the names created since the last
+`sync_folder`. After a failed sync the data looks intact until the crash, as on Linux.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class _File:
         self.is_lost = False
         """A sync failed: the kernel thinks that all is written, and no later sync writes it."""
         self.is_bad = False
-        """It cannot be read, until it is written anew."""
+        """It cannot be read, until it is written again."""
 
 
 class SimDisk:
@@ -55,7 +55,7 @@ class SimDisk:
         self._names: dict[str, _File] = {}
         self._durable: dict[str, _File] = {}
         self._renames: list[tuple[str, str | None, _File | None]] = []
-        """Changes of names since the last sync_folder: what went away, what came, and its file."""
+        """Renames since the last sync_folder: the old name, the new name and the file."""
         self._fail_at = 0
         self._fail_when: When = "during"
         self._is_off = False
@@ -81,7 +81,7 @@ class SimDisk:
         self._write(name, b"", data)
 
     def sync(self, name: str) -> None:
-        """Bring a file's content onto the disk."""
+        """Make a file's content durable."""
         file = self._names.get(name)
         if file is None:
             raise _error(errno.ENOENT)
@@ -118,7 +118,7 @@ class SimDisk:
         self._do(effect)
 
     def sync_folder(self) -> None:
-        """Bring the names onto the disk."""
+        """Make the file names durable."""
 
         def effect() -> None:
             self._wait()
@@ -130,23 +130,22 @@ class SimDisk:
         self._do(effect)
 
     def names(self) -> tuple[str, ...]:
-        """The files there are."""
         self._check_power()
         return tuple(sorted(self._names))
 
     # ---- the machine
 
     def fail_at(self, number: int, when: When = "during") -> None:
-        """Let the power go at the operation that is `number` from now, 1 for the next; 0 for none."""
+        """Cut the power `number` operations from now: 1 is the next operation, and 0 is never."""
         self._fail_at = self.operations + number if number else 0
         self._fail_when = when
 
     def power_off(self) -> None:
-        """Let the power go now."""
+        """Cut the power now."""
         self._is_off = True
 
     def crash(self, dice: Random | None = None) -> None:
-        """Leave what a power cut leaves, by the dice, and let the machine start again."""
+        """Randomly choose what survives the power cut, and restart the machine."""
         dice = dice or self._dice
         names = dict(self._durable)
         is_ordered = dice.random() < 0.5
@@ -164,11 +163,11 @@ class SimDisk:
         self._fail_at, self._is_off = 0, False
 
     def restart(self) -> None:
-        """The process was killed, the machine goes on: everything written is still seen, synced or not."""
+        """Restart only the process. All written data stays visible, whether synced or not."""
         self._fail_at, self._is_off = 0, False
 
     def copy(self) -> SimDisk:
-        """Another disk with the same content, synced or not, that shares only the dice with this one."""
+        """A copy of this disk, including unsynced data. The two share only the random generator."""
         other = SimDisk(self._dice)
         files = {id(file): file for file in (*self._names.values(), *self._durable.values())}
         files |= {id(file): file for _, _, file in self._renames if file is not None}
@@ -218,14 +217,14 @@ class SimDisk:
         self.put(name, bytes(data))
 
     def cut(self, name: str, size: int) -> None:
-        """Cut a file off."""
+        """Truncate a file."""
         self.put(name, self.content(name)[:size])
 
     def content(self, name: str) -> bytes:
-        """What is in a file just now, power or not."""
+        """The current content of a file, even while the power is off."""
         return self._names[name].data
 
-    # ---- within
+    # ---- internals
 
     def _check_power(self) -> None:
         if self._is_off:
@@ -237,7 +236,7 @@ class SimDisk:
             self.on_sync()
 
     def _do(self, effect: Callable[[], None], part: Callable[[], None] | None = None) -> None:
-        """Count, and let the power go before, amid or after the effect when it is time."""
+        """Count an operation. If a power cut is due, it happens before, during or after the effect."""
         self._check_power()
         self.operations += 1
         if self.operations != self._fail_at:
@@ -290,7 +289,7 @@ def _remains(file: _File, dice: Random) -> bytes:
 
 
 def _with_lost_sectors(torn: bytes, old: bytes, dice: Random) -> bytes:
-    """Some sectors behind the common beginning never reached the disk: old content, or zeros."""
+    """Some sectors after the common prefix never reached the disk and hold old data or zeros."""
     data = bytearray(torn)
     pairs = enumerate(zip(torn, old, strict=False))
     common = next((place for place, (one, other) in pairs if one != other), min(len(torn), len(old)))

@@ -1,7 +1,7 @@
-"""A peer's memory driven as pysyncobj drives it, on a simulated disk, with a note of what was acknowledged.
+"""Drives a peer's storage as pysyncobj does, on a simulated disk, and records what was acknowledged.
 
-`Memory` is one life of one peer: entries, cuts, votes, commits, compaction, a snapshot from a leader. The
-state is a running hash of the entries, so a lost, repeated or reordered one shows. Not a test itself.
+`Memory` is one process of one peer: entries, truncations, votes, commits, compaction, a snapshot from a
+leader. The state is a running hash of the entries, so a lost, repeated or reordered one shows.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ NO_OP = (b"\1", 1, 0)
 
 
 class Memory:
-    """One peer from a start on. `acked` is what it has told others: log, term, vote."""
+    """One process of a peer. `acked` is what it has acknowledged to others: log, term and vote."""
 
     def __init__(self, disk: SimDisk, *, alone: bool = False) -> None:
         self.disk = disk
@@ -99,7 +99,7 @@ class Memory:
 
 
 def open_storage(disk: SimDisk, *, alone: bool = False, peer: str = "a", cluster: str = CLUSTER) -> Storage:
-    """What a start of a peer finds. Ids tell how often the disk was written to before."""
+    """Open the storage as a starting peer does. Ids reflect the number of earlier disk writes."""
     return Storage(disk, cluster=cluster, peer=peer, alone=alone, new_id=lambda: f"disk-{disk.operations}")
 
 

@@ -1,7 +1,7 @@
-"""What the house test measures in code: nesting, handlers, sets read in order, cycles.
+"""Code measures for the house tests: nesting, exception handlers, iteration over sets, and cycles.
 
-Defines how a measure is taken, on syntax trees and comments alone; it reads no file and knows no limit.
-The limits stand in tests/house/test_rules.py; tests/house/test_measures.py checks these measures.
+They work on syntax trees and comments. The limits are in tests/house/test_rules.py, and
+tests/house/test_measures.py tests the measures.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ IGNORE = re.compile(
 
 
 def nesting_of(body: list[ast.stmt]) -> int:
-    """Deepest nest of blocks; `elif` and `else` do not deepen, an inner function starts anew."""
+    """The deepest nesting of blocks. `elif` and `else` add none, and an inner function starts from zero."""
     return max((depth_of(statement) for statement in body), default=0)
 
 
 def depth_of(statement: ast.stmt) -> int:
-    """Nest of blocks that one statement opens: 0 for a plain one."""
+    """The nesting depth of one statement, which is 0 for a simple one."""
     if not isinstance(statement, BLOCKS):
         return 0
     if isinstance(statement, ast.Match):
@@ -77,7 +77,7 @@ def assignments(scope: ast.AST) -> Iterator[tuple[str, ast.expr]]:
 
 
 def is_set(node: ast.expr, sets: frozenset[str]) -> bool:
-    """Whether an expression is a set at sight: a literal, a call, set algebra, a name of one."""
+    """Whether an expression is evidently a set: a literal, a call, a set operation or a set's name."""
     match node:
         case ast.Set() | ast.SetComp():
             return True

@@ -1,7 +1,6 @@
 """The project's files as the house test reads them: text, comments, syntax trees, functions, imports.
 
-Defines what counts as a file of the project and how a function is measured. It never judges: the
-limits and the words that are not wanted stand in tests/house/test_rules.py.
+The rules that apply to them are in tests/house/test_rules.py.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ TEXT = {
 
 @dataclass(frozen=True)
 class Function:
-    """One function: where it stands, its deepest nest of blocks."""
+    """The location of a function and its deepest nesting."""
 
     place: str
     node: FunctionNode
@@ -77,19 +76,17 @@ def python_files(*trees: str) -> tuple[Path, ...]:
 
 
 def where(path: Path, line: int | None = None) -> str:
-    """`watchtower/app.py:12`, the way an editor can jump to."""
+    """A location that an editor can open, such as `watchtower/app.py:12`."""
     return str(path.relative_to(ROOT)) + (f":{line}" if line else "")
 
 
 @cache
 def text_of(path: Path) -> str:
-    """The text of a file."""
     return path.read_text(encoding="utf-8")
 
 
 @cache
 def tree_of(path: Path) -> ast.Module:
-    """The syntax tree of a Python file."""
     return ast.parse(text_of(path), filename=str(path))
 
 
@@ -132,9 +129,7 @@ def refuse(offenders: Iterable[str], rule: str) -> None:
     assert not listed, f"{rule}:\n  " + "\n  ".join(listed)
 
 
-# ---- command lines of watchtower in documents, units and images
-# Defines what in a text is a call of `watchtower` and takes it apart into verb and options. It never runs
-# one.
+# ---- Parsing the `watchtower` command lines in documents, units and images
 
 FENCE = re.compile(r"^ *```(?P<language>\w*)\n(?P<code>.*?)^ *```", re.MULTILINE | re.DOTALL)
 CALL = re.compile(r"(?:^|\s|bin/)watchtower (?!watchtower )(?P<rest>(?:[a-z-]|--).*)$")

@@ -1,7 +1,7 @@
-"""Certificates below an intermediate authority, and weak ones, for servers that show them to a probe.
+"""Certificate chains and weak certificates for test servers.
 
-The root is a test's Authority. What is sent along, how long the intermediate is valid and how weak the
-keys are is for the test to say; no expectation stands here.
+The root is the test's Authority. The test chooses which certificates are sent, how long the intermediate is
+valid, and how weak the keys are.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Debian's own servers, each with a private folder, config and port: nginx, knotd, Unbound, dovecot, Exim.
 
-They run in the foreground and end with their `with`. What they are configured to do is all they decide; no
-expectation stands here.
+They run in the foreground and end with their `with`.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ def running(words: list[str], port: int, host: str = "127.0.0.1") -> Iterator[su
             yield process
         finally:
             process.send_signal(signal.SIGCONT)
-            # Asked until it ends: nginx misses a signal that comes just before it waits for events.
+            # Repeat the signal until it exits: nginx misses one that comes just before it waits for events.
             try:
                 wait_for(lambda: process.terminate() or process.poll() is not None, 10, f"{words[0]} ends")
             finally:
@@ -44,7 +43,7 @@ def listens(port: int, host: str = "127.0.0.1") -> bool:
 
 @contextlib.contextmanager
 def stopped(pid: int) -> Iterator[None]:
-    """The process stands still: its port takes connections, and nobody answers."""
+    """Suspend the process. Its port accepts connections, but nothing responds."""
     os.kill(pid, signal.SIGSTOP)
     try:
         # On a busy machine its other threads go on answering until one of them has taken the signal.
@@ -128,7 +127,7 @@ server:
 def dovecot(folder: Path, pem: Path) -> Iterator[tuple[int, int]]:
     """The ports for IMAP and for IMAP over TLS of a dovecot with the certificate in `pem`."""
     plain, secure = free_ports(2)
-    # dovecot's sockets have long names, and the path of a socket is short: its folder stands elsewhere.
+    # Socket paths are limited in length and dovecot's socket names are long, so it needs a short folder.
     base = Path(f"/tmp/wt-dovecot-{plain}")  # noqa: S108 - see above; root's, with a port of our own
     config = folder / "dovecot.conf"
     config.write_text(f"""
@@ -171,9 +170,10 @@ service imap-login {{
 
 @contextlib.contextmanager
 def exim(pem: Path, user: str, password: str) -> Iterator[tuple[int, Callable[[], list[bytes]]]]:
-    """The port of an Exim that demands STARTTLS and a login, and what runs its queue and returns all mails.
+    """The port of an Exim that demands STARTTLS and a login, and a function for its mails.
 
-    It takes mail only from the user and for example.test, and has no transport but one to a folder.
+    The function runs the queue and returns all mails. Exim accepts mail only from the user and for
+    example.test, and has no transport but one to a folder.
     """
     port = free_port()
     # Exim gives up root, and could not enter pytest's folders.

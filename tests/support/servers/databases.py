@@ -1,6 +1,6 @@
-"""Real servers for tests, each of the run's own: its folder, its free port, its process, ended by its id.
+"""Starts real servers for tests, each with its own folder, port and process.
 
-Servers that refuse to run as root run as the user that their package made. Decides no expectation.
+Servers that refuse to run as root run as the user that their package created.
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ def own(path: Path, user: str, mode: int | None = None) -> None:
 
 
 def as_user(user: str, *words: str | Path) -> list[str]:
-    """The command as that user; as ourselves when we are not root and could not anyway."""
+    """The command to run as that user. Without root, it runs as the current user."""
     command = [str(word) for word in words]
     if os.geteuid() != 0:
         return command
-    # A run that is ended from outside takes its servers along.
+    # If the test run is killed, its servers exit too.
     return ["setpriv", "--pdeathsig", "KILL", "--reuid", user, "--regid", user, "--init-groups", *command]
 
 
@@ -76,7 +76,7 @@ def running(command: list[str], folder: Path, stop: signal.Signals = signal.SIGT
 
 
 def wait_for_port(port: int, pid: int) -> None:
-    """Until something listens there, while the process lives."""
+    """Wait until something listens there, while the process lives."""
 
     def listens() -> bool:
         os.kill(pid, 0)

@@ -1,7 +1,4 @@
-"""HTTP servers that mean harm: each says or does one thing that no honest server would.
-
-They go on until the probe hangs up. What a look makes of them is for the tests to say.
-"""
+"""Malicious HTTP servers. Each misbehaves in one way until the probe disconnects."""
 
 from __future__ import annotations
 
@@ -15,7 +12,7 @@ MEBIBYTE = 1_048_576
 
 
 def asked(words: bytes, then: Handler) -> Handler:
-    """Hear the question out, say `words`, go on as `then`: what is reset early would be lost with it."""
+    """Read the request, send `words`, then run `then`. An earlier reset would lose the data."""
 
     async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
@@ -27,7 +24,7 @@ def asked(words: bytes, then: Handler) -> Handler:
 
 
 def byte_by_byte(words: bytes, pause_s: float = 0.0) -> Handler:
-    """Say `words` in segments of one byte each."""
+    """Send `words` in segments of one byte each."""
 
     async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for at in range(len(words)):
@@ -40,7 +37,7 @@ def byte_by_byte(words: bytes, pause_s: float = 0.0) -> Handler:
 
 
 def flood(begin: bytes, piece: bytes, total_bytes: int) -> Handler:
-    """Say `begin`, then `piece` again and again as fast as it is taken, up to `total_bytes`."""
+    """Send `begin`, then repeat `piece` as fast as the client reads, up to `total_bytes`."""
 
     async def handler(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(begin)
@@ -52,7 +49,7 @@ def flood(begin: bytes, piece: bytes, total_bytes: int) -> Handler:
 
 
 def drip(begin: bytes, piece: bytes, pause_s: float) -> Handler:
-    """Say `begin`, then `piece` at every `pause_s`, without end."""
+    """Send `begin`, then `piece` every `pause_s`, forever."""
 
     async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(begin)
@@ -71,7 +68,7 @@ def bomb(mebibytes: int) -> bytes:
 
 
 def reset_after(words: bytes) -> Handler:
-    """Hear the question, say `words`, and reset the connection."""
+    """Read the request, send `words`, and reset the connection."""
     return asked(words, reset)
 
 

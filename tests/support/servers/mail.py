@@ -1,6 +1,6 @@
 """Mail servers for probes: aiosmtpd, and a small one of ours that speaks IMAP, with STARTTLS or without.
 
-They are real on the wire: greeting, commands, TLS by Python's ssl. What they do is all they decide.
+They are real on the wire: greeting, commands, TLS by Python's ssl.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""MariaDB for tests: over TLS and without, with users for each way to be refused."""
+"""MariaDB for tests, with and without TLS, and with a user for each kind of login failure."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class MariaDb:
     folder: Path
 
     def admin(self, statements: str) -> str:
-        """Run statements as root, past every limit, and return their rows."""
+        """Run statements as root, bypassing all limits, and return their rows."""
         command = ["mariadb", "--no-defaults", "-N", "-u", "root", "-S", str(self.folder / "socket")]
         return subprocess.check_output(command, input=statements, text=True).strip()
 
@@ -78,6 +78,6 @@ def mariadb(authority: Authority, *options: str, is_empty: bool = False) -> Iter
 
 
 def _accepts(path: Path) -> bool:
-    """The file is there a moment before anybody listens."""
+    """The socket file appears shortly before the server listens."""
     with socket.socket(socket.AF_UNIX) as tried:
         return tried.connect_ex(str(path)) == 0

@@ -76,7 +76,7 @@ def newest_programs() -> Iterator[Path]:
 
 @contextlib.contextmanager
 def pgbouncer(server: Postgres) -> Iterator[int]:
-    """The port of a pool of transactions, which requires TLS."""
+    """The port of a PgBouncer in transaction mode, which requires TLS."""
     with folder_of(USER) as folder:
         port, pem = free_port(), server.folder / "data/server.pem"
         (folder / "users").write_text(f'"probe" "{PASSWORD}"\n')
@@ -149,7 +149,7 @@ def _running(programs: Path, folder: Path, more: str, awaited: str = "ready") ->
     config.write_text(config.read_text() + settings + more)
     command = as_user(USER, programs / "postgres", "-D", data)
     with running(command, folder, CLEAN_STOP) as pid:
-        # The last line of this file is the server's own word for its state.
+        # The last line of this file is the server's state.
         state = data / "postmaster.pid"
         is_there = (awaited, "ready")
         wait_for(

@@ -1,4 +1,4 @@
-"""A proxy on loopback for HTTP: it tunnels (CONNECT) or passes on, and remembers what it was asked."""
+"""An HTTP proxy on loopback that tunnels (CONNECT) or forwards requests, and records them."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from support.servers.targets import Listener
 class Proxy(Listener):
     """Sends all to 127.0.0.1 at the port asked for, whatever host is named; or refuses with `status`.
 
-    `onward` names another port for some of what is asked for, as {"hooks.slack.com:443": 8443}, and under
-    `*` one for everything else.
+    `onward` maps destinations to other ports, as in {"hooks.slack.com:443": 8443}. The key `*` matches all
+    other destinations.
     """
 
     def __init__(self, status: int = 200, onward: dict[str, int] | None = None) -> None:
@@ -56,7 +56,7 @@ class Proxy(Listener):
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Pass on what comes, until it ends."""
+    """Copy data until the stream ends."""
     while piece := await reader.read(65_536):
         writer.write(piece)
         await writer.drain()
@@ -66,7 +66,7 @@ async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 @contextmanager
 def in_thread(proxy: Proxy) -> Iterator[Proxy]:
-    """The proxy at work in a loop of its own, for tests that block."""
+    """Run the proxy in its own event loop, for tests that block."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, daemon=True)
     thread.start()

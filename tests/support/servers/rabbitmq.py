@@ -1,6 +1,6 @@
 """RabbitMQ for tests: with users, hosts and a queue of its own, over TLS and without.
 
-Erlang's port mapper is ours too: a broker that finds none starts one that outlives it.
+The test also starts Erlang's port mapper, because a broker that finds none starts one that outlives it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class RabbitMq:
     management: str
 
     def control(self, *words: str) -> None:
-        """Run rabbitmqctl, past every limit."""
+        """Run rabbitmqctl, bypassing all limits."""
         command = as_user(
             USER, LIBRARY / "rabbitmqctl", "-q", "-n", self.environ["RABBITMQ_NODENAME"], *words
         )

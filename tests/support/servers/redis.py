@@ -20,7 +20,7 @@ PASSWORD = "battery-staple"
 
 @dataclass
 class Redis:
-    """A running server; `admin` says commands to it past every limit."""
+    """A running server. `admin` sends it commands that bypass all limits."""
 
     port: int
     tls_port: int
@@ -28,7 +28,7 @@ class Redis:
     folder: Path
 
     def admin(self, *lines: str) -> str:
-        """Say lines, one after the other; the last reply."""
+        """Send the commands in order, and return the last reply."""
         with self.connected() as told:
             return told(*lines)
 
@@ -41,13 +41,13 @@ class Redis:
 
 
 class Told:
-    """Says lines on one connection."""
+    """Sends commands over one connection."""
 
     def __init__(self, held: socket.socket) -> None:
         self._held = held
 
     def __call__(self, *lines: str) -> str:
-        """The reply to the last of them."""
+        """Return the reply to the last command."""
         reply = ""
         for line in lines:
             self._held.sendall(line.encode() + b"\r\n")

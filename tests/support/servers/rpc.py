@@ -1,7 +1,4 @@
-"""gRPC servers for looks: grpcio's own, and single HTTP/2 answers written frame by frame.
-
-What they say is all they decide; no expectation stands here.
-"""
+"""gRPC servers for probes: grpcio's own, and HTTP/2 responses written frame by frame."""
 
 from __future__ import annotations
 
@@ -51,7 +48,10 @@ def grpc_server(
 
 
 class Aborting(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc ships no types
-    """A health service that ends every call with `code` and `details`; `left_s` and `who` are of the last."""
+    """A health service that aborts calls with `code` and `details`.
+
+    `left_s` and `who` describe the last call.
+    """
 
     def __init__(self, code: grpc.StatusCode, details: str) -> None:
         self._code = code
@@ -60,7 +60,6 @@ class Aborting(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc shi
         self.who = ""
 
     def Check(self, request: Any, context: Any) -> Any:  # noqa: N802 - the name of the call
-        """End the call."""
         self.left_s = context.time_remaining()
         self.who = dict(context.invocation_metadata())["user-agent"]
         context.abort(self._code, self._details)
@@ -73,7 +72,6 @@ class Hanging(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc ship
         self.go_on = threading.Event()
 
     def Check(self, request: Any, context: Any) -> Any:  # noqa: N802 - the name of the call
-        """Wait."""
         self.go_on.wait(20)
         return health_pb2.HealthCheckResponse()
 
@@ -84,7 +82,7 @@ def frames(*said: Frame) -> bytes:
 
 
 def settings(**fields: Any) -> SettingsFrame:
-    """What a server says first."""
+    """The first frame that a server sends."""
     return SettingsFrame(0, **fields)
 
 
@@ -101,7 +99,7 @@ def data(body: bytes, *, ends: bool = False) -> DataFrame:
 
 
 def asked(then: Handler) -> Handler:
-    """Hears the empty request before it goes on as `then`: a close with something unread would be a reset."""
+    """Read the empty request, then run `then`. Closing with unread data would reset the connection."""
 
     async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         heard = await reader.read(65_536)
@@ -113,5 +111,5 @@ def asked(then: Handler) -> Handler:
 
 
 def answering(*said: Frame, then: Handler = hang) -> Handler:
-    """Says SETTINGS and then those frames, whatever it is asked, and goes on as `then`."""
+    """Send SETTINGS and these frames in response to any request, then run `then`."""
     return say(frames(settings(), *said), then)

@@ -32,7 +32,7 @@ def sshd(folder: Path, *more: str) -> Iterator[tuple[int, subprocess.Popen[bytes
 
 @contextlib.contextmanager
 def ssh_login(folder: Path) -> Iterator[tuple[int, str]]:
-    """The port of an sshd that lets this user in, and a PATH whose `ssh` has the key and no settings."""
+    """The port of an sshd that accepts this user, and a PATH whose `ssh` has the key and no settings."""
     key, wrapper = folder / "user_key", folder / "ssh"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     options = f"-oUserKnownHostsFile={folder}/known -oStrictHostKeyChecking=accept-new -oIdentityAgent=none"

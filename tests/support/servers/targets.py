@@ -1,7 +1,7 @@
 """Real targets for probes, on loopback and free ports, that answer well or badly on purpose.
 
-Everything lives in the test's own event loop and ends with its `async with`. What they do is all they
-decide: no expectation stands here. Certificates come from an Authority made for one test.
+Everything lives in the test's own event loop and ends with its `async with`. Certificates come from an
+Authority made for one test.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Listener:
         await self._server.wait_closed()
 
     async def settled(self) -> None:
-        """Until every handler has ended, after the client hung up."""
+        """Wait until every handler has ended, after the client hung up."""
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=10)
 
@@ -112,7 +112,7 @@ def http(status: int, body: bytes = b"", **headers: str) -> bytes:
 
 
 async def hang(reader: asyncio.StreamReader, _writer: asyncio.StreamWriter) -> None:
-    """Say nothing until the other side hangs up."""
+    """Send nothing until the other side hangs up."""
     await reader.read()
 
 
@@ -124,12 +124,12 @@ async def reset(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
 
 
 async def hang_up(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Close in order, without a word."""
+    """Close the connection cleanly without sending anything."""
     writer.close()
 
 
 def say(words: bytes, then: Handler = hang) -> Handler:
-    """Say `words`, then go on as `then`."""
+    """Send `words`, then run `then`."""
 
     async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(words)
@@ -140,7 +140,7 @@ def say(words: bytes, then: Handler = hang) -> Handler:
 
 
 def after_words(then: Handler) -> Handler:
-    """Hear the first words of the client, then go on as `then`."""
+    """Read the client's first bytes, then run `then`."""
 
     async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(4096)
@@ -150,7 +150,7 @@ def after_words(then: Handler) -> Handler:
 
 
 def endless(words: bytes, pause_s: float = 0.0) -> Handler:
-    """Say `words` again and again, as fast as they are taken, or with a pause: a flood or a drip."""
+    """Repeat `words` forever, as fast as the client reads or with a pause."""
 
     async def handler(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while True:
@@ -252,8 +252,9 @@ def _general_name(name: str) -> x509.GeneralName:
 class DnsServer(asyncio.DatagramProtocol):
     """Answers over UDP and TCP on one port, by what `records` holds for a name.
 
-    A list is a list of `TYPE data` lines; an Rcode is said; None is silence. With `truncate` every
-    answer over UDP is empty and marked as truncated. `asked` tells each question: `udp www.example. A`.
+    A value is a list of `TYPE data` lines, an Rcode to return, or None for no response. With `truncate` every
+    answer over UDP is empty and marked as truncated. `asked` records each query, such as `udp www.example.
+    A`.
     """
 
     def __init__(
@@ -282,7 +283,7 @@ class DnsServer(asyncio.DatagramProtocol):
         return f"127.0.0.1:{self.port}"
 
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
-        """A question over UDP."""
+        """Handle a UDP query."""
         answer = self._answer(data, "udp")
         if answer is not None and self._truncate:
             answer.answer.clear()

@@ -1,7 +1,6 @@
-"""Servers of many protocols on loopback that speak TLS with a context of the test's.
+"""Loopback servers for several protocols that use a TLS context supplied by the test.
 
-Each says what its protocol says before the handshake, and after it nothing that a certificate's judgement
-would need. The handshakes are real; no expectation stands here.
+Each implements only enough of its protocol for a real handshake.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from watchtower.probes.kinds.tls import TlsTarget
 from watchtower.probes.kinds.ws import WsTarget
 
 LDAP_GRANTED = b"\x30\x0c\x02\x01\x01\x78\x07\x0a\x01\x00\x04\x00\x04\x00"
-# Protocol 10 with a version, a scramble in two parts, and TLS among what the server can do.
+# Protocol 10 with a version, a scramble in two parts, and TLS among the capabilities.
 MYSQL_GREETING = (
     b"\x0a" + b"8.0.1\0" + b"\1\0\0\0" + b"12345678" + b"\0" + b"\xff\xff" + b"\x2d" + b"\2\0" + b"\xff\xff"
     + b"\x15" + bytes(10) + b"123456789012\0" + b"mysql_native_password\0"
@@ -34,7 +33,7 @@ MYSQL_GREETING = (
 
 
 def _says(greeting: bytes, *answers: bytes) -> Callable[[socket.socket], None]:
-    """A server that greets, and answers whatever it hears."""
+    """A server that sends a greeting and responds to any input."""
 
     def say(client: socket.socket) -> None:
         client.sendall(greeting)
@@ -111,7 +110,7 @@ PROTOCOLS: dict[str, tuple[Callable[[socket.socket], None], Callable[[int, str],
         )
     },
 }  # fmt: skip
-"""What is said before TLS begins, and the target that a service of this protocol has."""
+"""For each protocol, the exchange before TLS begins and the target of a service."""
 
 
 @contextlib.contextmanager

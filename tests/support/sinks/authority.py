@@ -1,4 +1,4 @@
-"""A throw-away certificate authority for sinks and targets that speak TLS. Decides nothing."""
+"""A throw-away certificate authority for sinks and targets that speak TLS."""
 
 from __future__ import annotations
 

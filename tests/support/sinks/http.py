@@ -1,15 +1,25 @@
-"""Local places that receive notifications: a Slack-shaped and JSON-taking HTTP sink; mail.py has SMTP.
+"""An HTTP sink for Slack and JSON notifications. The SMTP sink is in mail.py.
 
-Both record everything with its time, remember every delivery id (Message-ID) they took, and change their
-behaviour at run time: `ok`, `late` (taken, answered `late_s` later), `reset` (taken, the answer is lost),
-`hang` (taken, never answered in time), refusals by their number, `echo` (refused with `echo_status` and what
-`echo` makes of the request), `refuse` (the port is closed). The HTTP sink can be searched (records.py)
-whatever its mode, unless `search_mode` says otherwise; `mode_of` overrides the mode for paths that hold a
-text, and `limit` refuses with 429 what comes too soon (http.py).
-In a test: `with HttpSink() as sink`, `with MailSink() as sink`. As a process with a control endpoint:
-`python -m support.sinks.http --slack-port 0 --smtp-port 0 --control-port 0` prints its ports as JSON, then
-`GET /received`, `GET /deliveries`, `POST /mode {"slack": "500", "search": "hang", "mail": "ok"}` and
-`POST /clear` work on the control port.
+Both sinks record every message with its time and its delivery id or Message-ID. Their mode can be changed at
+run time:
+
+- `ok`: accept the message.
+- `late`: accept it, and respond `late_s` later.
+- `reset`: accept it, and reset the connection without a response.
+- `hang`: accept it, and never respond in time.
+- a status code: reject it with that code.
+- `echo`: reject it with `echo_status` and the result of `echo` for the request.
+- `refuse`: close the port.
+
+The HTTP sink can be searched (records.py) in any mode, subject to `search_mode`. `mode_of` overrides the mode
+for paths that contain a given text, and `limit` applies a rate limit with status 429.
+
+In a test, use `with HttpSink() as sink`. To run both sinks as a process that prints its ports as JSON:
+
+    python -m support.sinks.http --slack-port 0 --smtp-port 0 --control-port 0
+
+The control port accepts `GET /received`, `GET /deliveries`, `POST /clear` and `POST /mode` with a body such
+as `{"slack": "500", "search": "hang", "mail": "ok"}`.
 """
 
 from __future__ import annotations
@@ -48,13 +58,12 @@ from support.sinks.records import (
     until,
 )
 
-# ---- A provider's rate limit: so many messages at such a pace for each path, else 429 with Retry-After.
-# It remembers who came again before the time it was told to wait; whether that is wrong a test decides.
+# ---- A provider's rate limit for each path, which responds with 429 and Retry-After
 
 
 @dataclass
 class _Place:
-    """What one path may still take, and until when it told callers to wait."""
+    """The remaining tokens of one path, and the end of its Retry-After."""
 
     tokens: float
     at: float
@@ -63,10 +72,10 @@ class _Place:
 
 @dataclass
 class Limit:
-    """A bucket of `burst` that one token falls into every `every_s`; who is refused waits `retry_after_s`.
+    """A token bucket of size `burst` that gains a token every `every_s`.
 
-    As at Slack, nothing is taken until the wait is over. `hammered` are the times of requests that came
-    before that.
+    After a rejection, nothing is accepted for `retry_after_s`, as with Slack. `hammered` lists the times of
+    requests that came too early.
     """
 
     every_s: float = 1.0
@@ -77,7 +86,7 @@ class Limit:
     _places: dict[str, _Place] = field(default_factory=dict)
 
     def admits(self, path: str) -> bool:
-        """Whether a message on this path is taken now."""
+        """Whether a message on this path is accepted now."""
         now = time.monotonic()
         place = self._places.setdefault(path, _Place(self.burst, now))
         if now < place.closed_until:
@@ -93,14 +102,13 @@ class Limit:
         return False
 
     def wait_s(self, path: str) -> int:
-        """What a refusal says: whole seconds, as the header has them."""
+        """The value of Retry-After, in whole seconds."""
         place = self._places.get(path)
         left_s = place.closed_until - time.monotonic() if place else self.retry_after_s
         return max(1, math.ceil(left_s))
 
 
-# ---- Local places that receive notifications: a Slack-shaped and JSON-taking HTTP sink; mail.py has
-# SMTP.
+# ---- The HTTP sink
 
 
 HTTP_MODES = ("ok", "late", "500", "404", "429", "reset", "hang", "refuse", "drip", "form", "echo")
@@ -158,7 +166,7 @@ class HttpSink:
         self._call(self._apply(mode))
 
     def set_search_mode(self, mode: str) -> None:
-        """Answer who searches like `mode` from the next request on."""
+        """Handle searches according to `mode` from the next request on."""
         if mode not in SEARCH_MODES:
             raise ValueError(f"no search mode {mode!r}; there are {', '.join(SEARCH_MODES)}")
         self.search_mode = mode
@@ -232,7 +240,7 @@ class HttpSink:
         special = await self._special(request, item)
         if special is not None:
             return special
-        # First remembered, then told: who saw it in the log finds it when searching.
+        # Store it before logging it, so that a search finds every logged message.
         if _refusal(mode, body) is None and not self.redirect_to:
             ts = f"{item.at_wall:.6f}"
             self.memory.take(delivery_id_of(item.headers, body), item.at_wall, slack_message(body, ts))
@@ -242,7 +250,7 @@ class HttpSink:
         return await self._answer(request, mode, body)
 
     def _mode_at(self, path: str) -> str:
-        """What this request gets: what its path is told to, else 429 where the limit is passed."""
+        """The mode for this request: that of its path, or else 429 if it exceeds the limit."""
         mode = next((mode for part, mode in self.mode_of.items() if part in path), self.mode)
         return "429" if mode == "ok" and self.limit and not self.limit.admits(path) else mode
 
@@ -291,7 +299,7 @@ class HttpSink:
         if refusal is not None:
             status, text, error = refusal
             if is_bot and error:
-                # Slack explains itself at length behind the word.
+                # Slack adds a long explanation to the error code.
                 why = {"messages": [f"[ERROR] {error} [json-pointer:/blocks/0/text/text]" * 3]}
                 return web.json_response({"ok": False, "error": error, "response_metadata": why})
             wait_s = self.limit.wait_s(request.path) if self.limit else self.retry_after_s
@@ -303,7 +311,7 @@ class HttpSink:
         return web.Response(text="ok")
 
     async def _drip(self, request: web.Request) -> web.StreamResponse:
-        """One byte a second for ever: every byte resets a read timeout."""
+        """One byte a second forever: every byte resets a read timeout."""
         assert self._released is not None
         response = web.StreamResponse()
         await response.prepare(request)
@@ -314,7 +322,7 @@ class HttpSink:
 
 
 def _refusal(mode: str, body: str) -> tuple[int, str, str] | None:
-    """Status and text of a refusal, and the word that Slack's API says with status 200 instead."""
+    """Status and text of a refusal, and the error code that Slack's API returns with status 200 instead."""
     if mode == "form":
         return (400, "invalid_blocks", "invalid_blocks") if "blocks" in body else None
     refusals = {

@@ -1,8 +1,8 @@
 """An SMTP server that records mails with their time and changes its behaviour at run time.
 
-In a test: `with MailSink() as sink`. What it does is what its mode says; it judges no mail. With `tls` it
-speaks STARTTLS (TLS from the first byte when `implicit`), with `login` it takes mail from that user alone,
-and after TLS alone; every login it saw stands in `logins`.
+In a test, use `with MailSink() as sink`. With `tls` it offers STARTTLS, or TLS from the first byte if
+`implicit` is set. With `login` it accepts mail only from that user, and only over TLS. `logins` records every
+login attempt.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class MailSink:
         self._controller.start()
 
     def _options(self) -> dict[str, Any]:
-        """What aiosmtpd is told of TLS and of the login."""
+        """The TLS and login options for aiosmtpd."""
         # Without a name aiosmtpd would look up that of this machine.
         options: dict[str, Any] = {"server_hostname": "mail.test", "ready_timeout": 30.0}
         if self._tls:
@@ -105,7 +105,7 @@ class MailSink:
     def _admitted(
         self, _server: SMTP, _session: Session, _envelope: Envelope, _mechanism: str, given: LoginPassword
     ) -> AuthResult:
-        """Whether it is the user and the password."""
+        """Whether the user and the password are correct."""
         login = (given.login.decode(), given.password.decode())
         self.logins.append(login)
         return AuthResult(success=login == self._login, handled=False)
@@ -160,7 +160,10 @@ class MailSink:
 
 
 class _Hooks:
-    """What aiosmtpd finds by name. Nothing else is here: for every mail it reads every attribute."""
+    """The hooks that aiosmtpd finds by name.
+
+    They are separate because it reads every attribute for each mail.
+    """
 
     def __init__(self, sink: MailSink) -> None:
         self._sink = sink

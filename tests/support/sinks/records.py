@@ -1,4 +1,4 @@
-"""What every sink shares: what arrived and when, how long it keeps others waiting, how it hangs up."""
+"""Code shared by all sinks: recording messages, waiting, closing connections and answering searches."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Log:
 
 
 async def hung_up(transports: set[asyncio.BaseTransport]) -> None:
-    """Abort the connections and give the loop the turns it needs to let go of them."""
+    """Abort the connections, and run the loop until it has released them."""
     for transport in transports:
         if isinstance(transport, asyncio.WriteTransport):
             with contextlib.suppress(AttributeError):  # Python 3.11.2, for a TLS connection that has ended
@@ -63,7 +63,7 @@ async def hung_up(transports: set[asyncio.BaseTransport]) -> None:
 
 
 async def turns() -> None:
-    """Let the loop see what has ended."""
+    """Let the event loop process closed connections."""
     for _ in range(10):
         await asyncio.sleep(0)  # noqa: TID251 - gives the loop its turns, waits for nothing
 
@@ -77,9 +77,8 @@ async def until(event: asyncio.Event, timeout_s: float) -> bool:
     return True
 
 
-# ---- What a sink remembers of the deliveries it took, and how it answers who asks for one.
-# Two ways to ask, as real receivers have them: a webhook's `GET ?delivery_id=` and Slack's
-# `conversations.history`. Decides nothing about what is taken: the sinks do.
+# ---- Accepted deliveries, and searches for them
+# As with real receivers, a search is a webhook's `GET ?delivery_id=` or Slack's `conversations.history`.
 
 
 SLACK_CHANNEL = {"id": "C0123ABCDEF", "name": "ops"}
@@ -89,7 +88,7 @@ _ID = re.compile(r'delivery(?:_id\\?"\s*:\s*\\?"|\s)(?P<id>[\w-]+)')
 
 @dataclass
 class Memory:
-    """Deliveries taken, by id, with the times they came in; readable from any thread."""
+    """Accepted deliveries, by id, with the times they came in; readable from any thread."""
 
     times: dict[str, list[float]] = field(default_factory=dict)
     messages: list[dict[str, Any]] = field(default_factory=list)
@@ -109,7 +108,6 @@ class Memory:
             return {key: list(times) for key, times in self.times.items()}
 
     def clear(self) -> None:
-        """Forget everything."""
         with self.lock:
             self.times.clear()
             self.messages.clear()
@@ -135,7 +133,7 @@ def slack_message(body: str, ts: str) -> dict[str, Any] | None:
 
 
 def slack_updated(memory: Memory, body: str) -> dict[str, Any]:
-    """What chat.update answers, and does: the message of that time reads as the body says."""
+    """Apply a chat.update to the message with that timestamp, and return the response."""
     sent = json.loads(body)
     with memory.lock:
         for message in memory.messages:

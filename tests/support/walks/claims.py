@@ -30,14 +30,14 @@ DEAF_S: Final = (3.0, 8.0)
 
 
 class Flying(Struct, kw_only=True):
-    """An entry on its way into the log."""
+    """An entry that has been proposed but not yet appended."""
 
     entry: Entry
     due: float
 
 
 class Attempt(Struct, kw_only=True):
-    """A message on its way: ordered, perhaps on the wire, perhaps arrived. Times are real ones."""
+    """A message in flight: ordered, perhaps on the wire, perhaps arrived. Times are real ones."""
 
     order: Sending
     begins: float
@@ -138,7 +138,7 @@ class ClaimsWalk(Walk):
             self.log.append(entry)
 
     def _somebody_elses(self) -> Notification | None:
-        """What waits for a sender that will not act, and now and then whatever waits."""
+        """The notifications whose sender will not act, and occasionally any that are waiting."""
         for item in self.log.head.notifications.values():
             idle = item.sender == ORACLE or self.real < self.actors[item.sender].paused_until
             if not item.stage.finished and (idle or self.random.random() < 0.02):
@@ -187,7 +187,7 @@ class ClaimsWalk(Walk):
         actor.waiting.append((self._propose(actor, command), command, self.real + ANSWER_S))
 
     def _apply(self, actor: Actor) -> None:
-        """Some or all of the log, with the answers to what this process has proposed."""
+        """Apply some or all of the log, and answer this process's proposals."""
         last = len(self.log.states) - 1 if self.real >= actor.deaf_until else actor.at
         upto = last if self.random.random() < 0.8 else self.random.randint(actor.at, last)
         answers = {
@@ -253,17 +253,17 @@ class ClaimsWalk(Walk):
 
     def _receive(self, order: Sending, arrival: float) -> None:
         item = order.item
-        # The right that counts is that of the claim which was applied, whatever the sender took for it.
+        # The applied claim determines the right to send, regardless of what the sender believed.
         name, until_boot = self.rights[item.claim_id]
         self.inbox.receive(item, (item,), has_claim=self.actors[name].now(arrival).boot <= until_boot)
 
     def _expiries(self) -> None:
-        """A claim that was used and ran out before its outcome was in the log opens the window."""
+        """A repeat is allowed if a used claim expired before its outcome reached the log."""
         for claim_id, identifier in tuple(self.unsettled.items()):
             name, until_boot = self.rights[claim_id]
             item = self.log.head.notifications.get(identifier)
             if item is None or item.claim_id != claim_id or item.stage is not Stage.CLAIMED:
-                # Settled, or taken over: then the claim had run out before, or nobody should have taken it.
+                # It was settled or taken over. A takeover is valid only if the claim had already expired.
                 self.unsettled.pop(claim_id)
             elif self.actors[name].now(self.real).boot > until_boot:
                 self.inbox.may_repeat.add(identifier)

@@ -18,7 +18,7 @@ from watchtower.core.settings import Timing
 
 RATES: Final = (0.8, 1.0, 1.2)
 DRIFT: Final = 0.2
-"""How far the rates may be from true: the drift that the leases allow for."""
+"""The maximum error of the clock rates, which is the drift that the leases allow for."""
 TURNS: Final = 400
 LENGTHS_S: Final = (2.0, 3.0, 4.5)
 
@@ -50,7 +50,7 @@ class Contender:
         self.lease.observe(self.state, at(real * self.rate))
 
     def is_held(self, real: float) -> bool:
-        """Whether it believes to be alerter at real time `real`."""
+        """Whether it considers itself the alerter at real time `real`."""
         return self.lease.is_held(at(real * self.rate))
 
 
@@ -101,7 +101,7 @@ class LeaseWalk(Walk):
             self.flying.append(self.entry(peer.name, command))
 
     def deliver(self) -> None:
-        """One proposal reaches the log, perhaps not for the last time; now and then one is lost."""
+        """Append one proposal to the log. It may be duplicated later, and is occasionally lost."""
         if self.flying:
             entry = self.random.choice(self.flying)
             if self.random.random() < 0.9:
@@ -110,7 +110,7 @@ class LeaseWalk(Walk):
                 self.flying.remove(entry)
 
     def turn(self) -> int:
-        """Let one thing happen; how many hold the lease then."""
+        """Apply one random event, and return the number of lease holders."""
         peer = self.peers[self.random.choice(PEERS)]
         act = self.random.random()
         if act < 0.35:

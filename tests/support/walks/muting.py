@@ -121,7 +121,7 @@ class CheckedWorld(World):
         self._counted = dict.fromkeys(CHANNELS, 0)
 
     def run(self) -> list[str]:
-        """The whole plan. What flaps has settled within a minute."""
+        """Run the whole plan. Flapping ends within a minute."""
         with mock.patch.object(announce, "WINDOW_MIN_S", FLAPS_WITHIN_S):
             return super().run()
 
@@ -151,7 +151,7 @@ class CheckedWorld(World):
             self._counted[name] = len(channel.received)
 
     def _check_muted(self, got: Receipt) -> None:
-        """Nobody is notified of what is silenced at this moment, nor reminded of what somebody works on."""
+        """Silenced incidents get no notification, and acknowledged ones get no reminder."""
         incident = self.state.incidents[got.item.incident]
         if got.item.kind is NoticeKind.RESOLVED:
             return
@@ -198,7 +198,7 @@ class CheckedWorld(World):
                 self._check_notified(incident)
 
     def _check_notified(self, incident: Incident) -> None:
-        """What is open is notified, unless it is grouped under a cause that is open."""
+        """Every open incident is notified, unless it is grouped under an open cause."""
         why = incident.muted
         if why is not None and why.why is MuteReason.SUPPRESSED:
             assert self.state.incidents[why.root].is_open, f"folded into what is over: {incident}"
@@ -215,8 +215,8 @@ def _awaits_repeat(item: Notification) -> bool:
 
 
 def _check_received(incident: Incident, channel: str, heard: list[Notification]) -> None:
-    """One channel's story of one incident: in order, current, and ended if it has ended."""
-    # What a fallback received instead of its channel is no promise to keep it up to date.
+    """A channel's messages about an incident must be in order, up to date, and include any recovery."""
+    # A fallback that received one message is not guaranteed later updates.
     news = [item for item in heard if item.kind not in FOLLOW_UPS and not item.notice.instead_of]
     orders = [item.order for item in heard]
     assert orders == sorted(orders), f"{channel} heard of {incident} out of order: {heard}"

@@ -51,8 +51,10 @@ CONFIGS: Final = {
 }
 BOOT: Final = 1000.0
 ALWAYS_YOUNG_WALL: Final = WALL + 1e9
-"""Votes never get old enough to make a verdict partial: the walk knows up and down only.
-Nor does anything flap, because without time it could not settle."""
+"""Votes never get old enough to make a status partial: the walk knows up and down only.
+
+Nor does anything flap, because without time it could not settle.
+"""
 FLIGHT_MAX: Final = 3
 HEALING_SWEEPS: Final = 60
 FAULTS: Final = {
@@ -60,13 +62,13 @@ FAULTS: Final = {
     "fault": 6, "silence": 6, "unsilence": 4, "ack": 4,
 }  # fmt: skip
 STORMY = {**FAULTS, "flip": 12, "double": 30, "expire": 30, "fault": 20, "lease": 15, "crash": 2}
-"""Few crashes, many entries that come twice, claims that run out and answers that are lost."""
+"""Few crashes, but many duplicate entries, expired claims and lost responses."""
 SILENCING = {
     **STORMY, "flip": 30, "fault": 60, "expire": 60, "silence": 10, "unsilence": 10, "lease": 6, "crash": 1,
 }  # fmt: skip
-"""Much is said and unsaid while answers are lost."""
+"""Frequent changes of silences and acknowledgements while responses are lost."""
 BAD_CHANNEL = {**dict.fromkeys(FAULTS, 0), "flip": 80, "fault": 200, "expire": 100, "lease": 2}
-"""Nothing but services that come and go, and a channel that answers badly."""
+"""Only outages, recoveries and an unreliable channel."""
 CALM = {**dict.fromkeys(FAULTS, 0), "flip": 20, "lease": 3}
 LONG_S: Final = 1e6
 SILENCES_END: Final = 0.7
@@ -75,7 +77,7 @@ FAULTY_STEPS: Final = 0.07
 
 
 class Right(Struct, kw_only=True):
-    """A claim that a process has proposed: it may send while this is valid and the applied claim is it."""
+    """A proposed claim. The process may send while it is unexpired and is the applied claim."""
 
     claim_id: str
     attempt: int
@@ -109,7 +111,7 @@ class ProtocolWalk(Walk):
     def __init__(self, seed: int, faults: Mapping[str, int] = FAULTS, switches: Collection[str] = ()) -> None:
         super().__init__(seed)
         self.left = dict(faults)
-        # In one half of the walks whatever waits for a busy channel is a storm, in the other nothing is.
+        # In half of the walks, any backlog on a busy channel counts as a storm. In the others, none does.
         self.waiting_max = 0 if "storms" in switches else seed % 2 * 3
         self.switches = frozenset(switches)
         self.log = Log(State())
@@ -163,7 +165,7 @@ class ProtocolWalk(Walk):
         self.heal()
 
     def heal(self) -> None:
-        """No faults any more: go on until nothing changes, and check whether anything is undone."""
+        """Run without faults until nothing changes, then check that no work is left."""
         self.left = dict.fromkeys(self.left, 0)
         if self.random.random() < SILENCES_END:
             self.unsilence()
@@ -220,7 +222,7 @@ class ProtocolWalk(Walk):
     # ---- what peers do
 
     def propose(self, peer: Peer, command: Command) -> None:
-        """Into flight, unless the very same is there already or too much is."""
+        """Put an entry in flight, unless an identical one already is or too many are."""
         entry = self.entry(peer.name, command)
         if entry not in self.flight and len(self.flight) < FLIGHT_MAX:
             self.flight.append(entry)
@@ -258,14 +260,14 @@ class ProtocolWalk(Walk):
         )
 
     def act_lease(self, peer: Peer) -> None:
-        """Any peer may take the lease at any time: when, is the business of clocks."""
+        """Any peer may take the lease at any time, because this walk has no clocks."""
         if peer.is_up and self.session(peer) and self.spend("lease"):
             lease = self.state(peer).lease
             claim = c.ClaimLease(epoch=lease.epoch, renewals=lease.renewals, length_ms=1, id=str(lease.epoch))
             self.propose(peer, claim)
 
     def act_decide(self, peer: Peer) -> None:
-        """One pass of the holder, on what it has applied; now and then it takes another for dead."""
+        """Run one pass of the lease holder on its applied state. It sometimes considers another peer dead."""
         holder = self.peers.get(self.state(peer).lease.holder, peer)
         peer = self.random.choice((peer, holder, holder))
         state = self.state(peer)
@@ -284,7 +286,7 @@ class ProtocolWalk(Walk):
             self.propose(peer, command)
 
     def act_claim(self, peer: Peer) -> None:
-        """Claim what waits for this peer; what somebody has claimed only when that claim has run out."""
+        """Claim a notification assigned to this peer, once any earlier claim has expired."""
         state, session = self.state(peer), self.session(peer)
         for item in state.notifications.values() if peer.is_up and session else ():
             is_due = item.sender == peer.name and not item.stage.finished and outbox.head_of_lane(state, item)
@@ -360,7 +362,7 @@ class ProtocolWalk(Walk):
             is_done = not is_mine
             if result.outcome is Outcome.ACCEPTED and item is not None:
                 is_over = item.stage.finished and item.stage is not Stage.SUPERSEDED
-                # Proof is enough for who lost the claim; who holds it must still say that it is over.
+                # Proof of delivery is enough if the claim was lost. Its current holder must still settle it.
                 is_done = is_over or (item.arrival is Arrival.PROOF and not is_mine)
             if is_done:
                 self.steps.append(f"{peer.name} has settled attempt {result.attempt}")
@@ -393,7 +395,7 @@ class ProtocolWalk(Walk):
             self.steps.append(f"{peer.name} loads {peer.config}")
 
     def fault_flip(self, peer: Peer) -> None:
-        """The peer, or all of them, change their mind."""
+        """The peer, or all of them, change their vote."""
         if self.spend("flip"):
             opinion = Opinion.DOWN if peer.opinion is Opinion.UP else Opinion.UP
             for one in self.peers.values() if self.random.random() < 0.8 else (peer,):
@@ -445,13 +447,13 @@ class ProtocolWalk(Walk):
             self.propose(peer, c.EndSilence(id=one.id, by="ops", at_wall=WALL + 1.0))
 
     def unsilence(self) -> None:
-        """Every silence is over: an entry of whichever peer, in the log at once."""
+        """End every silence by appending directly to the log."""
         for one in self.log.head.silences.values():
             if one.ends_wall > instant(BOOT).wall:
                 self.append(self.entry("a", c.EndSilence(id=one.id, by="ops", at_wall=WALL + 1.0)))
 
     def fault_ack(self, peer: Peer) -> None:
-        """Somebody works on an incident, or does not after all."""
+        """An incident is acknowledged, or its acknowledgement is withdrawn."""
         known = [one for one in self.state(peer).incidents.values() if one.is_open]
         if peer.is_up and known and self.spend("ack"):
             incident = self.random.choice(known)
@@ -474,13 +476,13 @@ class ProtocolWalk(Walk):
                 self._check_not_silenced(state, one, item.claim_id)
 
     def _read(self, one: Notification) -> None:
-        """One thing is notified, by itself or in a digest."""
+        """Check one notification, which arrived alone or in a digest."""
         self.told.add(one.id)
         if one.kind is not NoticeKind.RESOLVED and not outbox.has_left(self.log.head, one):
             raise AssertionError("told, and the ledger is certain that it was not")
 
     def _check_not_silenced(self, state: State, one: Notification, claim_id: str) -> None:
-        """It had been silenced when the claim entered the log, and still was for all that its sender knew."""
+        """Fail if it was silenced when its claim entered the log, and still was as far as its sender knew."""
         for known in (self.log.states[self.claimed_at[claim_id]], state):
             incident = known.incidents[one.incident]
             if not muting.Silences(known, CONFIGS["a", "h1"], instant(BOOT).wall).matching(incident):
@@ -517,7 +519,7 @@ def counted(state: State, opinion: Opinion) -> int:
 
 
 def check_entry(before: State, after: State, entry: Entry, sent: Collection[str]) -> None:
-    """Fail when `entry` has done what no entry may do. `sent` are the ids that have arrived."""
+    """Fail when `entry` has broken an invariant. `sent` are the ids that have arrived."""
     for check in (_unjustified, _stale_votes):
         for broken in check(before, after, entry):
             raise AssertionError(broken)
@@ -550,10 +552,10 @@ def _stale_votes(before: State, after: State, _entry: Entry) -> Iterator[str]:
 def check_rest(
     state: State, sent: Collection[str], told: Collection[str], opinions: Mapping[str, Opinion]
 ) -> None:
-    """Fail when something is undone although nothing happens any more.
+    """Fail when work remains after the cluster has converged.
 
-    `sent` are the ids of messages that have arrived, `told` those of all their parts. `opinions` are
-    those of the peers that run the config in force.
+    `sent` are the ids of messages that have arrived, `told` those of all their parts. `opinions` are those of
+    the peers that run the config in force.
     """
     for broken in (*_unfinished(state, sent), *_undone(state, opinions), *_untold(state, told)):
         raise AssertionError(f"at rest: {broken}")

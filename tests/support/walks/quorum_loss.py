@@ -38,15 +38,15 @@ from watchtower.core.view import HeldVerdict, View
 SERVICES = ("web", "db")
 ALERTS = (Content.NO_MAJORITY, Content.DOWN)
 SETTLED_S = 2
-"""A vote is settled so long after the truth has changed."""
+"""A vote changes this long after the service does."""
 ANSWERED_S = 1
 SENT_S = 2
 SHARED_S = int(ASK_EVERY_S) + 3
 """A peer learns of the alerts of another that it reaches within this time."""
 KNOWN_S = int(LOST_S) + SHARED_S
-"""That a majority answers, a peer that has just lost it believes so long after."""
+"""A peer that has just lost the majority needs this long to learn that one exists elsewhere."""
 AGREED_S = int(PRESENT_S + HANDOVER_S) + SHARED_S
-"""Peers that have reached each other for so long agree on who speaks."""
+"""Peers that have reached each other for this long agree on the sender."""
 
 
 class QuorumLossWalk(Walk):
@@ -131,9 +131,9 @@ class Partitions:
     absences: list[tuple[str, int]] = field(default_factory=list)
     """Who started when, without knowing that its file was up to date."""
     together: list[frozenset[frozenset[str]]] = field(default_factory=list)
-    """For each second the groups of those that lived."""
+    """The groups of running peers in each second."""
     governed: list[frozenset[str]] = field(default_factory=list)
-    """For each second those that had a majority."""
+    """The peers that had a majority in each second."""
 
     def __post_init__(self) -> None:
         self._numbers = itertools.count(1)
@@ -164,7 +164,7 @@ class Partitions:
             self.absences.append((name, self.now))
 
     def kill(self, name: str) -> None:
-        """It is gone, and what it was sending or asking with it."""
+        """Kill the peer. Its messages and requests in flight are lost."""
         self.dead.add(name)
 
     def fail(self, name: str) -> None:
@@ -183,7 +183,7 @@ class Partitions:
         self.groups = {name: number for number, group in enumerate(groups) for name in group}
 
     def heal(self) -> None:
-        """Everybody lives, reaches everybody and every channel, and all services are up."""
+        """Restart and reconnect all peers, and repair all channels and services."""
         self.part(self.names)
         self.mute.clear()
         self.stuck.clear()
@@ -284,7 +284,7 @@ class Partitions:
                 )
             )
 
-    # ---- what the ledger does while there is a majority: it notifies what is down, and its end
+    # ---- with a majority, the ledger sends alerts and recoveries
 
     def _write_ledger(self) -> None:
         if not any(map(self.has_quorum, self.names)):
@@ -339,7 +339,7 @@ class Partitions:
 
 def check_sent_once_and_resolved(world: Partitions) -> None:
     """Two peers send the same alert only if neither could know of the other. Every alert is resolved."""
-    # The first: a later message may end another alert about the same service.
+    # Use the first recovery. A later one may belong to another alert about the same service.
     ends = {
         (alert, one): told
         for told in reversed(world.told)
@@ -387,7 +387,7 @@ def is_new_outage(world: Partitions, subject: str, first: Message, second: Messa
 
 
 def longest(world: Partitions, first: str, second: str, since: int, until: int) -> int:
-    """How many seconds on end `second` reached `first` within that time, and had a reason to ask it."""
+    """The longest stretch of that time in which `second` reached `first` and had a reason to query it."""
     found, run, spell = 0, 0, slice(max(since, 0), until)
     for groups, governed in zip(world.together[spell], world.governed[spell], strict=True):
         is_reached = any({first, second} <= group for group in groups)
@@ -403,12 +403,12 @@ def could_know(world: Partitions, first: Message, second: Message) -> bool:
 
 
 def news(world: Partitions) -> list[tuple[str, Message]]:
-    """All that was notified as new, by subject."""
+    """All new alerts, by subject."""
     return [(one, told) for told in world.told if told.content in ALERTS for one in told.subjects]
 
 
 def knew_of_majority(world: Partitions, told: Message) -> bool:
-    """Whether, all the time before it spoke, a peer without a majority reached one that had it."""
+    """Whether a peer without a majority could reach one with a majority the whole time before it sent."""
     began = told.at - SENT_S
     spell = list(zip(world.together, world.governed, strict=True))[began - KNOWN_S : began]
     return all(

@@ -41,7 +41,7 @@ def chromium_path() -> str | None:
 
 
 class RefusedError(AssertionError):
-    """The browser could not do what it was told, as while it goes from one page to the next."""
+    """The browser rejected a command, for example during a navigation."""
 
 
 class Tab:
@@ -83,7 +83,7 @@ class Tab:
         return answer["result"].get("value")
 
     async def wait(self, expression: str, within_s: float = 15.0) -> None:
-        """Wait until the expression is true of a page that is loaded to its end."""
+        """Wait until the page has loaded and the expression is true."""
         async with asyncio.timeout(within_s):
             while not await self._holds(expression):  # noqa: ASYNC110 - the page sends no event
                 await asyncio.sleep(0.05)  # noqa: TID251 - paces the look at a condition with a deadline
@@ -92,7 +92,7 @@ class Tab:
         try:
             return bool(await self.evaluate(f"document.readyState === 'complete' && ({expression})"))
         except RefusedError:
-            return False  # between two pages there is nothing to ask; the deadline decides
+            return False  # the page is navigating; retry until the deadline
 
     async def emulate(self, width: int, height: int = 900, scheme: str = "light") -> None:
         """Set the size of the window, and the colour scheme: light or dark."""

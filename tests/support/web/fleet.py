@@ -26,7 +26,7 @@ class MadeUpLatency(LatencyReader):
     """Noisy latencies, which compress as badly as real ones."""
 
     def line(self, service: str) -> tuple[float | None, ...]:
-        """Of the latest probes."""
+        """The latencies of the latest probes."""
         chance = _chance(service)
         typical_ms = chance.uniform(3, 200)
         return tuple(typical_ms * chance.lognormvariate(0, 0.2) for _ in range(40))
@@ -51,7 +51,7 @@ class MadeUpLatency(LatencyReader):
 
 
 def fleet(count: int) -> World:
-    """All are up. `shop` and `login` need `redis`."""
+    """A cluster in which all services are up. `shop` and `login` need `redis`."""
     names = [*_NAMES, *(f"{_NAMES[at % len(_NAMES)]}-{at}" for at in range(len(_NAMES), count))][:count]
     services = [
         http_service(

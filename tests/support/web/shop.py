@@ -31,7 +31,7 @@ services:
 
 
 def shop(folder: Path, more: int = 0) -> World:
-    """All are up. `more` services form a tree of dependents of redis."""
+    """A shop in which all services are up. `more` services form a tree of dependents of redis."""
     tree = (
         f"  app-{at}: {{url: 'tcp://app.test:1', needs: {f'app-{at // 20}' if at >= 50 else 'redis'}}}\n"
         for at in range(more)

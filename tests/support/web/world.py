@@ -1,4 +1,4 @@
-"""A fake cluster behind the real HTTP server. Tests set its votes, verdicts and ledger directly."""
+"""A fake cluster behind the real HTTP server. Tests set its votes, statuses and ledger directly."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ def settings(*services: Service, **http: Any) -> Settings:
 
 
 def held_verdict(level: Level, reason: str = "3 of 3 peers agree", **counts: int) -> HeldVerdict:
-    """A verdict of `level`, seen for a minute."""
+    """A status of `level`, seen for a minute."""
     verdict = Verdict(
         level=level,
         reason=reason,
@@ -145,7 +145,7 @@ def held_verdict(level: Level, reason: str = "3 of 3 peers agree", **counts: int
 
 
 def _breakers(config: Settings) -> Breakers:
-    """Of every channel, and closed; that of `mail` opened twelve seconds ago."""
+    """The circuit breakers of all channels. Only that of `mail` is open, since twelve seconds ago."""
     breakers = Breakers(config.breakers, lambda purpose, name, event: None)
     for name in config.channels:
         breakers.get(Purpose.CHANNEL, name, BOOT - 12.0)
@@ -241,7 +241,6 @@ class World:
         self.gate: asyncio.Event | None = None
 
     def snapshot(self) -> Snapshot:
-        """The current snapshot."""
         return self.snap
 
     async def submit(self, command: Command, *, timeout_s: float = 2.0) -> Answer | None:
@@ -309,7 +308,7 @@ class World:
         self.turn(state=replace(self.snap.state, peers=rows))
 
     def judge(self, service: str, level: Level, reason: str, **counts: int) -> None:
-        """Let the quorum judge `service`."""
+        """Set the status of `service`."""
         self.held_verdicts = {**self.held_verdicts, service: held_verdict(level, reason, **counts)}
         self.turn(view=replace(self.snap.view, held_verdicts=self.held_verdicts))
 
@@ -429,7 +428,7 @@ class World:
 
 
 def world(*services: Service, applies: bool = False, **http: Any) -> World:
-    """Three peers, all well, that watch `services` (else a shop, a database and a backup)."""
+    """Three healthy peers that monitor `services`, by default a shop, a database and a backup."""
     watched = services or (
         http_service("shop", title="Shop", group="web", labels=(("team", "shop"),)),
         Service(

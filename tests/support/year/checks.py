@@ -56,7 +56,7 @@ def incidents(hosts: Hosts, peer: str, query: str) -> Iterator[Any]:
 
 
 class RevokedTokens:
-    """Presents them to every peer all the time, from its first answer on."""
+    """Continuously tries the revoked tokens on every peer, as soon as it responds."""
 
     def __init__(self, hosts: Hosts) -> None:
         self.values: list[str] = []
@@ -88,7 +88,6 @@ class RevokedTokens:
                 assert status == 401, f"{peer} answers {status} to the revoked {token}"
 
     def close(self) -> None:
-        """Stop polling."""
         self._over.set()
         for thread in self._threads:
             thread.join()

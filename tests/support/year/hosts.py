@@ -1,4 +1,4 @@
-"""What the operator of the walk has: hosts, the texts of the configuration, and a shop to monitor."""
+"""The environment of the walk: hosts, configuration texts, and a shop to monitor."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class Backup:
 
 
 class Year:
-    """A cluster, and what its operator knows that it must have. Each step returns what it did."""
+    """A cluster and its expected state. Each step returns a description of what it did."""
 
     def __init__(self, hosts: Hosts, sink: HttpSink, revoked: RevokedTokens, seed: int) -> None:
         self.hosts = hosts
@@ -53,7 +53,7 @@ class Year:
         self._number = 0
         self._content = replace(hosts.local, anonymous_read=seed % 3 == 0)
         self._revisions: dict[int, Content] = {}
-        """Those that can be rolled back to."""
+        """The revisions that can be rolled back to."""
         self._issued = set(hosts.local.tokens.values())
         self._backups: list[Backup] = []
         self._outages = Counter[str]()
@@ -171,7 +171,7 @@ class Year:
     # Hosts
 
     def rotate_secret(self) -> str:
-        """In three rounds of restarts, or all at once as after a leak."""
+        """Rotate the secret in three rounds of restarts, or all at once as after a leak."""
         hosts, old, new = self.hosts, self.hosts.secrets[0], new_secret()
         has_leaked = self._random.random() < 0.5
         for secrets in [[new]] if has_leaked else [[old, new], [new, old], [new]]:
@@ -184,7 +184,7 @@ class Year:
         return "at once" if has_leaked else "in three rounds"
 
     def kill(self) -> str:
-        """The alerter, alone or with the majority."""
+        """Kill the alerter, alone or as part of a majority."""
         hosts, alerter = self.hosts, self.hosts.alerter()
         others = [one for one in hosts.names if one != alerter]
         killed = [alerter, *self._random.sample(others, self._random.randrange(2))]
@@ -231,7 +231,7 @@ class Year:
     # Recovery
 
     def back_up(self) -> str:
-        """It must have the history of all peers."""
+        """Take a backup, which must contain the history of all peers."""
         file = self.hosts.folder / f"week-{self._week}.backup"
         done = json.loads(self.hosts.must("cluster", "backup", str(file), "--json", peer=self._any_peer()))
         assert not done["history_gap"], done
@@ -285,14 +285,14 @@ class Year:
     # Experiments and noise
 
     def experiment(self) -> str:
-        """It breaks the cache for some seconds."""
+        """Run an experiment that breaks the cache for a few seconds."""
         peer = self._any_peer()
         self.hosts.must(*self._chaos_run("brief"), peer=peer)
         assert not self.hosts.shop.broken, "the runner has left its fault"
         return f"from {peer}"
 
     def kill_runner(self) -> str:
-        """Its guardian dies with it, so only the peers can end the fault."""
+        """Kill the runner and its guardian, so that only the peers can end the fault."""
         hosts, peer = self.hosts, self._any_peer()
         with hosts.begin(*self._chaos_run("lasting"), peer=peer) as runner:
             wait_for(lambda: hosts.shop.broken or runner.poll() is not None, WITHIN_S, "the fault")

@@ -70,12 +70,12 @@ class Bench:
         self.leases[peer].observe(self.log.state, at(now))
 
     def is_held(self, peer: str, now: float) -> bool:
-        """Whether `peer` believes to be alerter."""
+        """Whether `peer` considers itself the alerter."""
         return self.leases[peer].is_held(at(now))
 
 
 def test_a_lease_has_run_out_until_it_is_given_up_or_another_is_known_to_have_it() -> None:
-    """Before it was claimed there was none; then it is a matter of time, and of what this peer knows."""
+    """A lease that was never claimed has not run out."""
     bench = Bench()
     a = bench.leases["a"]
     assert not a.has_run_out(at(9.0))
@@ -112,7 +112,6 @@ def test_without_a_session_nothing_is_proposed() -> None:
 
 
 def test_a_peer_that_may_not_claim_leaves_a_free_lease_alone() -> None:
-    """A reason against claiming keeps a peer from proposing."""
     assert Bench().step("a", 10.0, refusal="clock is off") is None
 
 
@@ -129,7 +128,7 @@ def test_a_renewal_is_proposed_every_interval_and_prolongs_from_its_own_start() 
 
 
 def test_only_one_proposal_is_in_flight_and_a_retry_is_new() -> None:
-    """Nothing is proposed while one is in flight; after its patience a new id with a new start is."""
+    """After a timeout, the retry has a new id and a new start time."""
     bench = Bench()
     assert bench.step("a", 10.0) == ClaimLease(epoch=0, renewals=0, length_ms=3000, id="id1")
     assert bench.step("a", 10.9) is None
@@ -175,7 +174,7 @@ def test_a_lost_session_ends_the_lease() -> None:
 
 
 def test_an_earlier_boot_of_the_same_peer_is_followed_at_once() -> None:
-    """The lease of the own earlier boot is claimed without waiting: the folder's lock proves it dead."""
+    """The peer claims it without waiting, because the folder's lock proves that the old process is dead."""
     bench = Bench()
     bench.hold("a", 10.0)
     bench.log.join("a")

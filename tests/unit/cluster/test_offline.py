@@ -1,6 +1,6 @@
-"""A stopped peer's folder: begin alone, rescue, restore, and every state in which each of them refuses.
+"""Bootstrap, rescue and restore on a stopped peer's folder, and the cases in which each is refused.
 
-Real folders and the real storage; the cluster with real processes is in tests/cluster.
+The tests use real folders and the real storage; the cluster with real processes is in tests/cluster.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def settings(tmp_path: Path) -> Settings:
 
 
 def entry(by: str, command: Found | Join | Ping, session: int = 0, v: int = 1) -> bytes:
-    """A regular command as it stands in pysyncobj's log."""
+    """A regular command as it is in pysyncobj's log."""
     return (
         b"\0" + encode(Entry(v=v, by=by, boot=f"boot-{by}", seq=1, session=session, command=command)).encode()
     )
@@ -116,7 +116,7 @@ def content_of(settings: Settings) -> Content:
 
 
 def test_a_bootstrapped_peer_votes(settings: Settings) -> None:
-    """A blank peer is in quarantine until it is said that it may begin; saying it twice changes nothing."""
+    """A blank peer is in quarantine until it is bootstrapped. Doing that twice changes nothing."""
     with opened(settings) as storage:
         assert storage.journal.quarantine == EMPTY
         before = storage.disk_id
@@ -134,7 +134,7 @@ def test_a_peer_without_a_folder_is_bootstrapped_too(settings: Settings) -> None
 
 
 def test_a_peer_that_has_run_is_not_bootstrapped(settings: Settings, ran: Callable[..., None]) -> None:
-    """Nor one that has lost its memory: both may have promised something."""
+    """Neither is one that has lost its data: both may have promised something."""
     ran(founding(settings.cluster.name), join("a"))
     with pytest.raises(ClusterError, match=r"is not blank.*cluster rescue"):
         offline.bootstrap(settings, new_id=new_id)
@@ -154,7 +154,7 @@ def test_a_damaged_peer_is_not_bootstrapped(settings: Settings, ran: Callable[..
 def test_a_survivor_becomes_the_cluster_with_all_that_it_has(
     settings: Settings, ran: Callable[..., None]
 ) -> None:
-    """Also what it cannot know to be committed; the others go, but their sessions' numbers stay used."""
+    """It keeps even uncommitted entries. The others are removed, but their session numbers stay used."""
     ran(founding(settings.cluster.name), join("a"), join("b"), beat(5.0), beat(9.0), uncertain=2)
     begun = offline.rescue(settings, new_id=new_id)
     assert begun.uncertain == 2
@@ -170,7 +170,7 @@ def test_a_survivor_becomes_the_cluster_with_all_that_it_has(
     assert begun.kept_as == ("journal.before-rescue1",)
 
 
-def test_a_rescue_makes_another_disk_of_it(settings: Settings, ran: Callable[..., None]) -> None:
+def test_a_rescue_assigns_a_new_disk_id(settings: Settings, ran: Callable[..., None]) -> None:
     """Nobody who knew the old one counts on what it promised."""
     ran(founding(settings.cluster.name), join("a"))
     with opened(settings) as storage:
@@ -193,7 +193,7 @@ def test_a_rescue_goes_on_from_a_snapshot(settings: Settings, ran: Callable[...,
 
 
 def test_a_rescue_of_damaged_files_takes_what_is_left(settings: Settings, ran: Callable[..., None]) -> None:
-    """The best snapshot is still somebody's last hope, and what was lost is said."""
+    """The best remaining snapshot is used, and the loss is reported."""
     ran(founding(settings.cluster.name), join("a"))
     offline.rescue(settings, new_id=new_id)
     (offline.folder_of(settings) / "journal").write_bytes(b"garbage")
@@ -239,8 +239,8 @@ def test_a_rescue_that_finds_nothing_says_how_to_go_on(settings, ran, has_snapsh
             offline.rescue(settings, new_id=new_id)
 
 
-def test_nothing_is_rescued_from_nothing(settings: Settings, ran: Callable[..., None]) -> None:
-    """No folder, a folder without a ledger, a ledger without this peer, another cluster's ledger."""
+def test_a_rescue_without_usable_data_is_refused(settings: Settings, ran: Callable[..., None]) -> None:
+    """The folder or ledger is missing, or the ledger omits this peer or belongs to another cluster."""
     with pytest.raises(ClusterError, match="there is nothing in"):
         offline.rescue(settings, new_id=new_id)
     assert not offline.folder_of(settings).exists()
@@ -249,8 +249,8 @@ def test_nothing_is_rescued_from_nothing(settings: Settings, ran: Callable[..., 
         offline.rescue(settings, new_id=new_id)
 
 
-def test_a_peer_that_is_no_member_is_not_rescued(settings: Settings, ran: Callable[..., None]) -> None:
-    """It may be long behind; a member knows better."""
+def test_a_non_member_is_not_rescued(settings: Settings, ran: Callable[..., None]) -> None:
+    """Its data may be far older than a member's."""
     found = Found(cluster=settings.cluster.name, members=("b", "c", "d"), at_wall=1.0)
     ran(entry("b", found))
     with pytest.raises(ClusterError, match="a is not a member according to its own ledger"):
@@ -265,7 +265,7 @@ def test_entries_of_a_newer_version_are_not_guessed_at(settings: Settings, ran: 
 
 
 def test_a_running_peer_is_not_touched(settings: Settings, ran: Callable[..., None]) -> None:
-    """The lock shows it, for each of the three."""
+    """All three commands check the folder's lock."""
     ran(founding(settings.cluster.name), join("a"))
     raw = snapshot.encode_backup(State(cluster=settings.cluster.name, members=MEMBERS, members_gen=1))
     with opened(settings):
@@ -301,7 +301,7 @@ def saved(settings: Settings) -> Iterator[bytes]:
 
 
 def test_a_backup_is_restored_into_an_empty_folder(settings: Settings, saved: bytes) -> None:
-    """With this peer as the only member, and indexes that go on from there."""
+    """This peer becomes the only member, and the indexes continue from the backup."""
     offline.restore(settings, saved, new_id=new_id)
     content = content_of(settings)
     assert (content.state.members, content.state.members_gen, content.state.last_incident) == (
@@ -333,10 +333,10 @@ def test_a_restore_overwrites_nothing(settings: Settings, saved: bytes, ran: Cal
         (lambda _: snapshot.encode_backup(State(cluster="prod", gate=99)), "newer watchtower"),
     ],
 )
-def test_what_is_no_backup_of_ours_is_refused(
+def test_an_invalid_or_foreign_backup_is_refused(
     settings: Settings, saved: bytes, spoil: Callable[[bytes], bytes], words: str
 ) -> None:
-    """And the folder stays empty, so that the right one can follow."""
+    """The folder stays empty, so that the right one can follow."""
     named = replace(settings, cluster=replace(settings.cluster, name="prod"))
     with pytest.raises(ClusterError, match=words):
         offline.restore(named, spoil(saved), new_id=new_id)

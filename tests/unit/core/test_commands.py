@@ -1,6 +1,6 @@
 """The wire form of entries: the same bytes for equal entries, strict reading, newer versions, limits.
 
-One sample of every command stands here; arbitrary ones are in tests/property.
+One sample of every command is here; arbitrary ones are in tests/property.
 """
 
 from __future__ import annotations
@@ -169,7 +169,7 @@ def test_the_wire_form_is_plain_json() -> None:
 
 
 def test_an_entry_that_is_too_long_is_refused() -> None:
-    """Whoever proposes must split: nothing over the limit enters the log, up to it everything does."""
+    """The proposer must split it. Entries up to the limit are accepted."""
     fits = c.Forget(epoch=1, gen=1, services=("x" * 1000,) * 65)
     assert len(encode(entry(fits))) <= ENTRY_BYTES_MAX
     with pytest.raises(ValueError, match="over the limit of 65536"):
@@ -192,7 +192,7 @@ def test_an_entry_that_is_too_long_is_refused() -> None:
         '{"v":1,"by":"a","boot":"","seq":1,"session":1,"command":{"type":"beat","service":"x","at_wall":null}}',
     ],
 )
-def test_what_is_no_entry_is_refused(text: str) -> None:
+def test_an_invalid_entry_is_refused(text: str) -> None:
     """Anything that is not an entry raises a DecodeError, never something else."""
     with pytest.raises(msgspec.DecodeError):
         decode(text)
@@ -212,7 +212,7 @@ def test_an_unknown_field_is_ignored() -> None:
 
 
 def test_an_opinion_is_encoded_as_text() -> None:
-    """A vote with an opinion that does not exist is no entry."""
+    """An entry with an unknown opinion is invalid."""
     command = c.Report(seq=1, full=True, config_hash="h", at_wall=WALL, default=Opinion.DOWN)
     with pytest.raises(msgspec.DecodeError, match="broken"):
         decode(encode(entry(command)).replace('"default":"down"', '"default":"broken"'))

@@ -1,7 +1,7 @@
 """Decide, stage by stage: what the alerter proposes for a given ledger and view, and what it leaves alone.
 
-Passes run on ledgers that the log could have produced; `Book.decided` observes and decides. What happens
-over time, with several peers and channels, is told in tests/scenarios.
+Passes run on ledgers that the log could have produced; `Book.decided` observes and decides. What happens over
+time, with several peers and channels, is covered by tests/scenarios.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ def test_the_command_version_follows_the_slowest_member() -> None:
     assert only(book) == c.Gate(epoch=2, version=2)
 
 
-def test_who_the_members_are_the_ledger_says() -> None:
+def test_the_ledger_determines_the_members() -> None:
     """A peer that is only in the file counts for no majority; one that is only in the ledger is missed."""
     book = Book()
     more = settings(service("web"), *peer_services(), peers=("a", "b", "c", "d", "e"), config_hash="h2")
@@ -144,7 +144,7 @@ def test_a_process_that_has_just_started_declares_nobody_gone() -> None:
 
 
 @pytest.mark.parametrize(("stood_s", "expected"), [(0.25, []), (0.49, []), (0.5, ["Open"])])
-def test_an_incident_opens_only_on_a_verdict_that_stands(stood_s: float, expected: list[str]) -> None:
+def test_an_incident_opens_only_on_a_stable_status(stood_s: float, expected: list[str]) -> None:
     """A status that is not half a second old may be a report that its peer has already taken back."""
     book = Book()
     _, before = book.decided(CONFIG, BOOT)
@@ -153,8 +153,8 @@ def test_an_incident_opens_only_on_a_verdict_that_stands(stood_s: float, expecte
     assert kinds(book, boot=BOOT + stood_s, peer_view=first) == expected
 
 
-def test_what_an_open_says() -> None:
-    """The open bears level, reason, beginning, evidence, and one draft for each channel."""
+def test_the_contents_of_an_open_command() -> None:
+    """The command has the status, reason, beginning, evidence, and one draft for each channel."""
     config = settings(
         service("web", alert=("mail", "chat")), *peer_services(), channels={"chat": "", "mail": ""}
     )
@@ -182,7 +182,7 @@ def test_two_services_open_in_one_pass() -> None:
     assert len(book.state.notifications) == 2
 
 
-def test_worse_is_notified() -> None:
+def test_a_worsening_is_notified() -> None:
     """An incident that worsens is notified on each channel, with an id of its own each time."""
     book = Book()
     ids = []
@@ -203,7 +203,7 @@ def test_worse_is_notified() -> None:
 
 
 def test_up_closes() -> None:
-    """An up status that stands closes the incident; no status, or unknown, leaves it open."""
+    """A stable up status closes the incident; no status, or unknown, leaves it open."""
     book = Book()
     book.fails()
     do_all(book)
@@ -236,8 +236,8 @@ def test_unknown_opens_nothing() -> None:
     assert kinds(book, boot=BOOT) == []
 
 
-def test_a_held_level_opens_nothing() -> None:
-    """A level that is only remembered, without a rule that holds now, moves no incident."""
+def test_a_held_status_opens_nothing() -> None:
+    """A status that is only remembered, without a rule that holds now, moves no incident."""
     book = Book()
     book.report("a", {"web": down(WALL + BOOT)})
     book.report("b", {"web": down(WALL + BOOT)})
@@ -247,7 +247,7 @@ def test_a_held_level_opens_nothing() -> None:
 
 
 @pytest.mark.parametrize(("stood_s", "expected"), [(4.75, []), (5.0, ["Open"])])
-def test_our_own_sickness_must_stand_longer(stood_s: float, expected: list[str]) -> None:
+def test_a_degraded_peer_opens_an_incident_only_after_a_delay(stood_s: float, expected: list[str]) -> None:
     """Peers are often unhealthy for a moment: a degraded peer becomes an incident after five seconds."""
     book = Book()
     _, before = book.decided(CONFIG, BOOT)
@@ -356,7 +356,7 @@ def test_the_cluster_eases_without_votes() -> None:
 
 
 def test_many_channels_and_long_evidence_fit_into_one_entry() -> None:
-    """Five peers with the longest evidence, twenty channels: one entry, and each message has it all."""
+    """This holds for five peers with the longest evidence and twenty channels."""
     peers = ("a", "b", "c", "d", "e")
     channels = tuple(f"channel-{number:02}" for number in range(20))
     config = settings(
@@ -380,7 +380,7 @@ def test_many_channels_and_long_evidence_fit_into_one_entry() -> None:
     assert all(seen.text == text for item in items for seen in item.notice.evidence)
 
 
-def test_a_service_of_another_kind_begins_anew() -> None:
+def test_a_service_of_another_kind_begins_again() -> None:
     """An incident from when it was another kind of probe is closed when the file changes."""
     book = Book()
     book.fails("web")

@@ -16,7 +16,7 @@ NOW = instant(100.0)
 
 
 def held_verdict(level: Level, verdict: Level | None) -> HeldVerdict:
-    """A subject at `level`, where the rules say `verdict` just now."""
+    """A subject at `level`, where the rules say `verdict` now."""
     return HeldVerdict(verdict=Verdict(level=verdict, reason=""), level=level, since_boot=1.0, held_boot=1.0)
 
 
@@ -34,7 +34,7 @@ def held_verdict(level: Level, verdict: Level | None) -> HeldVerdict:
 def test_not_idle_with_a_subject_that_is_neither_up_nor_unknown(
     level: Level, verdict: Level | None, is_idle: bool
 ) -> None:
-    """Its status has to stand for a while, and nobody but the clock says when it has."""
+    """Its status must last for a while, so the passing of time alone can change the result."""
     calm_one = held_verdict(Level.UP, Level.UP)
     assert (
         decide.is_idle(State(), {"a": calm_one, "b": held_verdict(level, verdict), "c": calm_one}) is is_idle
@@ -42,7 +42,7 @@ def test_not_idle_with_a_subject_that_is_neither_up_nor_unknown(
 
 
 def test_not_idle_until_an_incident_is_closed_and_notified() -> None:
-    """Open, then closed with a queued recovery, then delivered."""
+    """The incident is open, then closed with a queued recovery, then delivered."""
     book = Book()
     book.lease("a")
     up = {"web": held_verdict(Level.UP, Level.UP)}
@@ -60,8 +60,8 @@ def test_not_idle_until_an_incident_is_closed_and_notified() -> None:
     assert decide.is_idle(book.state, up)
 
 
-def test_a_renewed_lease_is_no_news_and_everything_else_is() -> None:
-    """The alerter renews its lease more than once a second; a vote, a report, another alerter are news."""
+def test_every_change_but_a_lease_renewal_needs_a_pass() -> None:
+    """The alerter renews its lease more than once a second."""
     book = Book()
     book.lease("a")
     before = book.state
@@ -80,7 +80,7 @@ def test_a_renewed_lease_is_no_news_and_everything_else_is() -> None:
 
 
 def test_an_idle_pass_repeats_the_last_one() -> None:
-    """Levels do not change between two idle passes, whoever renews the lease meanwhile."""
+    """Statuses do not change between two idle passes, whoever renews the lease meanwhile."""
     book = Book()
     book.lease("a")
     first = evaluate.observe(book.state, settings(), view(), NOW)

@@ -37,11 +37,11 @@ def reason(
     )
 
 
-def test_a_healthy_peer_may() -> None:
+def test_a_healthy_peer_may_claim_the_lease() -> None:
     assert reason(Book(), settings()) == ""
 
 
-def test_a_clock_that_is_off_bars_always() -> None:
+def test_a_wrong_clock_always_prevents_a_claim() -> None:
     """Its times would be wrong in every incident, so it is better to have no alerter."""
     peer_view = view(clock_samples_s={"b": (60.0,), "c": (61.0,)})
     assert reason(Book(), settings(), peer_view) == "its clock is off"
@@ -66,7 +66,7 @@ def test_a_peer_with_foreign_data_can_take_over() -> None:
 
 
 def test_a_witness_leaves_the_lease_to_others() -> None:
-    """While another peer that is no witness is eligible and trusts itself, the witness does not claim."""
+    """While another peer that is not a witness is eligible and healthy, the witness does not claim."""
     assert reason(Book(), with_witness("c", "c")) == "it is a witness"
     assert reason(Book(), with_witness("a", "c")) == ""
 
@@ -98,8 +98,7 @@ def test_a_witness_that_has_just_started_listens_first() -> None:
     assert reason(Book(), config, late, boot=106.0) == ""
 
 
-def test_who_counts_is_a_member() -> None:
-    """A peer of the file that is no member is nobody to leave the lease to."""
+def test_the_lease_is_not_left_to_a_non_member() -> None:
     book = Book(peers=("a", "c"))
     assert reason(book, with_witness("c", "c"), view("c", reporting=("b", "c"))) == ""
 
@@ -116,7 +115,7 @@ def test_the_config_of_a_majority_may_claim_before_it_is_in_force() -> None:
 
 
 def test_nobody_is_waited_for_who_leaves_the_lease_free() -> None:
-    """With three files: from half a lease length after the release, until that peer reports again."""
+    """With three files, this applies from half a lease after the release until that peer reports again."""
     book, config = Book(), settings(me="b", config_hash="h2")
     book.report("b", config_hash="h2")
     book.report("c", config_hash="h3")

@@ -19,7 +19,7 @@ MANY = 500
 
 
 class Storm:
-    """A gateway and all behind it are down since a moment; the gateway stands last in the file."""
+    """A gateway and all services behind it have just failed. The gateway is last in the file."""
 
     def __init__(self, many: int, *, gateway_needs: tuple[Need, ...] = ()) -> None:
         need = (Need(names=("gateway",)),)
@@ -65,7 +65,7 @@ def test_the_cause_comes_first_and_alone() -> None:
 
 
 def test_a_cause_that_was_held_does_not_wait_for_the_records_of_what_it_hides() -> None:
-    """It has a need of its own, which is well: after a second it is notified, in the midst of the storm."""
+    """It has a healthy dependency of its own, so it is notified after a second, during the storm."""
     storm = Storm(MANY, gateway_needs=(Need(names=("line",)),))
     notified: list[Command] = []
     while not notified:

@@ -33,8 +33,8 @@ from watchtower.core.model import EVIDENCE_TEXT_MAX
         ("/x?X-Amz-Security-Token=abc&code=abc&barcode=7", "/x?X-Amz-Security-Token=***&code=***&barcode=7"),
     ],
 )
-def test_poison_is_taken_out(raw: str, wanted: str) -> None:
-    """Line breaks become spaces, what cannot be seen goes, credentials are hidden, the rest stays."""
+def test_harmful_characters_and_credentials_are_removed(raw: str, wanted: str) -> None:
+    """Line breaks become spaces, invisible characters go, credentials are hidden, the rest stays."""
     assert clean(raw) == wanted
 
 
@@ -61,14 +61,14 @@ def test_cleaning_twice_is_cleaning_once(raw: str) -> None:
 
 @pytest.mark.parametrize("poison", ["a" * 2_000_000, "a:" * 1_000_000, "://" * 700_000, "?" * 2_000_000])
 def test_a_hostile_length_costs_little(poison: str) -> None:
-    """Megabytes made to slow a pattern down are cleaned in a blink."""
+    """Megabytes of text designed to slow down a pattern are cleaned quickly."""
     begun = time.thread_time()
     assert len(clean(poison)) <= EVIDENCE_TEXT_MAX
     assert time.thread_time() - begun < 0.5
 
 
 def test_no_printable_character_is_changed() -> None:
-    """The short way for text that is printable as it is loses nothing that the long way would take out."""
+    """The fast path for printable text gives the same result as the full cleaning."""
     for code in range(0x110000):
         character = chr(code)
         if character.isprintable() and not character.isspace():

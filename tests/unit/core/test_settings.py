@@ -31,13 +31,13 @@ def moved(name: str) -> tuple[PeerSettings, ...]:
 
 
 def test_another_cluster_is_refused_and_other_peers_are_not() -> None:
-    """The name is who we are; peers may come and go, because the ledger alone says who counts."""
+    """The name identifies the cluster. Peers may change, because only the ledger determines the members."""
     assert "cannot change" in reload_refusal(OLD, replace(OLD, cluster=replace(CLUSTER, name="other")))
     assert reload_refusal(OLD, replace(OLD, cluster=replace(CLUSTER, peers=CLUSTER.peers[:2]))) == ""
 
 
-def test_a_file_without_services_does_not_end_the_watching() -> None:
-    """An emptied or cut-off file is refused; peers are no services of it. A new installation has none."""
+def test_a_file_without_services_does_not_stop_monitoring() -> None:
+    """An empty or truncated file is refused, except in a new installation. Peers are not services."""
     watching, empty = settings(service("web"), *peer_services()), settings(*peer_services())
     assert reload_refusal(watching, empty).startswith("the file names no services any more")
     assert reload_refusal(watching, settings(service("other"))) == ""
@@ -57,13 +57,13 @@ def test_a_file_without_services_does_not_end_the_watching() -> None:
         ({"probe": ProbeSettings(workers=2)}, "probe.workers"),
     ],
 )
-def test_what_is_open_already_waits_for_the_next_start(change: dict[str, Any], expected: str) -> None:
+def test_settings_of_open_resources_need_a_restart(change: dict[str, Any], expected: str) -> None:
     """Each such key is named when it differs from what the process started with."""
     assert waits_for_start(OLD, replace(OLD, **change)) == (expected,)
 
 
-def test_everything_else_is_taken_at_once() -> None:
-    """Services, tokens, zones, witnesses and where others are need no restart; several keys are all named."""
+def test_all_other_settings_apply_at_once() -> None:
+    """Services, tokens, zones, witnesses and peer addresses need no restart; several keys are all named."""
     zones = tuple(replace(peer, zone="x", witness=peer.name == "c") for peer in moved("b"))
     bounds = ProbeSettings(concurrency=9, per_host=9)
     changed = {"services": {"web": service("web")}, "probe": bounds}

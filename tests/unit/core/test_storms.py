@@ -20,7 +20,7 @@ from watchtower.core.verdicts import evaluate
 from watchtower.core.versions import BATCHES_SINCE
 
 USUAL_S = 1.25
-"""From the votes to the message: the verdict stands, then one step each to decide, claim and send."""
+"""From the votes to the message: the status settles, then one step each to decide, claim and send."""
 DB = (Need(names=("db",)),)
 
 
@@ -30,7 +30,7 @@ def names(count: int) -> list[str]:
 
 
 def many(count: int, *, shop: str = "other", **fields: Any) -> Settings:
-    """So many services that notify `chat`, then `db`, and `shop` with its own recipient."""
+    """This many services that notify `chat`, then `db`, and `shop` with its own recipient."""
     steps = (EscalationStep(after_s=0.0, notify=("other",)), EscalationStep(after_s=10.0, notify=("boss",)))
     return settings(
         *(service(name, **fields) for name in names(count)),
@@ -66,7 +66,7 @@ def test_an_escalation_is_on_time_in_a_storm() -> None:
 
 @pytest.mark.parametrize("rate", [Rate(), Rate(every_s=0.0)])
 def test_all_are_notified_in_few_entries_and_messages(rate: Rate) -> None:
-    """Also if the channel has always claimed its next message before the digest reaches the log."""
+    """This holds even if the channel claims its next message before the digest reaches the log."""
     config = many(1_500)
     storm = Storm(
         replace(config, channels=config.channels | {"chat": replace(config.channels["chat"], rate=rate)})

@@ -11,7 +11,7 @@ from watchtower.core.view import View, listen
 
 
 def heard(book: Book, peer_view: View, peer: str, fast_s: float, boot: float) -> View:
-    """The view after a report of `peer`, whose clock is so much fast."""
+    """The view after a report of `peer`, whose clock is ahead by the given time."""
     book.report(peer, at_wall=instant(boot).wall + fast_s, members_gen=book.state.members_gen)
     return listen(peer_view, book.state, instant(boot))
 
@@ -36,7 +36,7 @@ def test_an_old_report_that_is_applied_after_a_stop_or_a_loss_does_not_count() -
 
 
 def test_a_brief_return_does_not_end_a_time_without_reports() -> None:
-    """One of half a minute does."""
+    """A return of half a minute does."""
     book = Book()
     peer_view, losses = listen(View(me="a", started_boot=1.0), book.state, instant(1.0)), {}
     for boot in (*range(5, 45, 5), 100, 105, *range(120, 155, 5), 200):
@@ -56,7 +56,10 @@ def test_a_short_loss_soon_after_a_restart_does_not_include_the_restart() -> Non
 
 
 def test_reports_that_begin_again_are_noticed() -> None:
-    """After a start, and after a time in which nobody's could be written; one silent peer is no such time."""
+    """They resume after a start, or after a time when no peer could report.
+
+    One silent peer does not count.
+    """
     book = Book()
     peer_view = listen(View(me="a", started_boot=1.0), book.state, instant(1.0))
     for peer, boot, resumed_boot in (
@@ -71,7 +74,7 @@ def test_reports_that_begin_again_are_noticed() -> None:
 
 
 def test_reports_begin_again_also_if_all_have_joined_before_the_first() -> None:
-    """That is no new cluster: the votes in them may date from the time without a majority."""
+    """It is not a new cluster: the votes in them may date from the time without a majority."""
     book = Book()
     book.state = replace(book.state, session_base=5)
     peer_view = listen(View(me="a", started_boot=1.0), book.state, instant(1.0))
@@ -81,7 +84,7 @@ def test_reports_begin_again_also_if_all_have_joined_before_the_first() -> None:
     assert heard(book, peer_view, "a", 0.0, 61.0).resumed_boot == 61.0
 
 
-def test_the_clock_of_a_removed_peer_weighs_no_more() -> None:
+def test_the_clock_of_a_removed_peer_no_longer_counts() -> None:
     """The median is that of the members: a peer that left does not keep another one's clock off."""
     book = Book(peers=("a", "b", "c", "d"))
     peer_view = listen(View(me="a", started_boot=0.0), book.state, instant(0.0))

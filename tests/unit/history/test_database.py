@@ -1,6 +1,6 @@
-"""The file of history: hours and days against brute force, what is late, what is let go, and its size.
+"""The history database: rollups compared with brute force, late data, retention and size.
 
-Real SQLite files; time is what the test says.
+The tests use real SQLite files and control the time.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from watchtower.history.database import DAY_S, DAYS, HOUR_S, HOURS, HistoryFile,
 from watchtower.history.rollups import BUCKET_S, TICKS_MAX, Bucket, Chunk, Rollup, merged, pack, ticks
 
 SERVICES = (1, 2, 300)
-"""Two slices of them."""
+"""These services fall into two slices."""
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def opened(tmp_path: Path) -> Iterator[HistoryFile]:
 
 
 def some_buckets(count: int, seed: int, start: float = START) -> list[Bucket]:
-    """Rollups of random five minutes, three services, with gaps."""
+    """Random five-minute rollups of three services, with gaps."""
     random_ = random.Random(seed)  # noqa: S311 - a test repeats itself
     buckets = []
     for place in range(count):
@@ -62,21 +62,21 @@ def rows(made: HistoryFile, table: str) -> dict[tuple[int, int], Rollup]:
 
 
 def brute(buckets: list[Bucket], service: int, start: float, end: float) -> Rollup:
-    """What the buckets of a stretch come to."""
+    """The sum of the buckets in a period."""
     return merged(
         bucket.rollup for bucket in buckets if bucket.service == service and start <= bucket.start < end
     )
 
 
 def check_rows(made: HistoryFile, buckets: list[Bucket]) -> None:
-    """Every row of an hour and of a day is what its five minutes come to."""
+    """Every hourly and daily row is the sum of its five-minute rows."""
     for table, span_s in (("r1h", HOUR_S), ("r1d", DAY_S)):
         for (start, service), rollup in rows(made, table).items():
             assert rollup == brute(buckets, service, start, start + span_s), (table, start, service)
 
 
 def test_hours_and_days_are_the_sum_of_their_parts(opened: HistoryFile) -> None:
-    """Two and a half days, three services in two slices: every row exact, nothing rolled up too early."""
+    """Over two and a half days, every row is exact and nothing is rolled up too early."""
     buckets = some_buckets(720, seed=1)
     opened.write(Work(buckets=buckets))
     now_wall = START + 2.5 * DAY_S
@@ -89,7 +89,7 @@ def test_hours_and_days_are_the_sum_of_their_parts(opened: HistoryFile) -> None:
 
 
 def test_what_comes_late_is_added_everywhere(opened: HistoryFile) -> None:
-    """A clock that was set back, or a slow probe: five minutes of an hour and a day already done."""
+    """After a clock step or a slow probe, data arrives for an hour and a day that are already rolled up."""
     buckets = some_buckets(400, seed=2)
     opened.write(Work(buckets=buckets))
     roll_all(opened, START + 400 * BUCKET_S)
@@ -100,8 +100,8 @@ def test_what_comes_late_is_added_everywhere(opened: HistoryFile) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_window_is_what_its_five_minutes_come_to(opened: HistoryFile, seed: int) -> None:
-    """Put together from days, hours and five minutes, with gaps, from any edge: nothing twice, no gap."""
+def test_a_window_is_the_sum_of_its_five_minute_rows(opened: HistoryFile, seed: int) -> None:
+    """It is assembled from daily, hourly and five-minute rows without overlap or omission."""
     buckets = some_buckets(1200, seed=seed)
     opened.write(Work(buckets=buckets))
     now_wall = START + 1200 * BUCKET_S
@@ -116,8 +116,8 @@ def test_a_window_is_what_its_five_minutes_come_to(opened: HistoryFile, seed: in
     db.close()
 
 
-def test_a_window_goes_on_behind_what_is_let_go(opened: HistoryFile) -> None:
-    """Five minutes live 7 d and hours 90 d: longer windows are read from hours and days, without a seam."""
+def test_a_window_extends_beyond_expired_rows(opened: HistoryFile) -> None:
+    """Five-minute rows are kept for 7 days and hourly ones for 90. Longer windows use coarser rows."""
     buckets = some_buckets(9 * 288, seed=8)
     opened.write(Work(buckets=buckets))
     now_wall = START + 9 * DAY_S + 120
@@ -133,7 +133,7 @@ def test_a_window_goes_on_behind_what_is_let_go(opened: HistoryFile) -> None:
     db.close()
 
 
-def test_what_is_not_rolled_up_yet_is_not_let_go(opened: HistoryFile) -> None:
+def test_rows_are_not_deleted_before_they_are_rolled_up(opened: HistoryFile) -> None:
     """A peer that was away for weeks rolls up first."""
     buckets = some_buckets(24, seed=4)
     opened.write(Work(buckets=buckets))
@@ -158,7 +158,7 @@ def count(made: HistoryFile, table: str) -> int:
     )
 
 
-def test_samples_and_transitions_are_let_go_by_age(opened: HistoryFile) -> None:
+def test_samples_and_transitions_expire_by_age(opened: HistoryFile) -> None:
     """What is younger stays, and a sample that a wrong clock put into the future holds nothing up."""
     day = [chunk(1, START + place * 400) for place in range(216)]
     opened.write(Work(chunks=[chunk(1, START + 400 * DAY_S), *day]))
@@ -174,7 +174,7 @@ def test_samples_and_transitions_are_let_go_by_age(opened: HistoryFile) -> None:
 
 
 def test_a_clock_that_jumps_ahead_does_not_empty_the_file_at_once(opened: HistoryFile) -> None:
-    """One sweep, a minute apart from the next, takes a bounded number of rows."""
+    """Sweeps are a minute apart, and each deletes a bounded number of rows."""
     opened.write(Work(chunks=[chunk(1, START + place, samples=1) for place in range(9_000)]))
     opened.sweep(START + 3_650 * DAY_S, DAY_S)
     assert count(opened, "chunk") == 9_000 - history_file.DELETED_MAX
@@ -192,8 +192,8 @@ def test_the_number_of_transitions_is_bounded(opened: HistoryFile, monkeypatch: 
     db.close()
 
 
-def test_a_file_at_its_limit_lets_the_oldest_samples_go(tmp_path: Path) -> None:
-    """However young they are: the size is bounded, and writing goes on."""
+def test_a_file_at_its_limit_drops_the_oldest_samples(tmp_path: Path) -> None:
+    """Their age does not matter: the size is bounded, and writing continues."""
     made = HistoryFile(tmp_path / "samples.sqlite3", bytes_max=2**20)
     made.write(Work(known=[Known(1, "s1", "up")]))
     for minute in range(60):
@@ -206,7 +206,7 @@ def test_a_file_at_its_limit_lets_the_oldest_samples_go(tmp_path: Path) -> None:
 
 
 def test_pages_of_samples_follow_one_another(opened: HistoryFile) -> None:
-    """Newest first, every sample once, in the file or not in it yet, also after the clock went back."""
+    """Each sample appears once, newest first, even if it is unwritten or the clock went back."""
     written = [chunk(1, START), chunk(1, START + 400), chunk(1, START + 150), chunk(2, START)]
     opened.write(Work(chunks=written))
     fresh = chunk(1, START + 800, samples=5)
@@ -236,7 +236,7 @@ def test_only_its_owner_may_read_it(opened: HistoryFile) -> None:
 
 
 def test_a_day_waits_for_all_its_hours(opened: HistoryFile) -> None:
-    """A day over which only some hours are rolled up yet would be less than it was."""
+    """A day would be undercounted if only some of its hours were rolled up."""
     buckets = some_buckets(600, seed=5)
     opened.write(Work(buckets=buckets))
     now_wall = START + 2 * DAY_S + 7_200

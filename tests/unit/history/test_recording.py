@@ -29,7 +29,7 @@ def minute(made: World) -> Uptime:
 
 
 @pytest.mark.parametrize("level", Level)
-def test_each_verdict_is_counted_as_itself(level: Level) -> None:
+def test_each_status_is_counted_as_itself(level: Level) -> None:
     """Other services stay up."""
     made = world(http_service("shop"), http_service("www"))
     made.judge("shop", level, "")
@@ -55,7 +55,7 @@ def viewing(**changes: object) -> Callable[[World], None]:
     ],
 )
 def test_a_peer_that_cannot_know_records_nothing(change: Callable[[World], None]) -> None:
-    """Neither the verdict that it still holds, nor uptime."""
+    """It records neither the status that it still holds nor uptime."""
     made = world(http_service("shop"), http_service("www"))
     made.judge("shop", Level.DOWN, "")
     change(made)
@@ -63,7 +63,7 @@ def test_a_peer_that_cannot_know_records_nothing(change: Callable[[World], None]
 
 
 def test_maintenance_is_counted_apart() -> None:
-    """For as long as it lasts, and only for what it matches."""
+    """This applies while it lasts, and only for what it matches."""
     made = world(http_service("shop"), http_service("www"))
     made.judge("shop", Level.DOWN, "")
     window = Window(match=read_text("service=shop"), start_wall=NOW + 10, end_wall=NOW + 35)
@@ -73,8 +73,10 @@ def test_maintenance_is_counted_apart() -> None:
 
 
 @pytest.mark.parametrize(("why", "maintenance_s"), [(MuteReason.MAINTENANCE, 60), (MuteReason.SUPPRESSED, 0)])
-def test_what_maintenance_of_its_cause_explains_is_maintenance(why: MuteReason, maintenance_s: int) -> None:
-    """In the history and on the status page. Under any other cause it is an outage."""
+def test_an_outage_whose_cause_is_in_maintenance_counts_as_maintenance(
+    why: MuteReason, maintenance_s: int
+) -> None:
+    """This applies in the history and on the status page. Under any other cause it is an outage."""
     made = world(http_service("shop"))
     made.judge("shop", Level.DOWN, "")
     muted = Muted(why=why, text="caused by db (#1)", root=1)

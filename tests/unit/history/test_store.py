@@ -1,6 +1,6 @@
-"""History under what a machine does to it: full disk, damage, overload, clocks, reloads; and being off.
+"""The history with a full disk, damage, overload, clock changes and reloads, and when it is disabled.
 
-The test takes the thread's turns itself, so nothing here waits; the files are real.
+The test does the thread's work itself, so nothing here waits; the files are real.
 """
 
 from __future__ import annotations
@@ -37,31 +37,31 @@ def close_databases(monkeypatch):
 
 
 def samples(made: Stepped, service: str = "web", limit: int = 1_000) -> SamplePage:
-    """What is answered about samples."""
+    """The result of a query for samples."""
     return asyncio.run(made.history.results(service, before=None, limit=limit))
 
 
 def day(made: Stepped, service: str = "web") -> Figures:
-    """What is answered about the last 24 h."""
+    """The result of a query for the last 24 h."""
     return asyncio.run(made.history.uptime(service, (86_400.0,)))[0]
 
 
 def changes(made: Stepped, service: str = "web") -> list[tuple[str, str]]:
-    """What is answered about transitions, oldest first."""
+    """The result of a query for transitions, oldest first."""
     found: tuple[ResultChange, ...] = asyncio.run(made.history.transitions(service, limit=50))
     return [(one.before, one.after) for one in reversed(found)]
 
 
 def watch(made: Stepped, minutes: float, opinion: Opinion = Opinion.UP) -> int:
-    """A probe every ten seconds, and a turn after each; how many there were."""
+    """Record a probe and run a turn every ten seconds. Returns the number of probes."""
     for _ in range(round(minutes * 6)):
         made.probe("web", opinion)
         made.turn(10)
     return round(minutes * 6)
 
 
-def test_what_was_seen_is_answered_before_and_after_it_is_written(tmp_path: Path) -> None:
-    """Ninety minutes, half an hour of it down: exact, also in the middle of a chunk and after a restart."""
+def test_results_can_be_queried_before_and_after_they_are_written(tmp_path: Path) -> None:
+    """The figures are exact, even in the middle of a chunk and after a restart."""
     config = history_settings(tmp_path, "web")
     made = Stepped(config)
     probes = watch(made, 30) + watch(made, 30, Opinion.DOWN) + watch(made, 30.5)
@@ -95,7 +95,7 @@ def test_time_without_probes_counts_neither_way(tmp_path: Path) -> None:
     assert (found.samples, found.unknown, found.failed) == (120, 60, 0)
 
 
-def test_nothing_seen_is_no_uptime(tmp_path: Path) -> None:
+def test_without_probes_there_is_no_uptime(tmp_path: Path) -> None:
     made = Stepped(history_settings(tmp_path, "web"))
     made.turn()
     found = day(made)
@@ -146,7 +146,7 @@ def test_a_full_queue_drops_and_counts(tmp_path: Path, monkeypatch: pytest.Monke
 def test_a_full_disk_pauses_history_and_nothing_else(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """SQLite's own "disk is full": said once, and what waited is written when there is room again."""
+    """SQLite's "disk is full" is reported once, and the backlog is written when there is space again."""
     config = history_settings(tmp_path, "web")
     made = Stepped(config)
     watch(made, 5)
@@ -197,7 +197,7 @@ def test_what_waits_for_a_disk_is_bounded(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def test_a_folder_that_cannot_be_used_stops_nothing(tmp_path: Path) -> None:
-    """A file stands where the folder should be: trouble, and probes wait until the queue is full."""
+    """A file is in the folder's place. The error is reported, and probes wait until the queue is full."""
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "history").write_text("in the way")
     made = Stepped(history_settings(tmp_path, "web"))
@@ -267,7 +267,7 @@ def test_a_file_of_another_version_is_renamed(tmp_path: Path) -> None:
     assert made.history.stats.trouble == ""
 
 
-def test_a_service_that_is_watched_no_more_is_closed_and_keeps_its_past(tmp_path: Path) -> None:
+def test_a_removed_service_is_closed_and_keeps_its_history(tmp_path: Path) -> None:
     """Its open samples are written; later results of that name are not its own."""
     config = history_settings(tmp_path, "web", "api")
     made = Stepped(config)
@@ -282,7 +282,7 @@ def test_a_service_that_is_watched_no_more_is_closed_and_keeps_its_past(tmp_path
 
 
 def test_retention_of_samples_follows_the_file(tmp_path: Path) -> None:
-    """A reload takes a shorter one; the sums stay."""
+    """A reload shortens the retention. The rollups stay."""
     config = history_settings(tmp_path, "web")
     made = Stepped(config)
     probes = watch(made, 180)
@@ -294,7 +294,7 @@ def test_retention_of_samples_follows_the_file(tmp_path: Path) -> None:
 
 
 def test_the_real_thread_writes_at_once_and_to_the_end(tmp_path: Path) -> None:
-    """Start, results, stop: a change is on disk while the peer runs, everything else when it has stopped."""
+    """A transition is written while the peer runs, and everything else by the time that it stops."""
     config = history_settings(tmp_path, "web")
     made = History(config, SetClock())
 
@@ -317,7 +317,7 @@ def test_the_real_thread_writes_at_once_and_to_the_end(tmp_path: Path) -> None:
 
 
 def test_history_that_is_off_says_so_and_keeps_nothing() -> None:
-    """Every question is answered with the reason."""
+    """Every query is answered with the reason."""
 
     async def main() -> None:
         off = NoHistory()

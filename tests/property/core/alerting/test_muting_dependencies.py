@@ -52,19 +52,19 @@ class Story:
         self.peer_view = view("a", self.boot)
 
     def see(self, name: str, opinion: Opinion) -> None:
-        """All peers see it so from now on."""
+        """Set what all peers see from now on."""
         vote = Vote(opinion=opinion, since_wall=instant(self.boot).wall)
         for peer in PEERS:
             self.book.report(peer, {name: None if opinion is Opinion.UP else vote}, full=False)
 
     def step(self) -> None:
-        """One pass and all that follows from it; then the promises."""
+        """Run one pass, apply its effects, and check the guarantees."""
         book, now = self.book, instant(self.boot)
         heard = replace(self.peer_view, reported_boot=dict.fromkeys(PEERS, self.boot))
         held_verdicts = evaluate.observe(book.state, CONFIG, heard, now)
         self.peer_view = replace(heard, held_verdicts=held_verdicts)
         for command in decide(book.state, CONFIG, self.peer_view, now):
-            book.do("a", command)  # what a pass says of an incident that it ends itself is refused
+            book.do("a", command)  # commands about an incident that the same pass closes are refused
         for item in tuple(book.state.notifications.values()):
             if not item.stage.finished:
                 assert book.claim(item).ok

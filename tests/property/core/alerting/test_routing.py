@@ -66,7 +66,7 @@ def test_what_is_explained_is_what_happens(routes: list[Route], facts: dict[str,
 
 
 def _all_fit(route: Route, facts: dict[str, str]) -> bool:
-    """A `match:` by the book."""
+    """A naive implementation of `match:`."""
     for matcher in route.match:
         value = facts.get(matcher.label)
         is_hit = value is not None and (value in matcher.patterns or "*" in matcher.patterns)
@@ -130,7 +130,7 @@ def _do(book: Book, deed: str, boot: float) -> None:
 
 
 def _pass(book: Book, given_settings: Settings, boot: float) -> list[c.Draft]:
-    """One pass of the alerter, applied; what it has newly made. A second pass finds nothing to do."""
+    """Apply one pass and return the new notifications. A second pass must find nothing to do."""
     commands, _ = book.decided(given_settings, boot)
     for command in commands:
         book.must("a", command)

@@ -20,7 +20,7 @@ START = Book().state
 
 @st.composite
 def files(draw: st.DrawFn) -> Settings:
-    """Up to nine services, each needing only earlier ones, so that there is no circle."""
+    """Up to nine services, each needing only earlier ones, so that there is no cycle."""
     names = [f"s{number}" for number in range(draw(st.integers(2, 9)))]
     made = []
     for at, name in enumerate(names):
@@ -38,12 +38,12 @@ troubles = st.dictionaries(st.sampled_from([f"s{number}" for number in range(9)]
 
 
 def rank(level: Level | None) -> int:
-    """0 for well, 1 for mild trouble, 2 for down."""
+    """0 for healthy, 1 for a mild failure, 2 for down."""
     return 0 if level is None else 2 if level is Level.DOWN else 1
 
 
 def explained_by(file: Settings, bad: dict[str, Level], name: str, level: Level) -> set[str]:
-    """The failing needs that explain it: by trying every way to have enough left of each group."""
+    """The failing dependencies that explain the failure, found by trying every subset of each group."""
     causes: set[str] = set()
     for need in file.services[name].needs:
         failing = {one for one in need.names if rank(bad.get(one)) >= rank(level)}
@@ -54,7 +54,7 @@ def explained_by(file: Settings, bad: dict[str, Level], name: str, level: Level)
 
 
 def roots_of(file: Settings, bad: dict[str, Level], name: str, level: Level) -> set[str]:
-    """The ends of all ways down through explained failures."""
+    """The ends of all paths down through explained failures."""
     found = set()
     for cause in explained_by(file, bad, name, level):
         found |= roots_of(file, bad, cause, bad[cause]) or {cause}
@@ -118,7 +118,7 @@ def test_the_impact_is_that_of_brute_force(file: Settings, bad: dict[str, Level]
 
 
 def lacks(file: Settings, bad: dict[str, Level], gone: set[str], name: str, *, any_need: bool) -> bool:
-    """True when `name` lacks a need for want of what is gone; else one with no going on without."""
+    """Whether losing `gone` leaves a need of `name` unmet. Degraded needs count only with `any_need`."""
     for need in file.services[name].needs:
         well = [one for one in need.names if one not in gone and one not in bad]
         if gone & set(need.names) and len(well) < need.at_least and (any_need or not need.degraded):

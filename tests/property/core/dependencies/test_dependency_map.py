@@ -78,7 +78,7 @@ def test_losses_equal_brute_force(graph: DependencyMap, data: st.DataObject) -> 
 @settings(max_examples=300, deadline=None)
 @given(maps())
 def test_pairs_equal_brute_force(graph: DependencyMap) -> None:
-    """No pair is missing, and each has only what neither part takes alone."""
+    """No pair is missing, and each has only what neither part affects alone."""
     alone = {name: all_down(graph, {name}) for name in graph.parts}
     expected = tuple(
         Pair(first, second, tuple(name for name in graph.parts if name in more))

@@ -70,7 +70,7 @@ def _check_apply(state: State, plan: list[Deed | Entry]) -> None:
 
 
 @given(starts, steps)
-def test_what_never_goes_back(start: State, plan: list[Deed | Entry]) -> None:
+def test_counters_never_decrease(start: State, plan: list[Deed | Entry]) -> None:
     """Revisions, sessions, epochs, generations and numbers only grow; what is finished stays so."""
     state = start
     for step in plan:
@@ -107,7 +107,7 @@ def _check_finished(before: State, after: State) -> None:
 
 
 @given(starts, steps)
-def test_what_always_holds(start: State, plan: list[Deed | Entry]) -> None:
+def test_invariants_hold_at_every_index(start: State, plan: list[Deed | Entry]) -> None:
     """At every index: one claim per lane, one open incident per service, unique orders, consistent rows."""
     state = start
     for step in plan:
@@ -143,8 +143,8 @@ def test_replay_is_byte_identical(start: State, plan: list[Deed | Entry]) -> Non
 
 @given(starts, steps, st.integers(0, 60))
 @settings(max_examples=60)
-def test_a_restored_peer_goes_on_equally(start: State, plan: list[Deed | Entry], at: int) -> None:
-    """A state that went through a snapshot, its rows in any order, develops as the one that lived."""
+def test_a_restored_peer_reaches_the_same_states(start: State, plan: list[Deed | Entry], at: int) -> None:
+    """This holds regardless of the order of the rows in the snapshot."""
     lived = restored = start
     for index, entry in enumerate(log_of(start, plan)):
         if index == at:

@@ -51,8 +51,8 @@ def _parsed(line: str, kind: str) -> Condition | None:
 
 
 @given(_LINES, _KINDS, _FACTS)
-def test_any_line_is_judged_or_refused(line: str, kind: str, facts: dict[str, object]) -> None:
-    """Text is either a condition or error within the line; judging says nothing or one printable line."""
+def test_any_line_is_evaluated_or_refused(line: str, kind: str, facts: dict[str, object]) -> None:
+    """A line parses or gives an error within it. Evaluation returns nothing or one printable line."""
     condition = _parsed(line, kind)
     if condition is None:
         return
@@ -100,8 +100,8 @@ def _written(clause: Clause) -> str:
 
 
 @given(st.lists(st.tuples(st.booleans(), st.one_of(*_TYPED.values())), min_size=1, max_size=4))
-def test_what_is_written_carefully_is_read_as_it_was_meant(parts: list[tuple[bool, Clause]]) -> None:
-    """Clauses become a line and the line becomes those clauses, whatever stands inside the quotes."""
+def test_quoted_clauses_round_trip(parts: list[tuple[bool, Clause]]) -> None:
+    """Clauses become a line and the line becomes those clauses, whatever is inside the quotes."""
     clauses = tuple(replace(clause, negated=negated) for negated, clause in parts)
     line = " or ".join(map(_written, clauses))
     if len(line) <= LENGTH_MAX:
@@ -109,7 +109,7 @@ def test_what_is_written_carefully_is_read_as_it_was_meant(parts: list[tuple[boo
 
 
 @given(st.sampled_from(sorted(FIELDS)), _CLAUSE, _FACTS)
-def test_not_is_the_opposite_of_what_could_be_seen(kind: str, line: str, facts: dict[str, object]) -> None:
+def test_not_negates_a_clause_whose_fact_is_known(kind: str, line: str, facts: dict[str, object]) -> None:
     """A clause and its negation never both hold; both fail only if the fact could not be determined."""
     condition = _parsed(line, kind)
     if condition is None or len(condition.clauses) > 1:

@@ -24,12 +24,12 @@ ballots = st.integers(1, 7).flatmap(lambda n: st.tuples(st.just(n), st.lists(vot
 
 
 def level(votes: list[Vote], n: int) -> Level | None:
-    """What the code judges."""
+    """The status that the product computes."""
     return judge(votes, n, now_wall=NOW, partial_after_s=PARTIAL_AFTER_S).level
 
 
 def brute(votes: list[Vote], n: int) -> Level | None:
-    """The same by enumerating every smallest majority of the n peers."""
+    """The status found by enumerating every smallest majority of the n peers."""
     sides = [votes[i] if i < len(votes) else None for i in range(n)]
     majorities = [
         [vote.opinion if vote else None for vote in some]

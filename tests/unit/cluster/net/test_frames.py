@@ -93,7 +93,6 @@ def test_what_no_peer_sends_is_refused(message: object) -> None:
 
 @given(st.binary(max_size=200))
 def test_bytes_at_random_are_refused_and_never_raise_anything_else(frame: bytes) -> None:
-    """Whatever arrives, decoding either refuses it in one way or knows it."""
     with pytest.raises(FrameError):
         decode(frame)
 

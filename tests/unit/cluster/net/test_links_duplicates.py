@@ -5,8 +5,8 @@ from __future__ import annotations
 from watchtower.cluster.net.links import CALLERS_KEPT, DUPLICATE_TTL_S, Duplicates
 
 
-def test_a_restart_is_no_second_peer() -> None:
-    """Each process calls, breaks off, calls again, and is replaced for good."""
+def test_a_restart_is_not_a_duplicate_peer() -> None:
+    """Each process connects, disconnects, reconnects, and is then replaced permanently."""
     known = Duplicates()
     for number in range(3 * CALLERS_KEPT):
         for _ in range(2):
@@ -15,8 +15,8 @@ def test_a_restart_is_no_second_peer() -> None:
     assert known.known(99.0) == {}
 
 
-def test_two_that_take_turns_are_found_out() -> None:
-    """The newcomer's address is named, whoever of them calls; when one is stopped, it is forgotten."""
+def test_two_processes_that_alternate_are_detected() -> None:
+    """The newcomer's address is named, whichever connects; when one is stopped, it is forgotten."""
     known = Duplicates()
     known.called("c", "old", "10.0.0.3", 0.0)
     known.called("c", "new", "10.0.0.9", 1.0)

@@ -90,7 +90,6 @@ def test_a_caller_without_certificate_is_refused() -> None:
 
 
 def test_tls_1_2_is_refused() -> None:
-    """An older TLS version does not connect."""
     old = trust_of("b", OLD).client
     old.minimum_version = old.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError):
@@ -115,15 +114,14 @@ def test_no_certificate_expires() -> None:
     assert "9999" in str(certificate["notAfter"])
 
 
-def test_names_with_dots_stay_themselves() -> None:
-    """The peer name is all of the SAN before the cluster's own ending."""
+def test_names_with_dots_are_preserved() -> None:
+    """The peer name is all of the SAN before the cluster's suffix."""
     a, b = trust_of("a", OLD, cluster="eu.prod"), trust_of("b.west-1_x", OLD, cluster="eu.prod")
     server, _ = handshake(a, b.client)
     assert a.peer_name(server) == "b.west-1_x"
 
 
-def test_no_connection_has_no_name() -> None:
-    """Without TLS there is no name."""
+def test_without_tls_there_is_no_peer_name() -> None:
     assert trust_of("a", OLD).peer_name(None) is None
 
 
@@ -132,7 +130,7 @@ def test_without_a_secret_there_is_no_trust() -> None:
         trust_of("a")
 
 
-def test_the_private_file_is_used_where_memory_cannot_be(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_private_file_is_used_without_memfd(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a system without memfd the same identity loads from a private file that is gone afterwards."""
     monkeypatch.delattr("os.memfd_create", raising=False)
     paths = []

@@ -1,7 +1,7 @@
-"""The real SyncObj on our files: crash after crash, compactions between, and every answered entry is there.
+"""The real SyncObj on our storage keeps every acknowledged entry through crashes and compactions.
 
-pysyncobj throws its whole log away when that does not begin with the snapshot's last two entries: storage.py
-sees to it that it does.
+pysyncobj discards its whole log unless that begins with the snapshot's last two entries. The storage layer
+ensures that it does.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Process:
 
 
 def test_every_answered_entry_survives_any_number_of_crashes() -> None:
-    """With a compaction in some lives, right before the crash in others."""
+    """Some processes compact the log, sometimes right before the crash."""
     dice = Random(11)  # noqa: S311 - the same lives in every run
     disk = SimDisk(dice)
     answered = 0

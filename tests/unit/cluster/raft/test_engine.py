@@ -1,4 +1,4 @@
-"""The engine of one peer without thread or wire: whom it counts, and how it steps back and returns."""
+"""The Raft engine without threads or a network: membership, elections, stepping down and returning."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def started(disk: SimDisk) -> Engine:
 
 
 def crashed(*commands: tuple[str, c.Command], commit_index: int) -> SimDisk:
-    """The disk of a peer with a founded cluster and these commands in its log, so much known as committed."""
+    """The disk of a peer with a founded cluster and these commands in its log, partly committed."""
     disk, book = SimDisk(), Book()
     for by, command in commands:
         book.do(by, command)
@@ -87,15 +87,15 @@ def test_after_a_crash_a_peer_does_not_fall_behind_the_members_it_had_confirmed(
 
 
 def test_a_change_that_the_ledger_refuses_changes_nothing() -> None:
-    """It stands in the log, but b had not confirmed the members before it."""
+    """It is in the log, but b had not confirmed the members before it."""
     disk = crashed(("a", report()), ("a", REMOVE), commit_index=1)
     engine = started(disk)
     engine.tick()
     assert engine.status.members == ("a", "b", "c")
 
 
-def test_an_engine_on_a_full_disk_is_as_if_not_there_and_says_so() -> None:
-    """No role, no leader, nothing proposed; it comes back when there is room."""
+def test_an_engine_on_a_full_disk_withdraws_and_reports_why() -> None:
+    """It has no role and no leader, and proposes nothing until there is space again."""
     disk = crashed(commit_index=1)
     engine = started(disk)
     disk.full = True
@@ -112,8 +112,8 @@ def test_an_engine_on_a_full_disk_is_as_if_not_there_and_says_so() -> None:
     assert engine.status.trouble == ""
 
 
-def test_a_change_of_the_members_that_another_leader_replaced_led_nowhere() -> None:
-    """It stood in the log and was never committed: once it is cut, the members are the applied ones again."""
+def test_a_membership_change_that_another_leader_overwrote_has_no_effect() -> None:
+    """It was never committed, so the applied members count again once it is truncated."""
     disk = crashed(("a", report()), ("b", report()), ("a", REMOVE), commit_index=1)
     engine = started(disk)
     tail = engine._consensus.inside.tail
@@ -125,7 +125,7 @@ def test_a_change_of_the_members_that_another_leader_replaced_led_nowhere() -> N
 
 
 def test_the_only_member_refuses_to_go_on_from_damage() -> None:
-    """Whatever its file says of other peers: nobody could refill it, as between a rescue and a resize."""
+    """Whatever peers its file lists, none could refill it. This occurs between a rescue and a resize."""
     disk = SimDisk()
     storage = Storage(disk, cluster="test", peer="a", alone=False, new_id=lambda: "disk")
     state = Book(peers=("a",)).state

@@ -51,7 +51,7 @@ def test_known_entries_are_taken_off_the_front(message: Message, expected: Messa
 
 @pytest.fixture
 def border(tmp_path: Path) -> Iterator[Border]:
-    """A fresh Border that remembers; its files are closed afterwards."""
+    """A fresh Border that is not in quarantine; its files are closed afterwards."""
     yield from on_disk(tmp_path, amnesia=False)
 
 
@@ -88,7 +88,7 @@ def test_our_acknowledgements_carry_our_term(border: Border) -> None:
 
 
 def test_the_commit_index_beside_a_snapshot_does_not_commit_our_own_tail(border: Border) -> None:
-    """Entries that no leader has verified must not be applied because a snapshot is on its way."""
+    """Entries that no leader has verified must not be applied because a snapshot is in flight."""
     border.append(1, 0, 5, 5)
     border.hear("c", "append_entries", term=6, commit_index=3, serialized=None)
     assert border.inside.commit_index == 1
@@ -138,7 +138,7 @@ def test_a_halted_replica_neither_receives_nor_sends(border: Border) -> None:
 # ---- PreVote
 
 
-def test_an_election_is_asked_for_before_it_is_held(border: Border) -> None:
+def test_a_pre_vote_precedes_every_election(border: Border) -> None:
     """A silent leader triggers a pre-vote; only a majority of grants starts a new term."""
     border.greet("b")
     border.kinds()
@@ -172,7 +172,7 @@ def test_a_peer_with_leader_contact_refuses_an_election(border: Border) -> None:
     assert answers == [False, True]
 
 
-def test_a_peer_that_was_asked_to_take_over_asks_nobody(border: Border) -> None:
+def test_a_leadership_transfer_skips_the_pre_vote(border: Border) -> None:
     """A planned hand-over begins its election at once."""
     border.greet("b")
     border.append(1, 0, 5)
@@ -180,7 +180,7 @@ def test_a_peer_that_was_asked_to_take_over_asks_nobody(border: Border) -> None:
     assert (border.inside.role, border.inside.term) == ("candidate", 6)
 
 
-# ---- a peer without memory
+# ---- a peer that has lost its data
 
 
 def test_a_peer_without_memory_neither_asks_votes_nor_acknowledges(blank: Border) -> None:
@@ -266,7 +266,7 @@ def test_nothing_is_promised_that_is_not_on_the_disk(border: Border, monkeypatch
 
 @pytest.mark.parametrize("previous", [40, 90], ids=["another term there", "beyond the end"])
 def test_a_refusal_asks_for_all_after_the_commit_index(border: Border, previous: int) -> None:
-    """Step by step, a long tail of an earlier leader is never passed: heartbeats lead back to its end."""
+    """Backing up step by step never gets past an old leader's long tail, because heartbeats reset it."""
     border.append(1, 0, *[5] * 50, commit=3)
     border.append(previous, 6, commit=3, leads=6)
     _, refusal = border.sent[-1]
@@ -322,7 +322,7 @@ def test_a_link_opened_while_the_disk_was_full_gets_its_hello_later(
 
 
 def test_an_answer_about_what_was_never_sent_is_dropped(border: Border) -> None:
-    """Entry 0 and an entry behind the log's end are no answer to this leader."""
+    """Entry 0 and an entry beyond the log's end are invalid for this leader."""
     border.lead()
     for index in (0, 99):
         border.hear("b", "next_node_idx", next_node_idx=index, reset=True, success=True, term=1)
@@ -355,7 +355,7 @@ def test_a_peer_that_needs_a_snapshot_is_asked_again_with_the_next_tick(border: 
 def test_a_leader_that_became_a_member_without_our_seeing_it_is_followed(
     border: Border, gen: int, members: tuple[str, ...], previous: tuple[int, int], answers: list[bool]
 ) -> None:
-    """Cut off while d was added: d leads now, and only its entries can tell us that it may."""
+    """This peer was cut off while d was added. Only d's own entries show that it may lead."""
     border.replica.state = State(cluster="t", members=("a", "b", "c"), members_gen=1)
     said = Hello(disk="disk-d", term=5, is_blank=False, votes=True, members=members, members_gen=gen)
     border.guard.connected("d")
@@ -376,7 +376,7 @@ def test_a_vote_carries_the_disk_ids_that_the_voter_knows(border: Border) -> Non
 
 
 def test_an_election_with_the_vote_of_a_lost_disk_is_void(border: Border) -> None:
-    """Of five: c had the vote of b, b lost its disk, and d knows."""
+    """Of five peers, b voted for c and then lost its disk, which d knows."""
     border.consensus.set_members(("a", "b", "c", "d", "e"), "a")
     border.greet("b", disk="1-b")
     border.greet("d", disk="1-d")

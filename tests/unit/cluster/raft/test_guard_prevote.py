@@ -1,4 +1,4 @@
-"""Elections are asked for before they are held: who is refused, and when a majority has granted."""
+"""PreVote: when a request is refused, and when a majority has granted it."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ MEMBERS = ("a", "b", "c", "d", "e")
         (Tail(term=9, index=9), True, 0.0, "we lead, and a majority answers"),
     ],
 )
-def test_who_is_refused(asked: Tail, contact_s: float, refusal: str, *, leads: bool) -> None:
-    """Refused for a shorter log, after recent leader contact, and by a working leader."""
+def test_when_a_pre_vote_is_refused(asked: Tail, contact_s: float, refusal: str, *, leads: bool) -> None:
+    """It is refused for a shorter log, after recent leader contact, and by a working leader."""
     votes = PreVote("a", stickiness_s=1.0)
     votes.leader_contact(contact_s)
     assert votes.refusal(asked, Tail(term=2, index=5), 10.0, leads=leads) == refusal
 
 
 def test_a_majority_grants_exactly_once() -> None:
-    """With ourselves three of five; who answers twice, late, or is no member does not count."""
+    """Three of five are needed, including this peer. Duplicate, late and non-member grants do not count."""
     votes = PreVote("a", stickiness_s=1.0)
     old = votes.ask()
     number = votes.ask()

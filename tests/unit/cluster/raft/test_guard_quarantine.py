@@ -18,7 +18,7 @@ def hello(term: int = 1, **said: Any) -> Hello:
 
 @pytest.mark.parametrize(("size", "needed"), [(2, 1), (3, 2), (4, 2), (5, 3)])
 def test_it_needs_a_hello_from_every_majority_it_was_part_of(size: int, needed: int) -> None:
-    """So many that any majority with this peer in it has at least one of them; then the oldest term."""
+    """Every majority with this peer must contain one of the senders. They determine the minimum term."""
     others = tuple("bcdef"[: size - 1])
     majority = size // 2 + 1
     for heard in itertools.combinations(others, needed):
@@ -58,8 +58,8 @@ def test_the_members_that_others_name_count_not_the_file() -> None:
     assert quarantine.floor == 7
 
 
-def test_who_has_not_applied_a_change_of_the_members_does_not_count_yet() -> None:
-    """Our earlier self may have formed a majority with a member that this one does not know yet."""
+def test_a_peer_that_has_not_applied_a_membership_change_does_not_count() -> None:
+    """Before losing its data, this peer may have formed a majority with a member unknown to that one."""
     quarantine = Quarantine("d", "ae", "empty", "mine")
     quarantine.hello("a", hello(7, members=("a", "d"), members_gen=5, is_resizing=True))
     assert quarantine.floor is None
@@ -82,15 +82,15 @@ def test_a_cluster_begins_when_all_are_there_and_none_has_run() -> None:
 
 
 def test_another_disk_under_the_same_name_is_noticed() -> None:
-    """What the peer promised with its earlier disk is void; the same disk on a new link is nothing."""
+    """What the peer promised with its earlier disk is void; the same disk on a new link is fine."""
     quarantine = Quarantine("a", "bc", "", "mine")
     assert not quarantine.hello("b", hello())
     assert not quarantine.hello("b", hello(term=7))
     assert quarantine.hello("b", hello(disk="d2"))
 
 
-def test_who_does_not_know_our_new_disk_does_not_count() -> None:
-    """It may still give a vote that completes a majority with one of our earlier self."""
+def test_a_peer_that_does_not_know_our_new_disk_does_not_count() -> None:
+    """It may still give a vote that completes a majority with a vote from our lost disk."""
     quarantine = Quarantine("a", "bc", "empty", "mine")
     quarantine.hello("b", hello(3))
     quarantine.hello("c", hello(3, disks={"a": "the one before"}))

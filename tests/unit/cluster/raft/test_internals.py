@@ -1,4 +1,4 @@
-"""The pinned pysyncobj: another one says so instead of misbehaving."""
+"""The pysyncobj version is pinned. Any other version is refused with an error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state machine's shell: nothing an entry holds stops it, except an entry from the future."""
+"""The replica around the state machine. No entry can stop it, except one from a newer version."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ def apply(replica: Replica, text: str) -> Answer:
 
 
 def test_an_entry_changes_the_state_and_is_answered() -> None:
-    """Applying is the ledger's; the answer is handed back."""
     replica = Replica()
     assert apply(replica, encode(entry())) == Answer(ok=True)
     assert replica.state.members == ("a",)
@@ -48,7 +47,7 @@ def test_an_entry_changes_the_state_and_is_answered() -> None:
     ],
     ids=["empty", "null", "list", "cut", "bare", "unknown command", "not UTF-8", "deep", "long"],
 )
-def test_what_is_no_entry_is_a_no_op(text: str) -> None:
+def test_an_invalid_entry_is_a_no_op(text: str) -> None:
     """Any text whatever is answered with a reason and changes nothing."""
     replica = Replica()
     assert not apply(replica, text).ok
@@ -74,7 +73,7 @@ def test_an_entry_of_a_newer_version_stops_the_replica_for_good() -> None:
 
 
 def test_a_bug_in_apply_is_a_counted_no_op(caplog: pytest.LogCaptureFixture) -> None:
-    """An exception while applying must not reach pysyncobj, which would try the entry for ever."""
+    """An exception while applying must not reach pysyncobj, which would try the entry forever."""
 
     def broken(_state: State, _entry: Entry) -> tuple[State, Answer]:
         raise KeyError("bug")
@@ -107,7 +106,7 @@ def test_the_replica_has_one_replicated_method_and_one_attribute() -> None:
 
 
 def test_commands_in_the_log_are_plain_text() -> None:
-    """Nothing is ever pickled, and whatever bytes stand in the log, reading them does not raise."""
+    """Nothing is ever pickled, and whatever bytes are in the log, reading them does not raise."""
     raw = _PlainCommands.dumps((0, ("text é",)))
     assert raw == "text é".encode()
     assert _PlainCommands.loads(raw) == (0, ("text é",))

@@ -1,4 +1,4 @@
-"""Hashes of the state: equal for equal states however they came about, made every so many entries."""
+"""Checkpoints are periodic hashes of the state. Equal states have equal hashes, however they arose."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def test_equal_states_have_equal_hashes_whatever_their_order() -> None:
 
 
 def applied(replica: Replica, entries: int) -> None:
-    """Let the replica apply so many entries."""
+    """Let the replica apply this many entries."""
     book = Book()
     for _ in range(entries):
         replica.apply_entry(encode(book.entry("a", Ping(service="job", at_wall=1.0))), _doApply=True)
 
 
-def test_a_checkpoint_is_made_every_so_many_entries() -> None:
-    """Between two of them the older one stands."""
+def test_checkpoints_are_made_periodically() -> None:
+    """Between two checkpoints, the older one is reported."""
     early, late = Replica(), Replica()
     applied(early, CHECK_EVERY - 1)
     applied(late, 2 * CHECK_EVERY - 1)
@@ -48,7 +48,7 @@ def test_a_checkpoint_is_made_every_so_many_entries() -> None:
     assert late.checkpoint.entries == CHECK_EVERY
 
 
-def test_a_state_that_cannot_be_hashed_stops_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_state_that_cannot_be_hashed_does_not_stop_the_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     """Applying goes on; the failure is counted."""
 
     def broken(_: State) -> str:

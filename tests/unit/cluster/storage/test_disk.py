@@ -1,4 +1,4 @@
-"""The real folder and the simulated disk do the same, and what a crash leaves of the latter is possible."""
+"""The simulated disk behaves like a real folder, and its crashes leave realistic contents."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from watchtower.cluster.storage.disk import Disk, FolderDisk, reason
 
 @pytest.fixture(params=["folder", "simulated"])
 def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
-    """Each of the two."""
+    """The real disk and the simulated one."""
     return FolderDisk(tmp_path) if request.param == "folder" else SimDisk()
 
 
@@ -142,7 +142,7 @@ def test_a_name_may_be_lost_until_the_folder_is_synced() -> None:
 
 
 def test_after_a_failed_sync_no_later_one_helps() -> None:
-    """As on Linux: the kernel takes the pages for written, and the crash shows that they are not."""
+    """As on Linux, the kernel marks the pages as written, and only a crash reveals that they are not."""
     disk = SimDisk()
     disk.create("journal", b"old")
     disk.sync("journal")
@@ -158,8 +158,8 @@ def test_after_a_failed_sync_no_later_one_helps() -> None:
 
 
 @pytest.mark.parametrize(("when", "left"), [("before", {b"old"}), ("after", {b"old new"})])
-def test_the_power_goes_at_the_operation_asked_for(when: When, left: set[bytes]) -> None:
-    """And every operation after it raises too, until the machine starts again."""
+def test_the_power_is_cut_at_the_requested_operation(when: When, left: set[bytes]) -> None:
+    """Every later operation raises too, until the machine starts again."""
     disk = SimDisk()
     disk.create("journal", b"old")
     disk.fail_at(2, when)
@@ -172,7 +172,7 @@ def test_the_power_goes_at_the_operation_asked_for(when: When, left: set[bytes])
     assert {disk.content("journal")} == left
 
 
-def test_a_full_disk_takes_a_part() -> None:
+def test_a_full_disk_writes_partially() -> None:
     """A write that fails may have left some of its bytes."""
     disk = SimDisk()
     disk.full = True

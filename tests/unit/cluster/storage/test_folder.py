@@ -19,7 +19,7 @@ from watchtower.errors import ClusterError
 
 
 def test_the_folder_is_made_and_private(tmp_path: Path) -> None:
-    """It holds everything the peer promised: for this user alone, also when it was there before."""
+    """Only this user may access it, even if the folder already existed."""
     (tmp_path / "data" / "a").mkdir(parents=True)
     folder = open_folder(str(tmp_path / "data"), "a")
     assert (tmp_path / "data" / "a").stat().st_mode & 0o777 == 0o700
@@ -28,7 +28,7 @@ def test_the_folder_is_made_and_private(tmp_path: Path) -> None:
     assert (tmp_path / "data" / "a" / "journal").stat().st_mode & 0o777 == 0o600
 
 
-def test_a_second_process_is_refused_with_the_first_ones_number(tmp_path: Path) -> None:
+def test_a_second_process_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> None:
     """Two processes must not write one journal; the message names who holds it."""
     first = open_folder(str(tmp_path), "a")
     with pytest.raises(ClusterError, match=rf"in use by another watchtower \(process {os.getpid()}\)"):
@@ -58,7 +58,7 @@ def test_a_real_folder_is_found_again(tmp_path: Path) -> None:
     assert journal[:] == history(5)
 
 
-# ---- whose folder it is
+# ---- ownership
 
 
 def test_an_empty_folder_is_a_new_disk_without_memory() -> None:
@@ -75,13 +75,13 @@ def test_an_empty_folder_is_a_new_disk_without_memory() -> None:
     assert open_storage(disk).disk_id != storage.disk_id
 
 
-def test_a_peer_that_is_alone_has_nobody_to_ask() -> None:
+def test_a_single_peer_needs_no_quarantine() -> None:
     """An empty folder is a new cluster of one."""
     assert open_storage(SimDisk(), alone=True).journal.quarantine == ""
 
 
 def test_a_folder_of_another_peer_or_cluster_is_refused() -> None:
-    """A folder says whose it is, and what to do about it; nothing in it is touched."""
+    """The error names the owner and says what to do. The folder is not modified."""
     disk, _ = used_disk()
     operations = disk.operations
     with pytest.raises(ClusterError, match=r"peer 'a' of cluster 'prod'.*'staging'.*storage\.path"):
@@ -116,7 +116,7 @@ FORMATS = pytest.mark.parametrize(
 
 @FORMATS
 def test_a_newer_format_is_refused_by_its_number(name: str, old: bytes, seven: dict[str, bytes]) -> None:
-    """It is no damage: nothing is renamed."""
+    """It does not count as damage, so nothing is renamed."""
     disk, _ = used_disk()
     disk.put(name, seven[name])
     with pytest.raises(ClusterError, match=rf"{name} has format 7, this watchtower knows format \d"):
@@ -143,7 +143,7 @@ def seven(monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
 
 @FORMATS
 @pytest.mark.parametrize("digit", [b"0", b"3", b"9"])
-def test_a_rotten_format_is_damage(name: str, old: bytes, digit: bytes) -> None:
+def test_a_corrupt_format_number_is_damage(name: str, old: bytes, digit: bytes) -> None:
     """The checksum covers it: one flipped bit must not look like another version's file."""
     disk, _ = used_disk()
     disk.put(name, disk.content(name).replace(old, old[:-1] + digit, 1))
@@ -177,7 +177,7 @@ OUTCOMES = {
     ("snapshot", "snapshot.previous"): QUARANTINED,
     ("snapshot", "snapshot.previous", "journal", "journal.previous"): QUARANTINED,
 }
-"""What a start makes of files that are damaged together."""
+"""The result of a start for each combination of damaged files."""
 
 
 def damage(disk: SimDisk, name: str, kind: str) -> None:
@@ -310,7 +310,7 @@ def test_a_journal_from_before_the_memory_was_lost_is_damage() -> None:
 
 @pytest.mark.parametrize("further", [1, 2])
 def test_two_logs_are_joined_only_by_an_entry_of_both(further: int) -> None:
-    """After a leader's snapshot the old log is another one, though its numbers fit, or nearly."""
+    """After a leader's snapshot, the old log is unrelated even if its indexes fit."""
     disk, entries = used_disk()
     memory = Memory(disk)
     assert memory.install(snapshot_of(history(len(entries) + further, term=3)))
@@ -321,7 +321,7 @@ def test_two_logs_are_joined_only_by_an_entry_of_both(further: int) -> None:
 
 
 def test_nothing_is_committed_that_is_not_there() -> None:
-    """Else the next entry would be applied before anybody else has it."""
+    """Otherwise the next entry would be applied before anybody else has it."""
     disk, entries = used_disk()
     reading = journal.read(disk.content("journal"), journal.Mark())
     reading.commit_index = 99
@@ -331,7 +331,7 @@ def test_nothing_is_committed_that_is_not_there() -> None:
 
 
 def test_a_crash_between_snapshot_and_journal_begins_the_log_at_the_snapshot() -> None:
-    """Else pysyncobj would throw the whole log away at its start."""
+    """Otherwise pysyncobj would throw the whole log away at its start."""
     disk, entries = used_disk()
     ahead = history(60)
     assert Memory(disk).install(snapshot_of(ahead))
@@ -346,7 +346,7 @@ def test_a_crash_between_snapshot_and_journal_begins_the_log_at_the_snapshot() -
     assert again.storage.findings == ()
 
 
-def test_a_torn_end_is_cut_and_said() -> None:
+def test_a_torn_end_is_truncated_and_reported() -> None:
     """It had not been acknowledged."""
     disk, entries = used_disk()
     disk.append("journal", b"torn")
@@ -376,8 +376,8 @@ def test_a_full_disk_does_not_keep_a_peer_from_starting() -> None:
         open_storage(empty)
 
 
-def test_a_file_without_permission_is_no_damage(tmp_path: Path) -> None:
-    """Nothing is renamed: the message says what the system said."""
+def test_a_permission_error_is_not_damage(tmp_path: Path) -> None:
+    """Nothing is renamed: the message has the system's error."""
     folder = open_folder(str(tmp_path), "a")
     Storage(folder.disk, cluster=CLUSTER, peer="a", alone=False, new_id=lambda: "d")
     (tmp_path / "a" / "journal").unlink()

@@ -1,4 +1,4 @@
-"""Which folder is this peer's, from every place where it may be started. Real folders, real storage."""
+"""Finding a peer's data folder from any working directory, with real folders and real storage."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_new_journal_begins_beside_the_file(here: Path, config: Path) -> None:
 def test_a_new_journal_begins_in_the_working_directory_where_the_file_cannot_have_one(
     here: Path, config: Path
 ) -> None:
-    """A configuration out of a pipe has no folder; in that of a file there may be no room for another."""
+    """A configuration from a pipe has no folder, and the folder of a file may not allow a new one."""
     pipe = config.with_name("pipe")
     os.mkfifo(pipe)
     assert found(pipe) == here / "data"
@@ -69,7 +69,7 @@ def test_a_new_journal_begins_in_the_working_directory_where_the_file_cannot_hav
 
 
 def test_the_journal_of_an_earlier_release_is_found_where_it_was_started(here: Path, config: Path) -> None:
-    """It lies in the working directory."""
+    """It is in the working directory."""
     has_run(here / "data", some_settings())
     assert found(config) == here / "data"
 
@@ -86,7 +86,7 @@ def test_two_journals_are_both_named(here: Path, config: Path) -> None:
 
 @pytest.mark.parametrize("whose", ["other peer", "other cluster", "nobody"])
 def test_a_journal_of_somebody_else_is_not_taken(here: Path, config: Path, whose: str) -> None:
-    """Another peer on the same host, another cluster started from the same folder, an empty folder."""
+    """The folder belongs to another peer or another cluster, or is empty."""
     mine = some_settings()
     if whose == "other peer":
         has_run(here / "data", replace(mine, me="b"))
@@ -98,21 +98,21 @@ def test_a_journal_of_somebody_else_is_not_taken(here: Path, config: Path, whose
     assert (settings.storage_path, settings.storage_warning) == (str(config.parent / "data"), "")
 
 
-def test_one_folder_by_two_names_is_one(here: Path, config: Path) -> None:
-    """A link from the working directory to the data beside the file."""
+def test_two_paths_to_one_folder_count_as_one(here: Path, config: Path) -> None:
+    """A symlink leads from the working directory to the data beside the file."""
     has_run(config.parent / "data", some_settings())
     (here / "data").symlink_to(config.parent / "data")
     assert located(some_settings(), config).storage_warning == ""
 
 
 def test_a_damaged_journal_is_still_this_peers(here: Path, config: Path) -> None:
-    """What is wrong with it is said when it is opened, instead of beginning again elsewhere."""
+    """The damage is reported when it is opened, and the peer does not start afresh elsewhere."""
     has_run(here / "data", some_settings())
     (here / "data" / "a" / "identity.json").write_text("?")
     assert found(config) == here / "data"
 
 
-def test_an_absolute_path_is_what_it_says(here: Path, config: Path, tmp_path: Path) -> None:
+def test_an_absolute_path_is_used_as_given(here: Path, config: Path, tmp_path: Path) -> None:
     has_run(here / "data", some_settings())
     settings = located(replace(some_settings(), storage_path=str(tmp_path / "x")), config)
     assert (settings.storage_path, settings.storage_warning) == (str(tmp_path / "x"), "")
@@ -125,7 +125,7 @@ def test_a_deleted_working_directory_holds_nothing(here: Path, config: Path) -> 
 
 
 def test_the_home_folder(here: Path, config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`~` is that of the user; the first release made a folder of this name, and what lies there is used."""
+    """`~` is expanded. The first release created a folder named `~`, whose data is still used."""
     home = here.parent / "home"
     home.mkdir()
     monkeypatch.setenv("HOME", str(home))

@@ -1,4 +1,4 @@
-"""The journal behind pysyncobj's interface: what a flush promises, and what trouble with the disk changes."""
+"""The journal behind pysyncobj's interface: what a flush promises, and how disk errors are handled."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from watchtower.errors import ClusterError
 
 @pytest.fixture
 def disk() -> SimDisk:
-    """An empty one."""
+    """An empty simulated disk."""
     return SimDisk()
 
 
@@ -57,7 +57,7 @@ def test_nothing_is_written_before_a_flush_and_all_of_it_by_one(disk: SimDisk, j
 
 
 def test_it_is_a_sequence_as_pysyncobj_expects(journal: Journal) -> None:
-    """Places, slices and the last one; entries are tuples of bytes, index and term."""
+    """Indexes and slices work, and entries are tuples of bytes, index and term."""
     assert (len(journal), journal[0], journal[-1]) == (3, history(1)[0], history(3)[-1])
     assert journal[1:3] == history(3)[1:]
     assert journal[7:] == []
@@ -104,7 +104,7 @@ def test_the_commit_index_goes_with_the_next_batch_or_the_end(disk: SimDisk, jou
 
 
 @pytest.mark.parametrize("fault", ["full", "sync_error"])
-def test_in_trouble_it_keeps_everything_and_touches_the_file_no_more(
+def test_after_a_disk_error_it_keeps_everything_and_abandons_the_file(
     disk: SimDisk, journal: Journal, fault: str
 ) -> None:
     """A failed sync is never tried again on the same file: a new one is written from memory."""
@@ -138,7 +138,7 @@ def test_a_batch_that_was_torn_by_a_full_disk_is_no_damage(disk: SimDisk, journa
 
 
 def test_shortening_writes_a_new_file_and_keeps_the_old_one(disk: SimDisk, journal: Journal) -> None:
-    """Only a log that begins later moves the old file; one that heals takes its place."""
+    """Only compaction keeps the old file. A rewrite after a disk error replaces it."""
     old = disk.content("journal")
     journal.deleteEntriesTo(1)
     journal.flush()
@@ -155,7 +155,7 @@ def test_shortening_writes_a_new_file_and_keeps_the_old_one(disk: SimDisk, journ
 
 
 def test_its_size_is_reported_before_the_flush_too(disk: SimDisk, journal: Journal) -> None:
-    """Whoever shortens it by its size need not wait for the disk."""
+    """Compaction by size need not wait for the disk."""
     size = journal.size_bytes
     assert size == len(disk.content("journal"))
     journal.add(b"\0" + b"x" * 1000, 4, 1)
@@ -168,7 +168,7 @@ def test_its_size_is_reported_before_the_flush_too(disk: SimDisk, journal: Journ
 
 
 def test_every_flipped_bit_of_what_was_synced_is_found(disk: SimDisk, journal: Journal) -> None:
-    """In a file with several batches, the last one covered by the mark beside it."""
+    """The file has several batches, and the mark file covers the last one."""
     journal.add(command(4, 1), 4, 1)
     journal.flush()
     raw, mark = disk.content("journal"), cluster_journal.read_mark(disk.content("journal.mark"))
@@ -182,7 +182,7 @@ def test_every_flipped_bit_of_what_was_synced_is_found(disk: SimDisk, journal: J
 
 
 def test_every_shortened_file_is_found(disk: SimDisk, journal: Journal) -> None:
-    """At the ends of records and batches too, where the file alone looks whole."""
+    """This includes cuts between records and batches, where the file alone looks whole."""
     journal.add(command(4, 1), 4, 1)
     journal.flush()
     raw, mark = disk.content("journal"), cluster_journal.read_mark(disk.content("journal.mark"))
@@ -194,7 +194,7 @@ def test_every_shortened_file_is_found(disk: SimDisk, journal: Journal) -> None:
 def test_without_the_mark_beside_it_only_the_last_batch_may_count_as_torn(
     disk: SimDisk, journal: Journal
 ) -> None:
-    """The batch behind it says that a batch had been synced; nothing says it of the last."""
+    """Each batch proves that the previous one was synced, but nothing proves that of the last."""
     ends = [len(disk.content("journal"))]
     for index in (4, 5):
         journal.add(command(index, 1), index, 1)
@@ -243,14 +243,14 @@ def flipped(raw: bytes, place: int) -> bytes:
         ),
     ],
 )
-def test_what_is_wrong_is_said(
+def test_the_error_describes_the_damage(
     disk: SimDisk,
     journal: Journal,
     change: Callable[[bytes], bytes],
     error: type[Exception],
     words: str,
 ) -> None:
-    """A sentence that goes on after the file's name."""
+    """The text continues a sentence that begins with the file's name."""
     with pytest.raises(error, match=words):
         cluster_journal.read(change(disk.content("journal")), Mark())
 
@@ -284,7 +284,7 @@ def test_entries_that_would_stop_pysyncobj_are_damage(
 
 
 def test_restoring_equals_replaying() -> None:
-    """State from snapshot and tail, byte for byte that of the whole history."""
+    """The state from the snapshot and the log's tail is byte-identical to that from the whole history."""
     disk, entries = used_disk()
     memory = Memory(disk)
     whole = Memory(SimDisk())

@@ -21,7 +21,7 @@ def batch(*payloads: bytes, at: int = 0, is_marked: bool = True) -> bytes:
 
 
 def payloads(raw: bytes) -> list[bytes]:
-    """Payloads of the entries that check out."""
+    """The payloads of the valid entries."""
     return [record.payload for record in journal.scan(raw, 0, SALT) if record.kind == Kind.ENTRY]
 
 
@@ -48,7 +48,7 @@ def test_a_record_counts_only_at_its_place_and_in_its_file() -> None:
     assert journal.record_at(bytes(100), 0, SALT) is None
 
 
-def test_a_mark_behind_a_bad_record_proves_that_it_was_whole() -> None:
+def test_a_mark_after_a_bad_record_proves_that_it_was_complete() -> None:
     """Without one it may have been torn; a MARK that is not at its place proves nothing."""
     first = batch(b"one", b"two")
     second = batch(b"three", at=len(first))
@@ -58,7 +58,7 @@ def test_a_mark_behind_a_bad_record_proves_that_it_was_whole() -> None:
 
 
 def test_a_length_of_gigabytes_takes_no_memory() -> None:
-    """Lengths are checked before anything is made of them."""
+    """Lengths are checked before memory is allocated."""
     raw = b"\xff" * 64
     tracemalloc.start()
     try:

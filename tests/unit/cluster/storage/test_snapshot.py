@@ -20,19 +20,19 @@ from watchtower.errors import ClusterError
 
 
 def content(*, last: int = 5, before: int = 4) -> Content:
-    """A small one."""
+    """A small snapshot."""
     return Content(
         cluster=CLUSTER, last=(b"\0x", last, 2), before=(b"\0x", before, 2), state=State(last_incident=7)
     )
 
 
 def test_what_was_written_is_what_is_read() -> None:
-    """State and the end of the log, in the very types that pysyncobj compares."""
+    """The state and the end of the log keep exactly the types that pysyncobj compares."""
     assert decode(encode(content()), CLUSTER) == content()
 
 
 def test_the_order_of_what_is_in_the_state_survives() -> None:
-    """A restored peer goes through its dictionaries as those do that never wrote them."""
+    """A restored peer iterates over its dictionaries in the same order as the other peers."""
     state = State(peers={"b": PeerRow(), "a": PeerRow()})
     raw = encode(Content(cluster=CLUSTER, last=(b"\0", 2, 1), before=(b"\0", 1, 0), state=state))
     assert list(decode(raw, CLUSTER).state.peers) == ["b", "a"]
@@ -67,14 +67,16 @@ def test_every_flipped_bit_is_found() -> None:
         (lambda _: encode(content(last=2**60, before=2**60 - 1)), DamageError, "contains invalid entries"),
     ],
 )
-def test_what_is_wrong_is_said(change: Callable[[bytes], bytes], error: type[Exception], words: str) -> None:
-    """A sentence that goes on after the file's name."""
+def test_the_error_describes_the_damage(
+    change: Callable[[bytes], bytes], error: type[Exception], words: str
+) -> None:
+    """The text continues a sentence that begins with the file's name."""
     with pytest.raises(error, match=words):
         decode(change(encode(content())), CLUSTER)
 
 
 def with_body(raw: bytes, body: bytes) -> bytes:
-    """A snapshot whose checksum is right, of another content."""
+    """A snapshot with this body and a valid checksum."""
     magic, version, _, _ = raw.partition(b"\n")[0].split(b" ")
     return first_line(magic, int(version), body) + b"\n" + body
 
@@ -84,7 +86,7 @@ def test_a_snapshot_of_another_cluster_is_refused() -> None:
         decode(encode(content()), "staging")
 
 
-def test_the_one_before_is_kept() -> None:
+def test_the_previous_snapshot_is_kept() -> None:
     disk = SimDisk()
     memory = Memory(disk, alone=True)
     written = []
@@ -98,7 +100,7 @@ def test_the_one_before_is_kept() -> None:
     assert memory.exchange.state_bytes == len(written[2])
 
 
-def test_a_disk_that_takes_no_snapshot_stops_nobody() -> None:
+def test_a_failed_snapshot_write_does_not_stop_the_peer() -> None:
     """The old one stays, the log stays, the reason is kept, and the next try works."""
     disk, _ = used_disk()
     memory = Memory(disk)
@@ -157,7 +159,7 @@ def parts(sender: SnapshotExchange, to: str = "b") -> list[exchange_file.Chunk]:
 
 
 def take(memory: Memory, found: list[exchange_file.Chunk]) -> list[bool]:
-    """Hand the parts to a peer; what it says to each."""
+    """Hand the parts to a peer, and return its result for each."""
     return [memory.exchange.setTransmissionData(part) for part in found]
 
 

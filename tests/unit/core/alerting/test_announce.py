@@ -1,7 +1,7 @@
 """Announcing again after a notification was withdrawn, superseded, or lost with its channel.
 
-The stories are the scenarios broken_channel_is_replaced, silenced_with_one_answer_lost and
-well_again_as_the_silence_ends; here is what makes the ids new, whatever has been pruned.
+See also the scenarios broken_channel_is_replaced, silenced_with_one_answer_lost and
+well_again_as_the_silence_ends. These tests check that the ids are new, regardless of what has been pruned.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def with_items(state: State, *items: Notification) -> State:
 
 @pytest.mark.parametrize("stage", [Stage.CANCELLED, Stage.SUPERSEDED])
 def test_an_announcement_is_new_also_when_earlier_messages_are_pruned(stage: Stage) -> None:
-    """Queued, withdrawn, queued and withdrawn again; reminders in between were pruned."""
+    """The alert is queued, withdrawn, queued and withdrawn again; reminders in between were pruned."""
     book = Book()
     book.fails()
     (first,) = book.opened()
@@ -66,7 +66,7 @@ def test_a_step_that_was_withdrawn_gets_a_new_id(stage: Stage) -> None:
     assert again(second) == again(first, second)
 
 
-def test_nobody_is_notified_of_what_is_well_again() -> None:
+def test_nobody_is_alerted_for_a_service_that_has_recovered() -> None:
     book = Book()
     book.opened(channels=())
     quiet = Muted(why=MuteReason.SILENCED, text="silenced")

@@ -47,7 +47,7 @@ def config(*routes: Route, repeat_s: float = 14_400.0, **fields: Any) -> Setting
 
 
 class Story:
-    """An incident of `web` that was announced at OPENED_S, and what the alerter makes of it later on."""
+    """An incident of `web` that was announced at OPENED_S, and its later notifications."""
 
     def __init__(self, given_settings: Settings) -> None:
         self.settings = given_settings
@@ -58,7 +58,7 @@ class Story:
         self.number = self.book.state.last_incident
 
     def at(self, boot: float, *, is_delivered: bool = True) -> list[tuple[str, str, int]]:
-        """Channel, kind and step of what is made at `boot`, delivered a second later unless it is not."""
+        """The channel, kind and step of each notification made at `boot`, by default delivered 1 s later."""
         before = {item.id for item in self.items}
         commands, _ = self.book.decided(self.settings, boot)
         for command in commands:
@@ -78,7 +78,7 @@ class Story:
         return self.book.state.notifications[draft.id]
 
     def deliver(self, item: Notification, boot: float) -> None:
-        """The channel takes it."""
+        """Let the channel accept it."""
         state = self.book.state
         claim = c.Claim(
             id=item.id, attempt=item.attempt, hold_ms=15_000, claim_id="x", policy_rev=state.policy_rev
@@ -90,7 +90,7 @@ class Story:
         )
 
     def acknowledge(self, by: str = "ops-lead") -> None:
-        """Somebody takes it; without a name, leaves it again."""
+        """Acknowledge the incident or, without a name, withdraw the acknowledgement."""
         ack = Acknowledgement(by=by, note="", at_wall=WALL) if by else None
         self.book.must("b", c.Acknowledge(incident=self.number, ack=ack, by=by or "ops-lead", at_wall=WALL))
 
@@ -100,7 +100,7 @@ class Story:
         return self.book.items(self.number or self.book.state.last_incident)
 
     def stages(self, *kinds: NoticeKind) -> list[Stage]:
-        """How the notifications of these kinds stand."""
+        """The stages of the notifications of these kinds."""
         return [item.stage for item in self.items if item.kind in kinds]
 
 
@@ -124,7 +124,7 @@ def test_when_reminders_are_due(repeat_s: float, expected_m: list[int]) -> None:
 
 
 @given(elapsed_s=st.floats(0, 90 * 86_400, allow_nan=False), repeat_s=st.integers(60, 7 * 86_400).map(float))
-def test_the_row_of_reminders_is_without_gap_or_haste(elapsed_s: float, repeat_s: float) -> None:
+def test_reminders_are_neither_skipped_nor_early(elapsed_s: float, repeat_s: float) -> None:
     """At any moment the latest that is due has come and the next has not; pauses are within their bounds."""
     due = reminders_due(elapsed_s, repeat_s)
     assert due == 0 or reminder_at(due, repeat_s) <= elapsed_s + 1e-6
@@ -133,14 +133,14 @@ def test_the_row_of_reminders_is_without_gap_or_haste(elapsed_s: float, repeat_s
     assert min(1_800.0, repeat_s) - 1e-6 <= pause_s <= repeat_s + 1e-6
 
 
-def test_never_is_never() -> None:
+def test_no_reminder_is_due_if_repeat_is_never() -> None:
     assert reminders_due(1e9, 0.0) == 0
     story = Story(config(repeat_s=0.0))
     assert story.at(OPENED_S + 30 * 86_400) == []
 
 
 def test_only_the_latest_reminder_is_sent() -> None:
-    """Nobody alerted for a day: one message, not seven; and the next one at its own time."""
+    """After a day without an alerter, one reminder is sent instead of seven, and the next is on time."""
     story = Story(config())
     assert story.at(OPENED_S + 1_799) == []
     assert story.at(OPENED_S + 86_400) == [("chat", "reminder", 7)]
@@ -157,7 +157,7 @@ def test_an_alerter_whose_clock_is_behind_repeats_none() -> None:
 
 
 def test_a_month_of_reminders_does_not_grow_the_ledger() -> None:
-    """Every ten minutes for three days: the announcement and the latest reminder are what is kept."""
+    """With a reminder every ten minutes for three days, only the alert and the latest one are kept."""
     story = Story(config(repeat_s=600.0))
     for number in range(1, 433):
         assert story.at(OPENED_S + number * 600) == [("chat", "reminder", number)]
@@ -222,7 +222,7 @@ def test_late_steps_are_sent_once_per_channel() -> None:
     assert story.at(OPENED_S + 5_001) == []
 
 
-def test_a_reminder_is_for_whom_the_incident_has_reached_and_not_on_the_heels_of_a_step() -> None:
+def test_a_reminder_goes_to_notified_channels_but_not_right_after_a_step() -> None:
     """After 30 minutes the chat is reminded; the pager and the boss got a step ten minutes before."""
     story = Story(config(Route(notify=("oncall",))))
     for after_s in (600, 1_200):
@@ -242,8 +242,8 @@ def test_between_two_of_its_steps_a_channel_is_reminded() -> None:
     assert [made[0] for made in notified[1_440]] == ["chat", "pager", "boss"]
 
 
-def test_another_rhythm_holds_from_its_reload_on() -> None:
-    """From every ten minutes to every four hours: the second of one row is not the second of the other."""
+def test_a_new_repeat_interval_applies_from_the_reload_on() -> None:
+    """The second reminder at ten-minute intervals must not be mistaken for the second at four hours."""
     story = Story(config(repeat_s=600.0))
     for number in (1, 2):
         assert story.at(OPENED_S + number * 600)
@@ -254,8 +254,8 @@ def test_another_rhythm_holds_from_its_reload_on() -> None:
     assert story.at(OPENED_S + 7_800) == [("chat", "reminder", 13)]
 
 
-def test_an_acknowledgement_takes_back_what_waits_and_lets_it_go_on_when_it_is_withdrawn() -> None:
-    """What had left is out; what waits is withdrawn with the reason; both are made again later on."""
+def test_an_acknowledgement_stops_follow_ups_until_it_is_withdrawn() -> None:
+    """Pending follow-ups are withdrawn with a reason, and follow-ups resume afterwards."""
     story = Story(config(Route(notify=("oncall",), repeat_s=600.0)))
     made = story.at(OPENED_S + 600, is_delivered=False)
     assert made == [("pager", "escalation", 1), ("chat", "reminder", 1)]
@@ -271,7 +271,7 @@ def test_an_acknowledgement_takes_back_what_waits_and_lets_it_go_on_when_it_is_w
 
 
 def test_an_acknowledgement_in_the_last_moment_wins() -> None:
-    """Decided before it was applied, proposed after it: the reminder is refused by the ledger."""
+    """The ledger refuses a reminder that was decided before the acknowledgement but proposed after it."""
     story = Story(config())
     commands, _ = story.book.decided(story.settings, OPENED_S + 1_800)
     assert [type(command) for command in commands] == [c.Enqueue]
@@ -321,7 +321,7 @@ def test_no_reminder_right_after_a_digest() -> None:
 
 
 def test_what_was_withdrawn_again_and_again_is_notified_again() -> None:
-    """Also when the rows of earlier times are pruned: an id is never used twice."""
+    """Even if the earlier rows are pruned, an id is never used twice."""
     story = Story(config())
     due_s = OPENED_S + 30 * MINUTE_S
     for turn in range(4):
@@ -390,7 +390,7 @@ def test_an_escalation_goes_on_if_only_a_reminder_outlasts_a_retraction() -> Non
     assert story.at(3_701) == [("pager", "escalation", 1)]
 
 
-def test_an_escalation_begins_anew_with_the_alert_that_corrects_a_recovery() -> None:
+def test_an_escalation_begins_again_with_the_alert_that_corrects_a_recovery() -> None:
     """The page of a later step has outlasted the retraction, which has ended the acknowledgement."""
     story = Story(config(Route(notify=("oncall",))))
     story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)

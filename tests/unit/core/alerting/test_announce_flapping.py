@@ -15,7 +15,7 @@ CONFIG = settings(service("web"), service("slow", interval_s=60.0), *peer_servic
 
 
 def scene(turns: tuple[float, ...], name: str = "web", config: Settings = CONFIG) -> Context:
-    """A pass at WALL over a service that turned so many seconds before it."""
+    """A pass at WALL over a service that changed status this many seconds before it."""
     row = ServiceRow(incident=1, open=True, turns=tuple(WALL - ago for ago in turns))
     state = replace(Book().state, services={name: row})
     return Context(state, config, view(), replace(instant(100.0), wall=WALL))
@@ -33,20 +33,20 @@ def incident(name: str = "web", *, is_flapping: bool = True) -> Incident:
     )
 
 
-def test_the_tenth_change_within_twenty_probes_begins_it() -> None:
-    """Nine turns before this one make ten of twenty, which is half."""
+def test_the_tenth_change_within_twenty_probes_starts_flapping() -> None:
+    """Nine changes before this one make ten of twenty, which is half."""
     assert announce.starts_flapping(scene(tuple(range(9))), "web")
     assert not announce.starts_flapping(scene(tuple(range(8))), "web")
 
 
-def test_turns_older_than_the_window_do_not_count() -> None:
+def test_changes_older_than_the_window_do_not_count() -> None:
     """Twenty probes of 30 s are ten minutes."""
     assert not announce.starts_flapping(scene((*range(8), 600.0)), "web")
     assert announce.starts_flapping(scene((*range(8), 599.0)), "web")
 
 
-def test_turns_that_lie_ahead_do_not_count() -> None:
-    """A peer whose clock was an hour fast wrote them down: they would count for an hour and a window."""
+def test_changes_in_the_future_do_not_count() -> None:
+    """A peer whose clock was an hour fast recorded them: they would count for an hour and a window."""
     ahead = tuple(range(-3600, -3580))
     assert announce.starts_flapping(scene((0.0, *range(1, 9), *ahead)), "web")
     assert not announce.starts_flapping(scene((*range(8), *ahead)), "web")
@@ -54,18 +54,20 @@ def test_turns_that_lie_ahead_do_not_count() -> None:
 
 
 @pytest.mark.parametrize(("interval_s", "expected_s"), [(60.0, 1200.0), (30.0, 600.0), (1.0, 300.0)])
-def test_the_window_is_so_many_probes_and_five_minutes_at_least(interval_s: float, expected_s: float) -> None:
+def test_the_window_is_a_number_of_probes_but_at_least_five_minutes(
+    interval_s: float, expected_s: float
+) -> None:
     """Otherwise a service probed every second would flap within seconds."""
     config = settings(service("web", interval_s=interval_s), *peer_services())
     assert announce.flap_window_s("web", config) == expected_s
 
 
-def test_what_is_no_service_counts_ten_minutes() -> None:
+def test_the_window_of_other_subjects_is_ten_minutes() -> None:
     """The cluster itself may flap too."""
     assert announce.flap_window_s("cluster", CONFIG) == 600.0
 
 
-def test_fewer_than_five_changes_end_it() -> None:
+def test_fewer_than_five_changes_end_flapping() -> None:
     """A quarter of twenty is five: with five it still flaps, with four no longer."""
     assert not announce.has_settled(scene(tuple(range(5))), incident())
     assert announce.has_settled(scene(tuple(range(4))), incident())
@@ -87,7 +89,7 @@ def test_it_is_muted_only_after_the_flapping_notice() -> None:
     assert announce.flapping_mute(peer_view, incident(is_flapping=False)) is None
 
 
-def test_the_reason_names_itself() -> None:
+def test_the_mute_reason_is_flapping() -> None:
     """After the notice the reason is `flapping`, and its text does not change from pass to pass."""
     book = Book()
     book.fails()

@@ -9,7 +9,7 @@ from watchtower.core.model import NoticeKind
 
 
 def test_a_channel_whose_command_was_lost_is_notified_in_the_next_pass() -> None:
-    """Once, although another channel has the alert already."""
+    """It is notified once, although another channel has the alert already."""
     config, book = settings(service("web", alert=("chat", "mail")), channels={"chat": "", "mail": ""}), Book()
     book.fails(since_wall=WALL)
     book.opened(channels=())

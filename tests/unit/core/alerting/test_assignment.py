@@ -1,7 +1,7 @@
-"""Decide about delivery: which notification goes to a fallback channel, and which peer is to send it.
+"""Delivery decisions: which notification goes to a fallback channel, and which peer is to send it.
 
-Both are derived from the outbox alone, again in every pass, so each test also asks that a pass whose
-commands were applied asks for nothing more.
+Both are derived from the outbox alone, again in every pass, so each test also checks that a pass whose
+commands were applied proposes nothing more.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def refused(book: Book, outcome: Outcome = Outcome.DEAD, level: Level = Level.DO
     return book.item(item)
 
 
-def test_what_is_dead_goes_to_the_fallback_once() -> None:
+def test_a_dead_notification_goes_to_the_fallback_once() -> None:
     """A permanently rejected alert goes to the fallback, naming the original channel."""
     book = Book()
     item = refused(book)
@@ -84,7 +84,7 @@ def test_what_was_never_tried_has_no_fallback() -> None:
 
 
 def test_what_waits_behind_a_refusal_falls_back_too() -> None:
-    """A worsening that stands behind a refused announcement follows it to the fallback, in order."""
+    """A worsening that waits behind a refused announcement follows it to the fallback, in order."""
     book = Book()
     for peer in ("a", "b"):
         book.report(peer, {"web": Vote(opinion=Opinion.DEGRADED, since_wall=WALL)})
@@ -99,7 +99,7 @@ def test_what_waits_behind_a_refusal_falls_back_too() -> None:
     ]  # fmt: skip
 
 
-def test_what_is_urgent_pulls_what_is_older_along() -> None:
+def test_an_urgent_alert_takes_older_ones_to_the_fallback() -> None:
     """An older warning goes with the critical alert behind it, so that the two stay in order."""
     book = Book()
     for peer in ("a", "b"):
@@ -118,7 +118,7 @@ def test_what_is_urgent_pulls_what_is_older_along() -> None:
 
 
 def test_a_fallback_copy_withdrawn_by_a_silence_is_sent_when_that_ends() -> None:
-    """After every silence; nothing is queued during one."""
+    """This happens after every silence; nothing is queued during one."""
     book = Book()
     refused(book)
     do_all(book, WITH_FALLBACK)
@@ -184,8 +184,8 @@ def test_what_is_resolved_is_not_announced_elsewhere() -> None:
     assert kinds(book, WITH_FALLBACK) == []
 
 
-def test_the_end_falls_back_too() -> None:
-    """A resolved notice that a channel refuses for good goes to the fallback: somebody waits for it."""
+def test_the_recovery_falls_back_too() -> None:
+    """A recovery that a channel refuses permanently goes to the fallback: somebody waits for it."""
     book = Book()
     book.fails()
     (item,) = book.opened()
@@ -217,7 +217,7 @@ def test_a_full_outbox_gets_no_fallbacks(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def waiting(book: Book, failures: int = 0, outcome: Outcome = Outcome.REJECTED) -> Any:
-    """A pending notification with so many failures of the alerter."""
+    """A pending notification with this many failures of the alerter."""
     book.fails()
     (item,) = book.opened()
     for _ in range(failures):
@@ -236,8 +236,8 @@ def test_senders_take_turns(failures: int, sender: str) -> None:
     assert kinds(book) == []
 
 
-def test_what_never_left_goes_to_another_peer_at_once() -> None:
-    """A path that is cut is one peer's: each other one tries before the first tries again."""
+def test_an_attempt_that_sent_nothing_moves_to_another_peer_at_once() -> None:
+    """A broken route may affect only one peer, so every other peer tries before the first tries again."""
     book = Book()
     item = waiting(book)
     senders = []
@@ -250,8 +250,8 @@ def test_what_never_left_goes_to_another_peer_at_once() -> None:
     assert senders == ["a", "b", "c", "a", "b"]
 
 
-def test_a_peer_whose_way_is_cut_is_not_asked() -> None:
-    """What a peer says of its circuit breakers names another sender; when all are cut, the alerter waits."""
+def test_a_peer_with_an_open_breaker_is_not_assigned() -> None:
+    """Another peer becomes the sender. If all breakers are open, the alerter waits."""
     book = Book()
     item = waiting(book)
     book.report("a", dict(book.state.row("a").votes), paths={"chat": "open: timed out"})
@@ -352,8 +352,7 @@ def test_a_new_alerter_leaves_the_claims_of_living_senders(outcome: Outcome | No
     assert kinds(book, settings(service("web"), *peer_services(), me="b")) == []
 
 
-def test_a_live_claim_whose_successor_died_is_given_to_the_living() -> None:
-    """When another sender was named for a claimed item and dies, the item does not wait for the dead."""
+def test_a_claim_is_reassigned_if_its_next_sender_dies() -> None:
     book = Book()
     item = waiting(book)
     book.claim(item)
@@ -363,7 +362,7 @@ def test_a_live_claim_whose_successor_died_is_given_to_the_living() -> None:
     assert book.item(item).sender == "a"
 
 
-def test_finished_needs_no_sender() -> None:
+def test_a_finished_notification_needs_no_sender() -> None:
     book = Book()
     item = waiting(book)
     book.claim(item)

@@ -39,7 +39,7 @@ def chat(row: ChannelRow | None = None, rate: Rate | None = None, **fields: Any)
 
 
 def unsent(*peers: str) -> dict[str, Any]:
-    """Attempts of these peers of which nothing left."""
+    """Attempts by these peers in which nothing was sent."""
     tried = tuple(
         Attempt(number=number, peer=peer, outcome=Outcome.NOT_SENT, detail="refused", at_wall=NOW)
         for number, peer in enumerate(peers, 1)
@@ -57,7 +57,7 @@ def when(item: Notification, channel: ChannelState | None = None) -> tuple[float
 
 
 def test_the_first_attempt_is_due_at_once() -> None:
-    """What was never tried is due, also when whoever made it has a clock that is ahead."""
+    """This holds even if it was created by a peer whose clock is ahead."""
     expected = NextAttempt(peer="a", channel="chat", at_wall=NOW, reason="first attempt")
     assert next_attempt(waiting(), chat(), NOW) == expected
     assert next_attempt(waiting(created_wall=NOW + 900.0), chat(), NOW) == expected
@@ -90,7 +90,7 @@ def test_the_channel_may_ask_for_more(asked_s: float, wait_s: float, reason: str
     ("peers", "sender", "wait_s"),
     [("a", "b", 0), ("ab", "c", 0), ("abc", "a", 1), ("abca", "b", 1), ("abcabc", "a", 2), ("aa", "b", 0)],
 )
-def test_what_never_left_another_peer_tries_at_once(peers: str, sender: str, wait_s: float) -> None:
+def test_another_peer_tries_at_once_if_nothing_was_sent(peers: str, sender: str, wait_s: float) -> None:
     found = next_attempt(waiting(**unsent(*peers)), chat(), NOW)
     assert (found.peer, found.at_wall - NOW) == (sender, wait_s)
 
@@ -114,14 +114,14 @@ def test_after_silence_another_peer_tries(peers: str, detail: str, sender: str) 
     assert next_attempt(item, chat(), NOW).peer == sender
 
 
-def test_endless_cuts_are_not_tried_without_end() -> None:
+def test_the_pause_grows_while_the_channel_is_unreachable() -> None:
     """The ledger keeps the latest attempts only; the pause grows all the same."""
     item = waiting(**{**unsent(*"abcabcabca"), "failures": 60})
     assert when(item) == (30.0, "attempt 60 failed")
 
 
 def test_a_refusal_after_a_cut_starts_the_turns_of_refusals() -> None:
-    """The channel was reached: its refusal is its own doing."""
+    """The channel was reached, so the refusal is not a network problem."""
     refused = Attempt(number=2, peer="b", outcome=Outcome.REJECTED, detail="HTTP 500", at_wall=NOW)
     item = waiting(attempts=(*unsent("a")["attempts"], refused), failures=2, settled_wall=NOW)
     assert when(item) == (2.0, "attempt 2 failed")
@@ -142,21 +142,20 @@ def test_a_refusal_after_a_cut_starts_the_turns_of_refusals() -> None:
         (tuple(1.0 * i for i in range(19, -1, -1)), 1.0),
     ],
 )
-def test_a_bucket_of_tokens(ago_s: tuple[float, ...], wait_s: float) -> None:
-    """Three at once, then one a second; of long traffic only the latest twenty attempts are known."""
+def test_the_rate_limit_is_a_token_bucket(ago_s: tuple[float, ...], wait_s: float) -> None:
+    """Three go at once, then one per second. Only the latest twenty attempts are remembered."""
     row = ChannelRow(recent=tuple(NOW - age_s for age_s in ago_s))
     found_s, reason = when(waiting(), chat(row))
     assert found_s == pytest.approx(wait_s)
     assert reason == ("at most one message every 1 s" if wait_s else "first attempt")
 
 
-def test_no_rate_no_bucket() -> None:
+def test_without_a_rate_there_is_no_limit() -> None:
     row = ChannelRow(recent=(NOW,) * 20)
     assert when(waiting(), chat(row, Rate(every_s=0.0))) == (0.0, "first attempt")
 
 
-def test_a_channel_that_asked_to_wait_rests_for_all() -> None:
-    """What was asked of one message holds for every other."""
+def test_retry_after_applies_to_all_messages_of_the_channel() -> None:
     assert when(waiting(), chat(ChannelRow(retry_at_wall=NOW + 30))) == (30, "the channel asked to wait")
 
 
@@ -165,7 +164,7 @@ USED_UP = "the channel has reached its limit of 120 messages an hour"
 
 
 def test_a_hard_ceiling_ends_with_the_hour() -> None:
-    """What the channel has had in this hour counts; the hour of a clock that is wrong does not."""
+    """Messages in the current hour count. An hour recorded by a wrong clock does not."""
     hard, full = Rate(is_hard=True), ChannelRow(hour=HOUR, hour_sent=120)
     assert when(waiting(), chat(full, hard)) == ((HOUR + 1) * 3600 - NOW, USED_UP)
     assert when(waiting(), chat(replace(full, hour_sent=119), hard))[0] == 0.0
@@ -175,7 +174,7 @@ def test_a_hard_ceiling_ends_with_the_hour() -> None:
 
 
 def slowed(latest_ago_s: float) -> ChannelState:
-    """The channel beyond the default ceiling, with a fallback, so long after its latest message."""
+    """The channel beyond the default ceiling, with a fallback, this long after its latest message."""
     return chat(ChannelRow(hour=HOUR, hour_sent=500, recent=(NOW - latest_ago_s,)))
 
 
@@ -246,7 +245,7 @@ def test_breakers_name_another_peer() -> None:
 
 
 def test_a_slow_channel_is_not_left_to_peers_that_would_stop() -> None:
-    """One of an older release sends nothing before the next hour begins; the alerter runs this very one."""
+    """A peer of an older release would send nothing until the next hour. The alerter runs this release."""
     book = Book()
     full = {"chat": ChannelRow(hour=HOUR, hour_sent=120)}
     book.must("c", Join(boot_id="c-new", version="2", command_version=2, at_wall=WALL))
@@ -292,7 +291,7 @@ def test_the_reason_for_a_fallback(fields: dict[str, Any], reason: str) -> None:
     assert (found.channel, found.reason if reason else "") == ("mail" if reason else "chat", reason)
 
 
-def test_what_a_resting_channel_keeps_waiting_falls_back() -> None:
+def test_notifications_that_wait_for_a_paused_channel_fall_back() -> None:
     """This includes notifications that were never attempted."""
     channel = chat(ChannelRow(retry_at_wall=NOW + 600), fallback="mail")
     mild = waiting()
@@ -304,7 +303,7 @@ def test_what_a_resting_channel_keeps_waiting_falls_back() -> None:
 
 
 def test_a_critical_alert_that_would_be_late_falls_back_at_once() -> None:
-    """A gate that is known to outlast the limit sends it on at once; a shorter one is waited for."""
+    """A delay that is known to exceed the limit triggers the fallback. A shorter one is waited out."""
     for rest_s, name in ((54.0, "chat"), (56.0, "mail")):
         channel = chat(ChannelRow(retry_at_wall=NOW + rest_s), fallback="mail")
         found = next_attempt(waiting(created_wall=NOW), channel, NOW)
@@ -313,7 +312,7 @@ def test_a_critical_alert_that_would_be_late_falls_back_at_once() -> None:
 
 
 def test_a_drill_has_no_fallback() -> None:
-    """Nothing but the channel can prove it; the first try does not wait for the channel's turn."""
+    """A drill tests one particular channel. Its first attempt does not wait for the channel's turn."""
     row = ChannelRow(recent=(NOW - 60.0,), trouble="HTTP 404")
     drill = waiting(service="drill/chat", created_wall=NOW)
     channel = chat(row, fallback="mail")

@@ -1,6 +1,7 @@
 """A storm of independent failures: few messages, every service in one of them, at little cost.
 
-The real decide, the real ledger and the real Claims of the alerter; the channel takes everything at once.
+The tests use the real `decide`, the real ledger and the real Claims of the alerter; the channel accepts
+everything at once.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ STEP_S: Final = 0.05
 
 
 class Storm:
-    """So many services that fail together, their alerter, and what its channel gets."""
+    """Services that fail together, their alerter, and what its channel gets."""
 
     def __init__(self, many: int = MANY) -> None:
         self.names = [f"site-{number:05}" for number in range(many)]
@@ -55,7 +56,7 @@ class Storm:
         self.passes_s: list[float] = []
 
     def fail(self, vote: Vote | None) -> None:
-        """Every peer sees all of them so."""
+        """Set what every peer sees of all services."""
         for peer in PEERS:
             for begin in range(0, len(self.names), 200):
                 part = dict.fromkeys(self.names[begin : begin + 200], vote)
@@ -102,7 +103,7 @@ class Storm:
 
 
 def test_five_hundred_at_once_are_few_messages() -> None:
-    """Alerts within seconds, the first at once, each service named once; and so are the recoveries."""
+    """The first alert is immediate and the rest take seconds. Each service is alerted and resolved once."""
     storm = Storm()
     storm.run(1.0)
     storm.fail(down())
@@ -146,7 +147,7 @@ def test_ninety_outages_after_a_busy_hour_are_all_notified(full: bool) -> None:
 
 
 def test_two_thousand_that_wait_cost_little() -> None:
-    """A channel that takes nothing: what waits is in digests, and neither a pass nor a step grows long."""
+    """The channel is failing. The backlog is merged into digests, so passes and steps stay fast."""
     storm = Storm(2_000)
     storm.run(0.5)
     rest = ChannelRow(retry_at_wall=instant(storm.boot).wall + 900.0, retry_after_s=900.0)

@@ -54,8 +54,8 @@ def test_wait_interval_and_reminder(tmp_path: Path) -> None:
     ("route", "expected"),
     [("", ["10 A", "70 A -Long", "130 -A"]), (", resolved: false", ["10 A"])],
 )
-def test_what_ends_while_it_waits(tmp_path: Path, route: str, expected: list[str]) -> None:
-    """Only what has outlasted the wait is mentioned, and only where ends are wanted."""
+def test_an_alert_that_ends_during_the_group_wait(tmp_path: Path, route: str, expected: list[str]) -> None:
+    """Only what has outlasted the wait is mentioned, and only where recoveries are enabled."""
     it = Alerter(tmp_path, FILE % f"notify: hook{route}")
     it.post("A", lasts_s=100)
     it.post("Brief", lasts_s=5)
@@ -65,8 +65,8 @@ def test_what_ends_while_it_waits(tmp_path: Path, route: str, expected: list[str
 
 
 @pytest.mark.parametrize(("keys", "expected"), [("", "30 web"), (", group_probes: false", "20 web")])
-def test_who_waits(tmp_path: Path, keys: str, expected: str) -> None:
-    """A peer never does. An alert does even if it is old, as all are on the day of a migration."""
+def test_alerts_wait_for_their_group_but_peers_do_not(tmp_path: Path, keys: str, expected: str) -> None:
+    """An alert waits even if it is old, as all are on the day of a migration."""
     it = Alerter(tmp_path, FILE % f"notify: hook{keys}")
     it.until(20).down = {"web", "peer/c"}
     it.post("Old", age_s=11, team="db")
@@ -84,7 +84,7 @@ def test_escalation_counts_from_the_message(tmp_path: Path) -> None:
     assert "Still firing in this group (2)" in plain(second)
 
 
-def test_the_wait_is_no_delay(tmp_path: Path) -> None:
+def test_the_group_wait_does_not_count_as_a_delay(tmp_path: Path) -> None:
     """Nothing is overdue during it, and the time until the fallback begins after it."""
     it = Alerter(tmp_path, FILE.replace("10s", "100s") % "notify: weak")
     it.broken = {"weak"}
@@ -138,7 +138,9 @@ def test_pages(tmp_path: Path, severity: str, expected: list[str], *, is_acknowl
 
 
 @pytest.mark.parametrize(("lasts_s", "last"), [(999, "open 0"), (120, "close 0")])
-def test_an_end_waits_for_the_alert_that_joins_its_page(tmp_path: Path, lasts_s: float, last: str) -> None:
+def test_a_recovery_waits_for_the_alert_that_joins_its_page(
+    tmp_path: Path, lasts_s: float, last: str
+) -> None:
     """The page is closed only if that alert never arrives."""
     it = Alerter(tmp_path, FILE % "notify: pager")
     it.post("A", lasts_s=100)
@@ -263,7 +265,7 @@ def test_a_switch_is_fed_after_prometheus_has_come_and_gone(tmp_path: Path) -> N
     ("hours", "expected"), [("13:48-18:00", ["90 A B", "150 B -A"]), ("08:00-13:47", ["10 A", "130 -A"])]
 )
 def test_a_group_keeps_to_the_hours_of_its_route(tmp_path: Path, hours: str, expected: list[str]) -> None:
-    """It is 13:46:40. The end of what was sent leaves at any hour."""
+    """It is 13:46:40. The recovery of a sent alert is sent at any hour."""
     it = Alerter(tmp_path, FILE % f"notify: hook, active: [mon-sun {hours}]" + "  - {notify: []}")
     it.post("A", lasts_s=100)
     it.until(15).post("B")

@@ -20,8 +20,8 @@ inhibitions: [%s]
 BY_TEAM = "{source: {alertname: Source}, target: {severity: critical}, equal: team%s}"
 
 
-def test_while_the_source_fires(tmp_path: Path) -> None:
-    """The source needs no route, and may come in the same request. The end of what was sent is sent."""
+def test_a_target_is_muted_while_its_source_fires(tmp_path: Path) -> None:
+    """The source needs no route, and may come in the same request. Sent alerts are still resolved."""
     it = Alerter(tmp_path, FILE % (BY_TEAM % ""))
     it.post("Early", lasts_s=15, team="db")
     it.until(5).post("Target", team="db")

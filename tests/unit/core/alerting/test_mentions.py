@@ -1,4 +1,4 @@
-"""Whom a notification mentions, from the text of the file on."""
+"""Whom a notification mentions, tested from the configuration text to the result."""
 
 from __future__ import annotations
 

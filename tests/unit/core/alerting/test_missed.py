@@ -19,7 +19,7 @@ SETTINGS = settings(service("web"))
 
 
 def noted(book: Book, number: int = 0, config: Settings = SETTINGS) -> list[Notification]:
-    """The notes that stand after decide has had its say, in the minute after outage `number`."""
+    """The summaries after `decide` has run, in the minute after outage `number`."""
     now = replace(instant(100.0), wall=WALL + 60.0 * number + 61.0)
     for command in missed_summaries(Context(book.state, config, view(), now)):
         book.must("a", command)
@@ -44,7 +44,7 @@ def outage(book: Book, outcome: Outcome | None, number: int = 0) -> None:
 
 
 def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
-    """More than the ledger keeps of what is finished: the oldest are counted, and nothing fails."""
+    """There are more than the ledger keeps, so the oldest are only counted."""
     book = Book()
     book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     for number in range(350):
@@ -111,7 +111,7 @@ def test_what_a_pager_or_phone_has_missed_goes_where_people_read(
 
 
 def test_an_older_release_would_not_know_what_a_note_is() -> None:
-    """So there is none before every peer runs a release that does."""
+    """No summary is created until every peer runs a release that supports it."""
     book = Book()
     outage(book, Outcome.NOT_SENT)
     assert noted(book) == []

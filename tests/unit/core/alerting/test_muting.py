@@ -87,7 +87,7 @@ def test_a_silence_is_named_with_author_end_and_reason() -> None:
     )
 
 
-def test_the_end_stands_in_local_time_too() -> None:
+def test_the_end_is_also_shown_in_local_time() -> None:
     config = replace(CONFIG, alerting=Alerting(timezone="Europe/Berlin"))
     text = "silenced by ops-lead until 13:00 UTC (14:00 Europe/Berlin): deploying"
     assert words(silenced(scene(silence(), config=config), incident())) == text
@@ -102,7 +102,7 @@ def test_an_end_after_more_than_a_day_has_its_date() -> None:
 
 @pytest.mark.parametrize(("after_s", "is_on"), [(-1, False), (0, True), (3599, True), (3600, False)])
 def test_it_holds_from_its_start_to_its_end(after_s: float, is_on: bool) -> None:
-    """The end itself is outside."""
+    """The end is exclusive."""
     found = silenced(scene(silence(), now_wall=NOON + after_s), incident())
     assert (found is not None) is is_on
 
@@ -111,7 +111,7 @@ def test_it_holds_from_its_start_to_its_end(after_s: float, is_on: bool) -> None
     ("match", "is_hit"),
     [("service=w*", True), ("team=shop", True), ("severity=warning", False), ("level=down", True)],
 )
-def test_it_hits_what_its_matchers_fit(match: str, is_hit: bool) -> None:
+def test_a_silence_mutes_what_its_matchers_match(match: str, is_hit: bool) -> None:
     assert (silenced(scene(silence(match=match)), incident()) is not None) is is_hit
 
 
@@ -163,7 +163,7 @@ def test_a_silence_is_deleted_a_day_after_it_ends() -> None:
     assert not [*muting.expired_silences(scene(old, silence(), now_wall=NOON + SILENCE_KEPT_S + 1))]
 
 
-def test_decide_sweeps() -> None:
+def test_decide_deletes_expired_silences() -> None:
     peer_view = scene(silence("s9"), now_wall=NOON + 2 * SILENCE_KEPT_S)
     commands = decide(peer_view.state, peer_view.settings, peer_view.view, peer_view.now)
     assert c.Sweep(epoch=1, silences=("s9",)) in commands
@@ -214,6 +214,6 @@ def test_the_preview_names_services_and_open_incidents() -> None:
     assert (hit.subjects, hit.incidents) == (("db", "peer/b", "web"), (1,))
     assert "drill/chat" not in muting.preview(book.state, CONFIG, read_text("service=*")).subjects
     assert muting.preview(book.state, CONFIG, read_text("severity=info")).incidents == ()
-    # Degraded, db would be one milder than the warning it is.
+    # If db were degraded, its severity would be one step lower than warning.
     assert muting.preview(book.state, CONFIG, read_text("severity=info")).subjects == ("db",)
     assert muting.preview(book.state, CONFIG, read_text("level=partial")).incidents == ()

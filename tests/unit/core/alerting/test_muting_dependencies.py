@@ -27,7 +27,7 @@ def about(number: int, name: str, level: Level = Level.DOWN, **fields: object) -
 
 
 def scene(*incidents: Incident, boot: float = 10.0, **levels: Level) -> Context:
-    """A moment in which these incidents are known; what is not said is up."""
+    """A moment in which these incidents are known; all other services are up."""
     rows = {one.number: one for one in incidents}
     state: State = replace(Book().state, incidents=rows, last_incident=max(rows, default=0))
     services = {
@@ -64,22 +64,22 @@ def test_several_causes_are_counted_and_the_oldest_is_the_root() -> None:
     assert found.until_wall == WALL + 600.0
 
 
-def test_a_cause_without_an_open_incident_is_none() -> None:
+def test_a_cause_without_an_open_incident_mutes_nothing() -> None:
     """A status alone groups nothing: the cause must have an incident."""
     assert suppressed(scene(db=Level.DOWN, shop=Level.DOWN), about(1, "shop")) is None
     closed = about(1, "db", closed_wall=WALL + 1)
     assert suppressed(scene(closed, db=Level.DOWN, shop=Level.DOWN), about(2, "shop")) is None
 
 
-def test_a_cause_that_nobody_can_judge_is_none() -> None:
-    """Its incident is open still."""
+def test_a_cause_with_unknown_status_mutes_nothing() -> None:
+    """Its incident is still open."""
     shop = about(2, "shop")
     assert suppressed(scene(about(1, "db"), db=Level.UNKNOWN, shop=Level.DOWN), shop) is None
     assert suppressed(scene(about(1, "db"), db=Level.DOWN, shop=Level.DOWN), shop) is not None
 
 
-def test_what_is_notified_after_all_says_why_it_was_not_before() -> None:
-    """Hidden for too long, or outlasting its cause; what was never hidden says nothing."""
+def test_a_late_alert_says_why_it_was_muted() -> None:
+    """It was muted for too long, or outlasted its cause. Other alerts have no such note."""
     shop = about(2, "shop", grouped=Grouped(since_wall=WALL, root=1))
     late = scene(about(1, "db"), shop, boot=600.0, db=Level.DOWN, shop=Level.DOWN)
     assert suppressed(late, shop) is held(late, shop) is None
@@ -90,7 +90,7 @@ def test_what_is_notified_after_all_says_why_it_was_not_before() -> None:
     assert grouping_note(scene(shop), shop) == "", "the cause is long forgotten"
 
 
-def test_only_what_has_needs_is_held() -> None:
+def test_only_a_service_with_dependencies_is_held() -> None:
     assert held(scene(), about(1, "db")) is None
     assert held(scene(), about(1, "shop")) == Muted(
         why=MuteReason.HELD, text="waiting up to 5 s for its cause", until_wall=WALL + 15.0

@@ -68,7 +68,7 @@ def scene(given: Settings, at_wall: float) -> Context:
     ],
 )
 def test_the_audience(subject: str, expected: tuple[str, ...], reason: str) -> None:
-    """The service's own list, else the first route that fits, else the first channel; and why."""
+    """The service's own list applies, or else the first matching route, or else the first channel."""
     given = config(route("team=shop", notify=("pager",)), route("service=peer/*,cluster"), route("team=shop"))
     found = asked(subject, given)
     assert (found.at_once, found.reason) == (expected, reason)
@@ -93,8 +93,8 @@ def test_defaults_apply_last(notified: tuple[str, ...], expected: tuple[str, ...
     assert asked("api", given).reason == f"no route matches, so `defaults.alert`{nobody}"
 
 
-def test_continue_asks_the_next_routes_too() -> None:
-    """Everybody whose route fits is notified, each once, and reminded as the first that named them says."""
+def test_continue_also_evaluates_the_following_routes() -> None:
+    """Each channel is notified once, with the reminder interval of the first route that names it."""
     given = config(
         route("team=shop", notify=("chat",), is_continued=True, repeat_s=60.0),
         route("team=other", notify=("boss",)),
@@ -119,13 +119,13 @@ def test_an_escalation_is_notified_step_by_step() -> None:
     assert {call.repeat_s for call in found.calls} == {0.0}
 
 
-def test_a_route_out_of_its_hours_does_not_answer() -> None:
+def test_a_route_does_not_match_outside_its_hours() -> None:
     given = config(route(notify=("chat",), active=(OFFICE,)), route(notify=("pager",)))
     assert asked("web", given).at_once == ("chat",)
     assert asked("web", given, MONDAY_NIGHT).at_once == ("pager",)
 
 
-def test_why_a_route_does_not_answer() -> None:
+def test_why_a_route_does_not_match() -> None:
     given = config(
         route("team=search"),
         route("owner=me"),
@@ -146,12 +146,12 @@ def test_why_a_route_does_not_answer() -> None:
     ]
 
 
-def test_the_repeat_of_alerting_holds_where_a_route_says_nothing() -> None:
+def test_the_global_repeat_applies_if_the_route_sets_none() -> None:
     given = config(route("team=shop"), alerting=Alerting(repeat_s=120.0))
     assert {call.repeat_s for name in ("web", "own", "api") for call in asked(name, given).calls} == {120.0}
 
 
-def test_off_duty_is_who_is_out_of_all_hours_that_name_it() -> None:
+def test_a_channel_is_off_duty_outside_the_hours_of_all_its_routes() -> None:
     """A channel that no route names, or one without hours, is always on duty."""
     given = config(
         route(notify=("oncall",), active=(OFFICE,)),

@@ -127,7 +127,7 @@ def test_a_run_from_a_backup_has_no_result() -> None:
 
 
 def test_a_peer_that_stays_away_is_not_restored() -> None:
-    """The run waits for it, but not for ever."""
+    """The run waits for it, but not forever."""
     snap = after()
     rows = {**snap.state.peers, "b": replace(snap.state.row("b"), reported_wall=FAULT)}
     snap = replace(snap, state=replace(snap.state, peers=rows))
@@ -166,7 +166,7 @@ def test_default_targets(name: str, target: str) -> None:
     ],
 )
 def test_refusals(name: str, target: str, members: str, refusal: str) -> None:
-    """No force overrides these."""
+    """These refusals cannot be forced."""
     snap = world().snap
     snap = replace(snap, state=replace(snap.state, members=tuple(members)))
     assert refusal in plan(name, snap, target).refusal
@@ -194,8 +194,8 @@ def test_only_the_thawed_peer_may_be_degraded_without_an_alert(
 
 
 @pytest.mark.parametrize(("resolved", "outcome"), [(True, "failed"), (False, "held")])
-def test_an_end_that_is_declined_is_not_missed(outcome: str, *, resolved: bool) -> None:
-    """Most channels that are imported from Alertmanager decline ends."""
+def test_a_disabled_recovery_does_not_count_as_missing(outcome: str, *, resolved: bool) -> None:
+    """Most channels that are imported from Alertmanager disable recoveries."""
     snap = after()
     alerts = {key: one for key, one in snap.state.notifications.items() if one.kind.is_alert}
     channels = {name: replace(one, resolved=resolved) for name, one in snap.settings.channels.items()}

@@ -121,7 +121,7 @@ def test_a_dependent_that_was_down_or_ends_unknown_is_no_proof(tmp_path: Path, c
     assert (judge.result().held, judge.result().proves) == (True, ())
 
 
-def test_a_verdict_that_comes_after_the_restore_counts(tmp_path: Path) -> None:
+def test_a_status_that_comes_after_the_restore_counts(tmp_path: Path) -> None:
     """Its probes failed during the fault."""
     judge = _judged(tmp_path, "login is up", seen("redis=down"))
     judge.see_restored(101, seen("login=down"))

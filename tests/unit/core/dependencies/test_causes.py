@@ -37,14 +37,14 @@ def roots(level: Level = Level.DOWN, **failing: Level) -> tuple[str, ...]:
 
 
 def test_the_deepest_failing_need_is_the_root() -> None:
-    """Through failing services only: a healthy one in between breaks the chain."""
+    """Only failing services are followed: a healthy one in between breaks the chain."""
     assert roots(orders=Level.DOWN, db=Level.DOWN) == ("db",)
     assert roots(orders=Level.DOWN) == ("orders",)
     assert roots(db=Level.DOWN) == ()
     assert roots(orders=Level.DOWN, db=Level.DOWN, disk=Level.DOWN) == ("db", "disk")
 
 
-def test_what_is_mild_explains_what_is_mild() -> None:
+def test_a_degraded_dependency_explains_only_a_degraded_service() -> None:
     """A degraded need does not explain an outage; an outage explains anything."""
     assert roots(orders=Level.DEGRADED) == ()
     assert roots(Level.DEGRADED, orders=Level.PARTIAL) == ("orders",)

@@ -38,7 +38,10 @@ def chain(count: int) -> list[Part]:
 @pytest.mark.parametrize("parts", [mixed(1000), chain(1000)], ids=["mixed", "chain"])
 @pytest.mark.parametrize("cpu_s", [0.5, pytest.param(0.05, marks=pytest.mark.timing)])
 def test_all_single_failures_of_1000_parts_cost_little(parts: list[Part], cpu_s: float) -> None:
-    """CPU time with every Loss built; the best run counts, because other tests share the cores."""
+    """This measures CPU time with every Loss built.
+
+    The best run counts, because other tests share the cores.
+    """
     graph = DependencyMap(parts)
     runs_s = (
         timeit.timeit(lambda: dict(graph.single_failures()), timer=time.thread_time, number=1)

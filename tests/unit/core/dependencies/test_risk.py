@@ -112,7 +112,7 @@ def test_a_failover_that_needs_something_that_is_down() -> None:
 
 @given(st.data())
 def test_threats_equal_trying_every_failure(data: st.DataObject) -> None:
-    """Exposed is what a failure takes down now and would not take down alone."""
+    """A service is at risk if a failure would take it down now, but would not on its own."""
     names = list("abcdefg")
     members = st.lists(st.sampled_from(names), min_size=1, max_size=3, unique=True).map(tuple)
     needs = st.lists(members.map(lambda some: Need(names=some, at_least=max(1, len(some) - 1))), max_size=2)

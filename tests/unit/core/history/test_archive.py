@@ -28,7 +28,7 @@ NOISE: dict[str, Callable[[int], Incident]] = {
 
 
 def holding(*incidents: Incident) -> Archive:
-    """An archive with these."""
+    """An archive with these incidents."""
     archive = Archive()
     archive.take(incidents)
     return archive
@@ -92,7 +92,7 @@ def test_alerts_of_many_names_go_before_the_outage_of_a_service() -> None:
 
 
 def test_storms_are_cut_before_quiet_days() -> None:
-    """At the real limits, with four days on which 10,000 services failed."""
+    """This uses the real limits, with four days on which 10,000 services failed."""
     storms = (ended(n + 3, f"s{n % 10_000}", NOON + n // 10_000 * DAY_S) for n in range(40_000))
     archive = holding(ended(1, at_wall=NOON - 80 * DAY_S), ended(2, at_wall=NOON + 9 * DAY_S), *storms)
     archive.trim(0)
@@ -100,7 +100,7 @@ def test_storms_are_cut_before_quiet_days() -> None:
 
 
 def test_large_incidents_count_by_their_size() -> None:
-    """So the memory is bounded."""
+    """This bounds the memory use."""
     archive = holding(*(ended(n, severity=Severity.INFO, reason="x" * 19_000) for n in range(1, 2_100)))
     archive.trim(0)
     assert len(archive.numbers()) == NOISE_MAX // 10
@@ -125,7 +125,7 @@ def test_a_reused_number_inherits_no_notes() -> None:
 
 
 @pytest.mark.parametrize("seed", range(15))
-def test_copies_become_equal_and_then_quiet(seed: int) -> None:
+def test_copies_converge_and_then_stop_changing(seed: int) -> None:
     """Three peers learn different parts in any order, far beyond the limits."""
     random, peers = Random(seed), [Archive(), Archive(), Archive()]  # noqa: S311 - a seeded test
     cursors = {(to, of): Cursor() for to in peers for of in peers if to is not of}

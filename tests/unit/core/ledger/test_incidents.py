@@ -63,7 +63,7 @@ def test_shifting_adds_a_step() -> None:
 
 
 def test_closing_ends_it() -> None:
-    """A closed incident bears its end and a last step; the service may have another one later."""
+    """A closed incident has an end time and a last step; the service may have another one later."""
     book = Book()
     book.opened()
     book.must("a", book.closing(reason="3 of 3"))
@@ -76,7 +76,7 @@ def test_closing_ends_it() -> None:
 
 
 def test_the_timeline_is_bounded() -> None:
-    """Of a flapping incident the latest steps are kept."""
+    """A flapping incident keeps only its latest steps."""
     book = Book()
     book.opened()
     for turn in range(incidents.TIMELINE_KEPT):
@@ -87,7 +87,7 @@ def test_the_timeline_is_bounded() -> None:
     assert (timeline[0].reason, timeline[-1].reason) == ("0", str(incidents.TIMELINE_KEPT - 1))
 
 
-def test_old_incidents_go_unless_they_are_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_incidents_are_pruned_unless_they_are_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     """The newest closed incidents are kept, and all that are open or have unfinished notifications."""
     monkeypatch.setattr(pruning, "CLOSED_KEPT", 1)
     book = Book()

@@ -1,6 +1,6 @@
-"""Incidents at their edges: what a move writes, compared as a whole.
+"""Edge cases of incidents, which compare everything that a transition writes.
 
-Beside test_incidents.py; each case here is one that a changed line of the code would get wrong.
+These cases complement test_incidents.py. Each detects a mutant (see tests/mutation).
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ def test_a_shift_brings_its_own_evidence() -> None:
     )
 
 
-def test_the_end_has_the_id_that_every_peer_computes() -> None:
-    """A resolved notice is known by cluster, service, kind, incident and channel, as any other."""
+def test_the_recovery_has_the_id_that_every_peer_computes() -> None:
+    """Like any other id, it is derived from the cluster, service, kind, incident and channel."""
     book = Book()
     (item,) = book.opened()
     book.claim(item)

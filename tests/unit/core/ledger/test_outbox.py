@@ -39,7 +39,7 @@ def test_a_claim_names_its_owner() -> None:
 
 
 def test_claims_that_are_refused() -> None:
-    """A claim needs a known, unfinished item, its current attempt, and to be the wanted sender."""
+    """A claim needs a known, unfinished item, its current attempt, and the assigned sender."""
     book, (item,) = firing()
     assert book.do("a", c.Claim(id="?", attempt=0, hold_ms=1, claim_id="x")).reason == "no such notification"
     assert book.claim(item, attempt=1).reason == "attempt 1 is not the current 0"
@@ -158,7 +158,7 @@ def test_cancelled_stays_cancelled() -> None:
 
 
 def test_an_assignment_leaves_the_live_claim() -> None:
-    """Another wanted sender may take over; the owner may still settle what it has sent."""
+    """Another assigned sender may take over; the owner may still settle what it has sent."""
     book, (item,) = firing()
     book.claim(item)
     book.assign(item, "b")
@@ -170,7 +170,7 @@ def test_an_assignment_leaves_the_live_claim() -> None:
 
 
 def test_only_notified_channels_get_the_recovery() -> None:
-    """Each channel by itself: the end goes where the beginning went, or may have gone."""
+    """The recovery goes to each channel that received the alert, or may have."""
     book, (chat, mail, _sms) = firing("chat", "mail", "sms")
     book.claim(chat)
     book.settle(chat, Outcome.ACCEPTED)
@@ -209,7 +209,7 @@ def test_recoveries_are_in_the_order_of_their_alerts() -> None:
 
 
 def test_an_overfull_outbox_sheds_announcements_and_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Beyond the limit announcements are shed and counted, further ones refused; the end is never shed."""
+    """Beyond the limit announcements are shed and counted, further ones refused; recoveries never are."""
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 2)
     book, (chat, mail) = firing("chat", "mail")
     for item in (chat, mail):
@@ -224,7 +224,7 @@ def test_an_overfull_outbox_sheds_announcements_and_counts(monkeypatch: pytest.M
 
 
 def test_finished_notifications_are_pruned_oldest_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of finished notifications the newest are kept, and all that belong to something still open."""
+    """The newest finished notifications are kept, as are all that belong to an open incident."""
     monkeypatch.setattr(pruning, "FINISHED_KEPT", 2)
     book = Book()
     for name in ("one", "two", "three", "four"):
@@ -259,7 +259,6 @@ def test_a_known_id_is_enqueued_once() -> None:
 
 
 def test_an_alert_is_kept_until_its_recovery_is_delivered(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pruning never takes an announcement away from a resolved notice that still waits."""
     monkeypatch.setattr(pruning, "FINISHED_KEPT", 0)
     book, (item,) = firing()
     book.claim(item)

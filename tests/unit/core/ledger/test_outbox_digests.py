@@ -93,7 +93,7 @@ def test_what_is_withdrawn_is_taken_out() -> None:
     assert not book.do("a", c.Drop(epoch=1, id=items[1].id, reason="silenced")).ok
 
 
-def test_an_end_that_nobody_waits_for_is_taken_out() -> None:
+def test_a_recovery_without_a_sent_alert_is_taken_out() -> None:
     """The digest with its alert was never sent after all."""
     book, items = waiting("web", "api")
     gather(book, items)
@@ -120,7 +120,7 @@ def test_a_superseded_digest_does_not_count_as_delivered() -> None:
     assert outbox.notified_channels(book.state, book.items(1)) == ("chat",)
 
 
-def test_that_services_flap_is_notified_by_a_digest_too() -> None:
+def test_a_digest_also_carries_flapping_notices() -> None:
     """The flapping notice is sent once although flapping mutes the incident; a silence mutes that too."""
     book, items = waiting("web", "api")
     rows = {item.id: replace(item, kind=NoticeKind.FLAPPING) for item in items}
@@ -138,7 +138,7 @@ def test_that_services_flap_is_notified_by_a_digest_too() -> None:
 
 @pytest.mark.parametrize("is_doubtful", [False, True])
 def test_a_digest_with_something_muted_waits(*, is_doubtful: bool) -> None:
-    """Until that is withdrawn; a digest that may have been delivered is retried unchanged."""
+    """It waits until that member is withdrawn. A digest that may have been delivered is retried unchanged."""
     book, items = waiting("web", "api")
     gather(book, items)
     digest = digest_of(book)

@@ -1,6 +1,6 @@
-"""The outbox at its edges: full in the middle of an incident, texts at their limit, answers as a whole.
+"""Edge cases of the outbox: filling up during an incident, texts at their limit, and complete answers.
 
-Beside test_outbox.py; each case here is one that a changed line of the code would get wrong.
+These cases complement test_outbox.py. Each detects a mutant (see tests/mutation).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def firing(*channels: str) -> tuple[Book, list[Notification]]:
 
 
 def refused(reason: str) -> Answer:
-    """An answer that says no."""
+    """The answer to a refused command."""
     return Answer(ok=False, reason=reason)
 
 
@@ -52,14 +52,14 @@ def test_the_room_is_counted_within_one_opening(monkeypatch: pytest.MonkeyPatch)
     assert book.state.shed == 2
 
 
-def test_orders_follow_one_another() -> None:
+def test_order_numbers_are_consecutive() -> None:
     book, items = firing("chat", "mail")
     items += book.opened("api")
     assert [item.order for item in items] == [1, 2, 3]
     assert book.state.last_order == 3
 
 
-def test_what_stands_behind_a_known_or_a_shed_draft_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_drafts_after_a_known_or_shed_one_are_still_handled(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every draft is handled: one after a known id, and a recovery after one that is shed."""
     book, _ = firing()
     known = book.draft("chat", "web", "1")
@@ -91,7 +91,7 @@ def test_a_later_recovery_is_cancelled_where_no_alert_was_sent() -> None:
 # ---- what an attempt leaves behind
 
 
-def test_an_accepted_attempt_is_written_down() -> None:
+def test_an_accepted_attempt_is_recorded() -> None:
     """An accepted notification is delivered, with its receipt and its attempt; texts are cut at 200."""
     book, (item,) = firing()
     book.claim(item)

@@ -1,4 +1,4 @@
-"""Ids and keys: the same on every peer, and nobody else's."""
+"""Ids and keys are the same on every peer, and unique to the cluster."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ NEW = replace(OLD, gate=3)
 
 
 def test_an_older_release_computes_the_same() -> None:
-    """Until every peer runs a release with marks, an id is only the hash of transition and channel."""
+    """Wait until every peer runs a release with marks, an id is only the hash of transition and channel."""
     assert notification_id(OLD, "web", NoticeKind.FIRING, "1", "chat") == "796bc5c3eb371623"
 
 
@@ -29,7 +29,7 @@ def test_ids_differ_in_every_part() -> None:
     assert len(ids) == 2 * 2 * len(NoticeKind) * 2 * 2
 
 
-def test_what_was_lost_and_founded_anew_has_other_names() -> None:
+def test_a_cluster_founded_again_has_different_ids() -> None:
     """A mail service drops the Message-IDs that it knows; PagerDuty adds to the incident of a key."""
     again = replace(NEW, founded_wall=NEW.founded_wall + 1)
     ids = {notification_id(one, "web", NoticeKind.FIRING, "1", "chat") for one in (OLD, NEW, again)}
@@ -37,7 +37,7 @@ def test_what_was_lost_and_founded_anew_has_other_names() -> None:
     assert (len(ids), len(keys)) == (3, 3)
 
 
-def test_what_was_announced_by_an_older_release_ends_under_its_name() -> None:
+def test_an_alert_of_an_older_release_is_resolved_under_its_old_key() -> None:
     book = Book()
     (item,) = book.opened()
     book.claim(item)

@@ -1,4 +1,4 @@
-"""What the outbox keeps, counts and sheds: nothing that is still asked for, and no more than it must."""
+"""What the outbox keeps, counts and sheds. It must not drop anything that is still needed."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def digest_of(book: Book, items: list[Notification]) -> Notification:
     return book.state.notifications[draft.id]
 
 
-def test_refusals_use_up_nothing_of_the_hour() -> None:
+def test_rejected_messages_do_not_count_towards_the_hourly_limit() -> None:
     """Possible deliveries are counted separately from requests to the channel."""
     book = Book()
     (item,) = book.opened()
@@ -52,7 +52,7 @@ def test_refusals_use_up_nothing_of_the_hour() -> None:
     assert (row.hour_sent, len(row.recent)) == (2, 3)
 
 
-def test_what_nobody_was_called_for_is_no_call() -> None:
+def test_an_attempt_without_a_request_is_not_counted() -> None:
     """A channel that is not configured was not sent to."""
     book = Book()
     (item,) = book.opened()
@@ -72,7 +72,7 @@ def test_a_full_outbox_takes_a_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     assert book.opened("later") != []
 
 
-def test_tests_keep_no_alert_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_test_messages_do_not_displace_alerts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 2)
     book = Book()
     many = TryChannels(
@@ -111,7 +111,7 @@ def test_an_incident_is_pruned_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     assert book.items(1) == []
 
 
-def test_that_the_hour_is_used_up_is_said_once_whatever_is_pruned(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_hourly_limit_is_announced_once_despite_pruning(monkeypatch: pytest.MonkeyPatch) -> None:
     """The hourly limit notice is kept for its hour."""
     monkeypatch.setattr(pruning, "FINISHED_KEPT", 0)
     book = Book()
@@ -138,8 +138,8 @@ def test_that_the_hour_is_used_up_is_said_once_whatever_is_pruned(monkeypatch: p
         book.state = replace(book.state, gate=MARKED_IDS_SINCE)  # the last peer was upgraded: ids change
 
 
-def test_an_incident_that_worsens_for_ever_has_few_rows() -> None:
-    """Kept are the first of each severity and the latest of each channel."""
+def test_an_incident_that_worsens_forever_has_few_rows() -> None:
+    """The first of each severity and the latest of each channel are kept."""
     book = Book()
     (first,) = book.opened()
     notified(book, [first])

@@ -199,7 +199,7 @@ def closing_key(book: Book) -> str:
 
 
 def test_a_page_keeps_its_key_through_a_reminder_that_names_none() -> None:
-    """Such is the copy for a fallback. A worsening names none either."""
+    """The copy for a fallback names no key. A worsening names none either."""
     book, first = reopened()
     key = deliver(book, first)
     deliver(book, remind(book, "s1"))

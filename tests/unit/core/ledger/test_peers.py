@@ -1,4 +1,4 @@
-"""Members: changed one at a time, only when all that stay keep up; and what a file with other peers means."""
+"""Membership changes: one peer at a time, and only when all remaining members are up to date."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def confirmed(peers: tuple[str, ...] = ("a", "b", "c")) -> Book:
 
 
 def resize(book: Book, *members: str) -> c.Resize:
-    """The change to these members, on the membership of now."""
+    """The command that changes the current membership to these members."""
     return c.Resize(members=members, members_gen=book.state.members_gen)
 
 
@@ -30,8 +30,8 @@ def test_founding_is_the_first_membership() -> None:
     assert book.state.row("a").members_gen == 0
 
 
-def test_one_peer_more() -> None:
-    """A further member is in at once, may join, and the generation grows."""
+def test_a_peer_is_added() -> None:
+    """The new member may join immediately, and the generation increases."""
     book = confirmed()
     assert not book.do("d", c.Join(boot_id="d-1", version="1", command_version=1, at_wall=WALL)).ok
     book.must("b", resize(book, "d", "c", "b", "a"))
@@ -39,8 +39,8 @@ def test_one_peer_more() -> None:
     book.join("d")
 
 
-def test_one_peer_less() -> None:
-    """Of a removed member no row is left, what it votes is void, and what it still proposes is refused."""
+def test_a_peer_is_removed() -> None:
+    """Its row is deleted, its votes are void, and its proposals are refused."""
     book = confirmed()
     book.report("c", {"web": down()}, members_gen=1)
     before = book.state.rev("web")
@@ -70,7 +70,7 @@ def test_a_peer_may_remove_itself() -> None:
     ],
 )
 def test_anything_but_one_at_a_time_is_refused(members: tuple[str, ...]) -> None:
-    """No change, two at once, an exchange, a name twice, nobody: old and new majorities must overlap."""
+    """The old and the new majority must overlap."""
     book = confirmed()
     assert "one at a time" in book.do("a", resize(book, *members)).reason
 
@@ -81,7 +81,7 @@ def test_the_last_member_stays() -> None:
 
 
 def test_a_member_that_lags_holds_the_next_change_up() -> None:
-    """Who has not said that it runs with the current members may still count with the ones before."""
+    """A peer that has not confirmed the current members may still count majorities by the old ones."""
     book = confirmed()
     book.must("a", resize(book, "a", "b", "c", "d"))
     book.join("d")
@@ -106,7 +106,7 @@ def test_the_member_that_lags_may_itself_be_removed() -> None:
 
 
 def test_a_change_that_arrives_late_is_refused() -> None:
-    """Compare-and-set on the generation: also the very same change a second time."""
+    """The generation is compared, so even the same change is refused the second time."""
     book = confirmed()
     change = resize(book, "a", "b", "c", "d")
     book.must("a", change)
@@ -120,7 +120,7 @@ def test_without_a_live_session_nothing_is_changed() -> None:
     assert not book.do("a", resize(book, "a", "b"), session=1).ok
 
 
-def test_a_name_that_comes_back_meets_nothing_of_its_earlier_session() -> None:
+def test_a_peer_that_is_added_again_inherits_nothing_from_its_earlier_session() -> None:
     """Removed and added again, it gets a session number that no earlier entry can carry."""
     book = confirmed()
     book.must("a", resize(book, "a", "b"))
@@ -132,7 +132,7 @@ def test_a_name_that_comes_back_meets_nothing_of_its_earlier_session() -> None:
     assert book.state.row("c").session == 2
 
 
-def test_who_is_no_member_cannot_be_declared_gone() -> None:
+def test_a_non_member_cannot_be_declared_gone() -> None:
     """Otherwise a row would come back that nobody removes."""
     book = confirmed()
     book.must("a", resize(book, "a", "b"))
@@ -164,7 +164,7 @@ def test_a_ledger_of_another_cluster_is_named() -> None:
 
 
 def test_a_file_with_other_peers_is_recognized() -> None:
-    """A mismatch is said with both sets; who is no member is an outsider, a member never is."""
+    """A mismatch is reported with both sets of peers. Only a non-member is an outsider."""
     cluster = settings().cluster
     ahead = State(cluster="test", members=("a", "b"))
     assert mismatch(State(), cluster) == outsider(State(), cluster, "a") == ""

@@ -1,4 +1,4 @@
-"""What is stored of an alert: no password, the same subject for good, and the latest annotations."""
+"""What is stored of an alert: no password, the same subject every time, and the latest annotations."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_the_title_of_an_ipv6_instance() -> None:
 
 
 def test_other_forms_of_secrets() -> None:
-    """A password that nobody escaped, and a key that is too long to be a word."""
+    """These include an unescaped password, and a key that is too long to be a word."""
     assert masked("pg://u:p#s?s@db/x") == "pg://u:***@db/x"
     assert masked("http://a/?key=0123456789abcdef&code=EUR") == "http://a/?key=***&code=EUR"
 

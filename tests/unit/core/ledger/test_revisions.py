@@ -113,7 +113,7 @@ def test_refusals_do_not_displace_applied_revisions(book: Book) -> None:
 
 
 @pytest.mark.parametrize("version", [REVISION_DETAILS_SINCE - 1, REVISION_DETAILS_SINCE])
-def test_a_new_channel_is_told_once_after_the_switch(version: int) -> None:
+def test_a_new_channel_is_notified_once_after_the_switch(version: int) -> None:
     """Before its command version, the state has no trace of that."""
     book, is_known = Book(), version == REVISION_DETAILS_SINCE
     for peer in PEERS:

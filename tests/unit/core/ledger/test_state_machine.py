@@ -146,7 +146,7 @@ def test_gone_voids_the_votes_and_the_session() -> None:
     assert book.state.row("b").session == 3
 
 
-def test_leaving_excuses_and_takes_the_votes() -> None:
+def test_leaving_excuses_a_peer_and_removes_its_votes() -> None:
     """Leaving notes until when it is excused, raises the revisions once, and ends with the next join."""
     book = Book()
     rev = book.state.rev("web")
@@ -160,8 +160,8 @@ def test_leaving_excuses_and_takes_the_votes() -> None:
     assert book.state.row("b").leaving_until_wall == 0.0
 
 
-def test_who_stays_after_all_counts_again() -> None:
-    """Leaving for no time at all takes the goodbye back: the votes are those of before, and counted again."""
+def test_a_cancelled_departure_restores_the_votes() -> None:
+    """Leaving for zero seconds cancels the departure."""
     book = Book()
     book.report("b", {"web": down()})
     book.must("b", c.Leaving(for_s=60, at_wall=WALL))
@@ -173,7 +173,7 @@ def test_who_stays_after_all_counts_again() -> None:
 
 
 def test_every_entry_is_counted() -> None:
-    """The count goes on whatever an entry does: it says where in the log a state stands."""
+    """The count rises whatever an entry does, so it identifies a state's position in the log."""
     book = Book()
     before = book.state.entries
     assert not book.do("stranger", c.Release(epoch=1)).ok
@@ -205,7 +205,7 @@ def gated(*versions: int) -> Book:
 
 
 def test_the_gate_moves_when_every_member_knows_the_version() -> None:
-    """Up to the version that all know, forward only, and by the alerter of the epoch only."""
+    """It only moves forward, up to the version that all know, and only the current alerter moves it."""
     book = gated(3, 2, 2)
     assert not book.do("a", c.Gate(epoch=2, version=3)).ok
     assert not book.do("a", c.Gate(epoch=1, version=2)).ok
@@ -290,8 +290,7 @@ def test_a_lease_claim_starts_an_epoch() -> None:
     assert (lease.length_ms, lease.entry_id, lease.released) == (4000, "later", False)
 
 
-def test_a_renewal_bears_its_own_length_and_id() -> None:
-    """A renewal counts up, and brings its own length and id."""
+def test_a_renewal_has_its_own_length_and_id() -> None:
     book = Book()
     book.must("a", c.Renew(epoch=1, length_ms=6000, id="second"))
     lease = book.state.lease
@@ -317,7 +316,9 @@ TRANSITION_REFUSALS = [
 
 @pytest.mark.parametrize(("change", "reason"), TRANSITION_REFUSALS)
 @pytest.mark.parametrize("kind", ["open", "close", "shift"])
-def test_a_transition_is_compared_with_the_world(kind: str, change: dict[str, int], reason: str) -> None:
+def test_a_transition_is_compared_with_the_current_state(
+    kind: str, change: dict[str, int], reason: str
+) -> None:
     """Open, shift and close name epoch, generation, revision and incident; any other value refuses them."""
     book = Book()
     book.fails()
@@ -332,7 +333,7 @@ def test_a_transition_is_compared_with_the_world(kind: str, change: dict[str, in
     assert book.do("a", make[kind]()).ok
 
 
-def test_only_the_closed_opens_and_only_the_open_moves() -> None:
+def test_a_transition_needs_the_right_incident_state() -> None:
     """Open needs a closed incident, shift and close an open one, shift another level."""
     book = Book()
     assert book.do("a", book.closing()).reason == "the incident has changed"
@@ -398,7 +399,7 @@ def test_a_run_begins_and_ends() -> None:
     [(6, 3_600, 0, 0), (6, 0, -3_600, 0), (6, 30, 0, 30), (5, 3_600, 0, 3_600)],
 )
 def test_only_a_ping_from_the_future_is_replaced(gate: int, first_s: int, second_s: int, kept_s: int) -> None:
-    """Not a right one by one from the past: the peers' reports say which clock was wrong."""
+    """A correct ping is not replaced by an older one. The peers' reports show which clock was wrong."""
     book = Book()
     book.state = replace(book.state, gate=gate)
     for offset_s in (first_s, second_s):
@@ -441,7 +442,7 @@ def test_messages_are_truncated_before_they_are_kept() -> None:
 
 
 def test_pings_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Heartbeats that nobody knows cannot fill the ledger; known ones still ping. The next gate has room."""
+    """Unknown heartbeats cannot fill the ledger or block known ones. The next command version has room."""
     monkeypatch.setattr(peers, "HEARTBEATS_MAX_AT_FIRST", 1)
     monkeypatch.setattr(peers, "HEARTBEATS_MAX", 2)
     book = Book()

@@ -1,7 +1,7 @@
 """The counterexamples to the protocol that concern the ledger, each as a sequence of commands.
 
-Every test is a trace that went wrong in a first draft of the protocol, and the rule that now stops it.
-Holes 2 to 5 are about timers of the lease and of claims, 13 to 15 about silences: not the ledger's.
+Every test is a trace that went wrong in a first draft of the protocol, and the rule that now stops it. Holes
+2 to 5 are about timers of the lease and of claims, 13 to 15 about silences, which are outside the ledger.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ def test_hole_2_validity_is_bound_to_an_entry() -> None:
     assert book.item(item).claim_id == "first try"
 
 
-def test_hole_3_the_length_rides_in_the_entry() -> None:
-    """Whoever waits for a lease or a claim finds its length beside it, not in the own config."""
+def test_hole_3_the_entry_contains_the_length() -> None:
+    """A peer that waits for a lease or a claim reads its length from the ledger, not from its own file."""
     book, (item,) = firing()
     book.must("a", c.Renew(epoch=1, length_ms=6000, id="longer"))
     book.claim(item, hold_ms=20_000)
@@ -74,8 +74,8 @@ def test_hole_6_open_twice() -> None:
     assert book.state.last_incident == 1
 
 
-def test_hole_7_the_lane_is_the_services() -> None:
-    """Firing of the next incident waits for the resolved of the one before, on the same channel only."""
+def test_hole_7_the_lane_belongs_to_the_service() -> None:
+    """The next incident's alert waits for the previous recovery, but only on the same channel."""
     book, items = firing("chat", "mail")
     for item in items:
         book.claim(item)
@@ -95,7 +95,7 @@ def test_hole_7_the_lane_is_the_services() -> None:
 
 
 def test_hole_8_accepted_of_an_old_claim_keeps_the_lane() -> None:
-    """A late accepted under a live foreign claim is proof, and the lane stays shut until that claim ends."""
+    """A late `accepted` is proof, but another peer's live claim blocks the lane until it ends."""
     book, (item,) = firing()
     book.claim(item)
     book.lease("b")
@@ -152,7 +152,7 @@ def test_hole_10_a_possible_delivery_is_not_forgotten() -> None:
     assert stages(book.items(1)) == [("firing", "chat", "superseded"), ("resolved", "chat", "pending")]
 
 
-def test_hole_11_never_left_is_cancelled() -> None:
+def test_hole_11_an_unsent_alert_is_cancelled() -> None:
     """Closing before the alert was claimed cancels it, and no recovery is sent."""
     book, _ = firing("chat", "mail")
     assert stages(book.closed()) == [("firing", "chat", "cancelled"), ("firing", "mail", "cancelled")]
@@ -171,7 +171,7 @@ def test_hole_11_closing_checks_the_outbox_itself() -> None:
 
 @pytest.mark.parametrize("outcome", [Outcome.NOT_SENT, Outcome.REJECTED])
 def test_hole_11_is_checked_again_on_every_settle(outcome: Outcome) -> None:
-    """A claimed announcement that turns out never to have left takes its resolved notice with it."""
+    """If a claimed alert turns out not to have been sent, its recovery is cancelled too."""
     book, (item,) = firing()
     book.claim(item)
     book.closed()

@@ -1,6 +1,6 @@
-"""The ledger at its edges: what a command writes, compared as a whole, and refusals nobody meets by chance.
+"""Edge cases of the ledger: everything that a command writes, and refusals that random tests miss.
 
-Beside test_state_machine.py; each case here is one that a changed line of the code would get wrong.
+These cases complement test_state_machine.py. Each detects a mutant (see tests/mutation).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from watchtower.core.model import Checkpoint, ConfigInForce, Heartbeat, Level, O
 
 
 def reported() -> Book:
-    """A cluster in which b has said everything that a peer can say."""
+    """A cluster in which b has sent a report with every field set."""
     book = Book()
     mark = Checkpoint(entries=512, hash="f00d")
     book.report(
@@ -26,7 +26,7 @@ def reported() -> Book:
 
 
 def test_a_join_begins_a_row() -> None:
-    """Of the earlier session a join keeps the members it had confirmed, and writes down who came and when."""
+    """A join keeps the membership that the earlier session confirmed, and records who joined and when."""
     book = reported()
     book.must("b", c.Join(boot_id="new", version="2", command_version=7, at_wall=WALL + 9))
     row = PeerRow(
@@ -35,7 +35,7 @@ def test_a_join_begins_a_row() -> None:
     assert book.state.row("b") == row
 
 
-def test_gone_keeps_who_it_was_and_nothing_it_said() -> None:
+def test_gone_keeps_the_peer_but_drops_its_votes() -> None:
     """A peer declared gone has another session and no vote left; what it confirmed and its times stay."""
     book = reported()
     book.must("a", c.Gone(epoch=1, peer="b", peer_session=1))
@@ -56,7 +56,7 @@ def test_a_change_of_everything_raises_the_revisions_by_one() -> None:
     assert book.state.config == ConfigInForce(gen=2, hash="h2", at_wall=WALL + 5)
 
 
-def test_the_watch_bears_a_gap_of_exactly_the_limit() -> None:
+def test_the_watch_tolerates_a_gap_of_exactly_the_limit() -> None:
     """Thirty seconds between two reports of the alerter are one watch still."""
     book = Book()
     book.report("a", at_wall=WALL)
@@ -67,14 +67,14 @@ def test_the_watch_bears_a_gap_of_exactly_the_limit() -> None:
 
 
 def test_the_first_ping_has_none_before_it() -> None:
-    """The ping before the first one is none, which is written as 0."""
+    """The time of the previous ping is stored as 0."""
     book = Book()
     book.must("a", c.Ping(service="backup", at_wall=WALL))
     assert book.state.heartbeats == {"backup": Heartbeat(at_wall=WALL, previous_wall=0.0)}
 
 
 @pytest.mark.parametrize("late_s", [0, 1])
-def test_a_ping_that_is_no_news_is_answered_well(late_s: int) -> None:
+def test_a_ping_that_changes_nothing_is_accepted(late_s: int) -> None:
     book = Book()
     book.must("a", c.Ping(service="backup", at_wall=WALL))
     answer = book.do("b", c.Ping(service="backup", at_wall=WALL - late_s))
@@ -82,7 +82,7 @@ def test_a_ping_that_is_no_news_is_answered_well(late_s: int) -> None:
 
 
 def test_a_new_epoch_counts_its_own_renewals() -> None:
-    """Whoever takes a lease that was renewed begins at none: its first renewal is the first."""
+    """The count restarts at zero when another peer takes the lease."""
     book = Book()
     book.must("a", c.Renew(epoch=1, length_ms=3000, id="second"))
     book.lease("b")

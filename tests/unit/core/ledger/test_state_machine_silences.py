@@ -34,7 +34,7 @@ def silence(key: str = "s1", **fields: Any) -> Silence:
 
 
 def said(by: str = "ops", at_wall: float = WALL, note: str = "") -> c.Acknowledge:
-    """Somebody takes incident 1."""
+    """The command that acknowledges incident 1."""
     ack = Acknowledgement(by=by, note=note, at_wall=at_wall)
     return c.Acknowledge(incident=1, ack=ack, by=by, at_wall=at_wall)
 
@@ -79,7 +79,7 @@ def test_whatever_was_decided_before_is_void(wish: str) -> None:
 
 
 def test_a_silence_is_prolonged_by_its_id_and_ended_once() -> None:
-    """The same again changes nothing, nor does an end after the end."""
+    """Repeating either command changes nothing."""
     book = Book()
     book.must("a", c.SetSilence(silence=silence()))
     assert book.do("a", c.SetSilence(silence=silence())).reason == "this silence is set already"
@@ -91,7 +91,7 @@ def test_a_silence_is_prolonged_by_its_id_and_ended_once() -> None:
 
 
 def test_silences_have_limits() -> None:
-    """Of number, of matchers, of length; a known one may still be changed when there are too many."""
+    """Their number, matchers and length are limited. An existing one can still be changed at the limit."""
     book = Book()
     full = {f"s{number}": silence(f"s{number}") for number in range(SILENCES_MAX)}
     book.state = replace(book.state, silences=full)
@@ -125,7 +125,7 @@ def test_a_silence_does_not_become_maintenance() -> None:
 
 
 def test_the_same_acknowledgement_again_says_nothing_new() -> None:
-    """However often a link is pressed; another note or another user is a change."""
+    """A link may be clicked repeatedly. Another note or another user is a change."""
     book = Book()
     book.fails()
     book.must("a", book.opening())
@@ -168,7 +168,7 @@ def test_an_acknowledgement_is_taken_over_withdrawn_and_gone_when_it_worsens() -
 
 
 def test_a_drill_is_proven_by_its_link_and_on_its_channel_only() -> None:
-    """Whoever acknowledges elsewhere need not have received it; one on mail says nothing of chat."""
+    """An acknowledgement from elsewhere does not prove receipt, and a drill on mail does not prove chat."""
     book = Book()
     book.must("b", c.StartDrill(channel="chat", by="sue", at_wall=WALL))
     book.fails()

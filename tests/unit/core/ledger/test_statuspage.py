@@ -119,7 +119,7 @@ def test_a_test_message_to_customers_names_nothing() -> None:
 
 
 def test_customers_get_the_mail_as_it_was_written() -> None:
-    """What a service says is broken against links and mentions. Markup stays text here too."""
+    """Links and mentions are defused only in text from services. Markup stays text here too."""
     book, text = _book(), "www.shop.example is slow: follow @shop, or use sftp://files"
     written = replace(post("1", at_wall=WALL), title="Ask @shop", text=f"{text} <b>")
     book.must("b", c.AddPost(post=written, channels=("list",)))

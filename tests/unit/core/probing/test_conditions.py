@@ -1,4 +1,4 @@
-"""Judging conditions against facts: what holds, and what is said when it does not.
+"""Evaluating conditions against facts, and the messages for those that fail.
 
 Conditions are written in the grammar of config/conditions.py, as people write them.
 """
@@ -13,7 +13,7 @@ from watchtower.core.probing.conditions import SHOWN_MAX, Clause, Condition
 
 
 def judge(condition: Condition, facts: dict[str, object]) -> str | None:
-    """What is said of a condition that does not hold."""
+    """The message for a condition that does not hold."""
     unmet = conditions.judge(condition, facts)
     return unmet.text if unmet else None
 
@@ -198,7 +198,7 @@ def test_a_dns_failure_says_what_was_found(line: str, found: str) -> None:
 
 
 def test_no_answers_are_not_a_subset() -> None:
-    """An empty answer is no match for `in`, `contains` and `exists`; why it is empty is said."""
+    """An empty answer is no match for `in`, `contains` and `exists`; the message says why it is empty."""
     for line in ("answers in 192.0.2.10", "answers contains 192.0.2.10", "answers exists"):
         text = judge(parse_condition(line, "dns"), {"answers": ()})
         assert str(text).startswith("answers no answers (expected "), text
@@ -222,8 +222,8 @@ def test_no_answers_are_not_a_subset() -> None:
         ("not time.tls < 1s", {"time.tls": None}, "time.tls is not known (expected not < 1 s)"),
     ],
 )
-def test_what_nobody_could_see_never_holds(line: str, facts: dict[str, object], found: str) -> None:
-    """A fact that could not be had fails the condition, even behind `not`."""
+def test_a_condition_on_an_unknown_fact_never_holds(line: str, facts: dict[str, object], found: str) -> None:
+    """This is so even with `not`."""
     assert judge(parse_condition(line, "http"), facts) == found
 
 
@@ -247,7 +247,7 @@ def test_what_nobody_could_see_never_holds(line: str, facts: dict[str, object], 
     ],
 )
 def test_what_was_cut_off_is_not_absent(line: str, is_certain: bool | None) -> None:
-    """What was found is certain; what was not may stand in the part that nobody read."""
+    """A match is certain, but a missing match may be in the part that was not read."""
     facts = {"status": 200, "body": "early", "body.cut": "64 KiB were read", "perf.load.unclear": "1,5,3"}
     facts |= {"json": "noon of 1.1.2026", "now": 1767226200.0}
     kind = "exec" if line.startswith("perf") else "http"
@@ -264,12 +264,12 @@ def test_what_was_cut_off_is_not_absent(line: str, is_certain: bool | None) -> N
         ("json == 1.10", "http", "1.10"),
         ("not json == 1.10", "http", "1.1"),
         ("value == 3", "postgres", "3.00"),
-        # What is true has many names; JSON has one.
+        # Databases spell booleans in several ways; JSON has one.
         ("value == false", "postgres", "f"),
         ("value == true", "mysql", "1"),
         ("not value != false", "postgres", "f"),
         ("not json == true", "http", 1),
-        # One of several is what would be equal to it.
+        # `in` compares each value as `==` would.
         ("json in true 1", "http", True),
         ('not json in "true"', "http", True),
         ("not json in 1.1 1.2", "http", "1.10"),
@@ -319,8 +319,8 @@ def test_what_was_cut_off_is_not_absent(line: str, is_certain: bool | None) -> N
         ("not body ~ ^OK$", "http", "not OK\r\n"),
     ],
 )
-def test_values_compare_as_what_they_are(line: str, kind: str, fact: object) -> None:
-    """Ten minutes past midnight of new year 2026."""
+def test_values_are_compared_by_their_type(line: str, kind: str, fact: object) -> None:
+    """The current time is 00:10 on 1 January 2026."""
     condition = parse_condition(line, kind)
     facts = {condition.clauses[0].field: fact, "now": 1767226200.0}
     assert judge(condition, facts) is None
@@ -333,7 +333,7 @@ def test_what_is_just_over_the_limit_says_by_how_much() -> None:
 
 
 @pytest.mark.parametrize("at", ["infinity", "1e400", float("inf"), float("nan"), 10**400])
-def test_what_lies_beyond_any_calendar_is_no_time(at: object) -> None:
+def test_a_date_outside_the_calendar_is_not_a_time(at: object) -> None:
     """PostgreSQL has such times."""
     found = judge(parse_condition("value newer 5m", "postgres"), {"value": at, "now": 1767226200.0})
     assert "which is not a time" in str(found)

@@ -1,4 +1,4 @@
-"""When a majority with a leader still counts as no majority, and cases that only resemble that."""
+"""When a majority with a leader counts as stalled, and similar cases that do not."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_no_alerter_is_named_once_it_has_stopped_renewing() -> None:
 
 
 def test_a_peer_without_a_leader_names_the_alerter_only_if_its_renewals_still_arrive() -> None:
-    """So it is with a disk that takes longer than an election timeout."""
+    """This happens with a disk that takes longer than an election timeout."""
     peer = Watcher()
     peer.live(5, can_write=False, reporting="", renews=False)
     assert peer.progress.alerter == ""
@@ -129,14 +129,14 @@ def test_a_peer_without_a_leader_names_the_alerter_only_if_its_renewals_still_ar
 
 
 def test_writes_that_elections_lose_are_no_stall() -> None:
-    """Many at one moment, or two that are far apart."""
+    """Elections lose many writes at one moment, or two that are far apart."""
     peer = Watcher()
     assert peer.live(1, late=["Open"] * 20) == ""
     assert peer.live(1, late=["Report"]) == peer.live(7) == peer.live(1, late=["Report"]) == ""
 
 
 def test_a_failover_between_distant_peers_is_no_stall() -> None:
-    """A leader that is gone is believed in for six seconds."""
+    """Peers take six seconds to notice that the leader is gone."""
     assert Watcher(WAN).live(10, late=["Report"], renews=False) == ""
 
 
@@ -179,7 +179,7 @@ def test_brief_returns_stop_counting_when_the_losses_add_up() -> None:
 
 
 def test_the_return_after_one_long_loss_and_many_short_ones_count_at_once() -> None:
-    """A partition that ends with two elections; a rolling restart."""
+    """The cases are a partition that ends with two elections, and a rolling restart."""
     peer = Watcher()
     peer.live(120, can_write=False, reporting="", renews=False)
     assert peer.live(2) == peer.live(1, can_write=False) == peer.live(20) == ""

@@ -61,7 +61,7 @@ class Peers(Alerter):
         self.others: dict[str, PeerState] = {}
 
     def keep(self, *names: str, to: str = "bc", lasts_s: float = 9_999, **labels: str) -> None:
-        """As `post`, with a 503 from these peers."""
+        """Like `post`, with a 503 from these peers."""
         for peer in to:
             sent = alerts(*names, at_s=self.now_s, lasts_s=lasts_s, **labels)
             assert self.losses[peer].posted.receive(sent, self.book.state, WALL + self.now_s)
@@ -109,8 +109,8 @@ def peers(tmp_path: Path) -> Peers:
 
 @pytest.mark.parametrize("severity", ["critical", "warning", "info"])
 @pytest.mark.parametrize("to", ["b", "c", "bc"])
-def test_an_alert_and_its_end_are_sent_once(peers: Peers, severity: str, to: str) -> None:
-    """It is posted once, before `after`. One peer gets the end, and the other's copy stays quiet."""
+def test_an_alert_and_its_recovery_are_sent_once(peers: Peers, severity: str, to: str) -> None:
+    """It is posted once, before `after`. One peer gets the recovery, and the other's copy stays quiet."""
     peers.keep("A", to=to, team="chat", severity=severity)
     peers.live(60).keep("A", to="c", team="chat", severity=severity, lasts_s=0)
     peers.live(100).live(200, WELL)
@@ -151,7 +151,7 @@ def test_such_a_summary_outlasts_a_restart(peers: Peers) -> None:
     assert peers.live(200).received() == ["70 -A"]
 
 
-def test_such_a_summary_keeps_to_waits_declined_ends_and_inhibitions(peers: Peers) -> None:
+def test_such_a_summary_respects_waits_disabled_recoveries_and_inhibitions(peers: Peers) -> None:
     """Alertmanager's JSON has a message for each group, and none waits for another."""
     peers.keep("PastTheWait", lasts_s=25)
     peers.keep("WithinTheWait", lasts_s=15)
@@ -198,7 +198,7 @@ def test_what_the_ledger_has_sent_is_ended_and_neither_repeated_nor_reopened(pee
 
 
 def test_an_old_copy_does_not_reopen_what_the_majority_has_ended(peers: Peers) -> None:
-    """Not even when the ledger has deleted the alert since."""
+    """This holds even if the ledger has deleted the alert since."""
     peers.keep("A", team="plain")
     peers.post("A", team="plain")
     peers.until(50).post("A", team="plain", lasts_s=0)
@@ -250,7 +250,7 @@ def test_a_group_keeps_its_key_and_its_times(peers: Peers) -> None:
     assert ({one["groupKey"] for one in later}, peers.read()) == ({first["groupKey"]}, [])
 
 
-def test_an_end_and_an_alert_of_one_interval_share_a_message(peers: Peers) -> None:
+def test_a_recovery_and_an_alert_of_one_interval_share_a_message(peers: Peers) -> None:
     """It has the whole group, so a second one would say nothing new."""
     peers.keep("A")
     peers.live(50).keep("A", lasts_s=0)
@@ -260,7 +260,7 @@ def test_an_end_and_an_alert_of_one_interval_share_a_message(peers: Peers) -> No
 
 
 def test_the_ledger_takes_a_group_over_before_its_next_interval(peers: Peers) -> None:
-    """Otherwise both would report an end in that time."""
+    """Otherwise both would report a recovery in that time."""
     peers.post("A")
     peers.live(40, WELL).live(50).keep("B")
     peers.live(130).live(160, WELL).got.clear()
@@ -276,7 +276,7 @@ def test_the_next_sender_goes_on_with_a_group(peers: Peers) -> None:
     assert peers.live(200).received() == ["30 A", "130 A B"]
 
 
-def test_an_alert_fires_again_after_a_declined_end(peers: Peers) -> None:
+def test_an_alert_fires_again_after_an_unsent_recovery(peers: Peers) -> None:
     peers.post("A", team="endless")
     peers.live(10, WELL)
     for at_s in (50, 100):
@@ -308,7 +308,7 @@ def test_a_switch_has_no_long_gap(peers: Peers, back_s: int, is_stored: bool) ->
 
 
 def test_a_switch_is_not_left_to_the_sender(peers: Peers) -> None:
-    """That may have no way to it."""
+    """The sender may be unable to reach it."""
     del peers.losses["c"]
     peers.others = {"a": PeerState(has_quorum=False, can_notify=True, kept={})}
     peers.keep("Watchdog", to="b")

@@ -60,9 +60,9 @@ def config(*services: Any, channels: dict[str, str] | None = None, **fields: Any
 
 
 class Peer:
-    """Peer a: a second at a time, with channels that take everything but those in `broken`.
+    """Peer a, stepped one second at a time. All channels accept messages except those in `broken`.
 
-    Of these the `lossy` ones may have taken it all the same.
+    A broken channel that is also `lossy` may have accepted the message despite the error.
     """
 
     def __init__(self, wanted: Settings, state: State | None = None) -> None:
@@ -116,7 +116,7 @@ class Peer:
 LOSS = ("chat", Content.NO_MAJORITY, CLUSTER_SUBJECT)
 
 
-def test_the_loss_an_outage_and_both_ends_are_notified_once() -> None:
+def test_the_loss_an_outage_and_both_recoveries_are_notified_once() -> None:
     peer = Peer(config())
     assert peer.live(10) == []
     assert peer.live(30) == [LOSS]
@@ -146,7 +146,7 @@ def test_a_stall_counts_from_its_start_and_the_notice_has_what_all_peers_know() 
 
 
 def follow(peer: Peer, seconds: int, status: ClusterStatus, *fails: str) -> Any:
-    """As `Peer.live`, while entries of the log keep arriving."""
+    """Like `Peer.live`, while entries of the log keep arriving."""
     sent = []
     for _ in range(seconds):
         peer.state = replace(peer.state, entries=peer.state.entries + 1)
@@ -155,7 +155,7 @@ def follow(peer: Peer, seconds: int, status: ClusterStatus, *fails: str) -> Any:
 
 
 def test_a_slow_peer_leaves_the_alerts_to_the_alerter_that_its_log_shows() -> None:
-    """Even if the others are too far to ask. It claims what is assigned to it, while its log goes on."""
+    """The others may be too slow to query. It claims what is assigned to it while its log advances."""
     peer = Peer(config())
     follow(peer, 20, WELL)
     assert follow(peer, 60, replace(STALLED, alerter="b"), "web") == [LOSS]
@@ -164,7 +164,7 @@ def test_a_slow_peer_leaves_the_alerts_to_the_alerter_that_its_log_shows() -> No
     assert peer.loss.notified is None
 
 
-def test_one_peer_cannot_claim_a_quorum_against_a_majority_that_follows_the_log() -> None:
+def test_one_peer_cannot_claim_a_majority_against_a_majority_that_follows_the_log() -> None:
     """It may be of a release that asks only for a leader and links."""
     peer = Peer(config())
     follow(peer, 20, WELL)
@@ -174,7 +174,7 @@ def test_one_peer_cannot_claim_a_quorum_against_a_majority_that_follows_the_log(
     assert follow(peer, 10, STALLED, "web") == [("chat", Content.DOWN, "web")]
 
 
-def test_a_slow_answer_shows_a_quorum_elsewhere_until_a_request_gets_none() -> None:
+def test_a_slow_answer_shows_a_majority_elsewhere_until_a_request_gets_none() -> None:
     """A peer behind a slow link does not repeat the alerts of the majority."""
     peer = Peer(config())
     peer.live(5)
@@ -235,7 +235,7 @@ def test_a_lost_link_is_named_rather_than_the_stall_that_it_causes() -> None:
 @pytest.mark.parametrize(
     ("broken_s", "taken"), [(3, ["chat"]), (30, ["mail", "chat"])], ids=["a moment", "for long"]
 )
-def test_the_end_goes_to_whoever_knows_of_the_outage(broken_s: int, taken: list[str]) -> None:
+def test_the_recovery_goes_to_every_channel_that_knows_of_the_outage(broken_s: int, taken: list[str]) -> None:
     """Another channel gets it too, once, when that one fails twice."""
     peer = Peer(config(channels={"chat": "mail", "mail": ""}))
     peer.live(70, ALONE, "web")
@@ -266,8 +266,8 @@ def test_hold_notifies_of_nothing_but_the_loss() -> None:
     assert peer.live(90, ALONE, "web") == [LOSS]
 
 
-def test_short_returns_of_the_majority_do_not_start_the_time_anew() -> None:
-    """Eight seconds without a majority and four with one, all day: it is notified once."""
+def test_short_returns_of_the_majority_do_not_restart_the_timer() -> None:
+    """The majority is repeatedly lost for eight seconds and back for four. One notice is sent."""
     peer = Peer(config())
     notified = [one for _ in range(100) for one in (*peer.live(8), *peer.live(4, WELL))]
     assert notified == [LOSS]
@@ -284,7 +284,7 @@ def test_a_short_loss_is_not_notified() -> None:
     assert [one for _ in range(50) for one in (*peer.live(3), *peer.live(12, WELL))] == []
 
 
-# ---- where
+# ---- choice of channel
 
 
 @pytest.mark.parametrize(
@@ -297,16 +297,16 @@ def test_a_short_loss_is_not_notified() -> None:
     ],
     ids=len,
 )
-def test_a_notice_finds_a_way(broken: tuple[str, ...], taken: str) -> None:
-    """The channel, its fallback, the fallback of that, and then whoever is left."""
+def test_a_notice_tries_every_channel(broken: tuple[str, ...], taken: str) -> None:
+    """The order is the channel, its fallback, the fallback's fallback, and then all others."""
     peer = Peer(config(channels={"chat": "mail", "other": "", "mail": "sms", "sms": ""}))
     peer.broken = set(broken)
     assert peer.live(20) == [(taken, Content.NO_MAJORITY, CLUSTER_SUBJECT)]
     assert peer.live(20, ALONE, "web") == [(taken, Content.DOWN, "web")]
 
 
-def test_what_no_channel_takes_is_tried_again_as_the_same_message() -> None:
-    """With growing pauses and the same delivery id; what is resolved before that is not sent."""
+def test_a_rejected_message_is_retried_unchanged() -> None:
+    """The pauses grow and the delivery id stays. An alert that is resolved meanwhile is not sent."""
     peer = Peer(config())
     peer.broken = {"chat"}
     assert peer.live(60) == []
@@ -317,7 +317,7 @@ def test_what_no_channel_takes_is_tried_again_as_the_same_message() -> None:
 
 
 def test_a_peer_knows_that_its_notice_is_undelivered() -> None:
-    """Until a channel accepts it, and not when another peer notifies; a new loss starts afresh."""
+    """That lasts until a channel accepts it or another peer is the sender. A new loss starts afresh."""
     peer = Peer(config())
     peer.broken = {"chat"}
     peer.live(5)
@@ -381,7 +381,7 @@ def test_many_outages_are_few_messages() -> None:
 
 
 def test_what_is_silenced_or_explained_is_not_notified() -> None:
-    """Maintenance holds, and of a cause and what needs it only the cause is notified."""
+    """Maintenance still applies, and dependents are muted by their cause."""
     window = Window(
         match=(Matcher(label="service", patterns=("batch",)),), start_wall=WALL, end_wall=WALL + 9_999
     )
@@ -475,7 +475,7 @@ def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> No
 
 
 def test_an_alert_that_a_recovery_may_have_overtaken_is_retracted() -> None:
-    """The service fails again while the recovery of an alert without a majority is on its way."""
+    """The service fails again while the recovery of an alert without a majority is in flight."""
     peer, book = announced(config())
     peer.live(30, ALONE, "web")
     while ("chat", Content.RESOLVED, CLUSTER_SUBJECT, "web") not in peer.live(1, WELL):
@@ -592,7 +592,7 @@ def returns(peer: Peer, book: Book) -> None:
 
 
 def test_a_page_that_an_alert_may_have_opened_again_is_closed_again() -> None:
-    """Under another id, or the receiver would drop it; and whatever another peer's older record says."""
+    """The id must be new, or the receiver would drop it. Another peer's older record changes nothing."""
     peer, book = crossing_on_a_pager()
     first, older = peer.sent[-1][1], peer.loss.alerts
     returns(peer, book)
@@ -645,7 +645,7 @@ def crossed_record(items: tuple[Notification, ...], subjects: tuple[str, ...] = 
 
 
 def ends_after_closing(peer: Peer, book: Book) -> set[str]:
-    """The services whose end the peer sends when the ledger has closed their incidents."""
+    """The services whose recovery the peer sends when the ledger has closed their incidents."""
     for name in ("web", "db"):
         book.must("a", book.closing(name, policy_rev=book.state.policy_rev))
     peer.state = book.state
@@ -707,7 +707,7 @@ def test_a_second_end_waits_for_a_slow_alert() -> None:
     assert peer.live(1, WELL, up=("web", "db")) == [("chat", Content.RESOLVED, "web", "db")]
 
 
-def test_a_second_end_also_covers_an_alert_that_is_still_being_sent() -> None:
+def test_a_second_recovery_also_covers_an_alert_that_is_still_being_sent() -> None:
     """The ledger learns of the deliveries one after the other."""
     peer, book, items = crossing_two_alerts()
     for item in items:
@@ -721,7 +721,7 @@ def test_a_second_end_also_covers_an_alert_that_is_still_being_sent() -> None:
     assert peer.live(60, WELL, up=("web", "db")) == [("chat", Content.RESOLVED, "web", "db")]
 
 
-def test_an_end_from_an_older_release_does_not_retract_a_later_alert() -> None:
+def test_a_recovery_from_an_older_release_does_not_retract_a_later_alert() -> None:
     """Its record does not say whether the alert was still to be sent."""
     peer, book = announced(config(), "web")
     old = {"id": "x", "by": "b", "channel": "chat", "taken_by": "chat", "subjects": [], "at_wall": WALL - 50}
@@ -1076,7 +1076,7 @@ def test_the_notice_names_no_majority_that_has_stopped_answering() -> None:
     assert [one.elsewhere for _, one in peer.sent] == [()]
 
 
-# ---- the way back
+# ---- the majority returns
 
 
 def test_the_ledger_takes_over_what_was_notified() -> None:
@@ -1120,7 +1120,7 @@ def test_an_incident_that_a_pager_keeps_is_closed_once_the_confirmed_one_is_open
 # ---- several peers
 
 
-def test_the_end_is_notified_though_the_peer_was_restarted() -> None:
+def test_the_recovery_is_sent_although_the_peer_was_restarted() -> None:
     """Its alerts are saved in its file."""
     world = Partitions(("a", "b", "c"))
     world.run(5)
@@ -1143,7 +1143,7 @@ def test_a_peer_that_cannot_notify_leaves_it_to_the_next() -> None:
     assert [(one.by, one.content) for one in world.told] == [("b", Content.NO_MAJORITY)]
 
 
-def test_a_peer_with_an_empty_disk_keeps_nobody_silent() -> None:
+def test_a_peer_with_an_empty_disk_does_not_stop_others_from_sending() -> None:
     """It waits to be refilled and answers that it cannot notify."""
     peer = Peer(replace(config(), me="b"))
     peer.loss = QuorumLossSender("b", peer._new_id)
@@ -1178,7 +1178,7 @@ def test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before() -> None:
 
 
 def test_the_ledger_takes_nothing_over_before_the_other_peers_are_asked() -> None:
-    """One of them may have ended the ledger's alert, so that the one from here is all that stands."""
+    """One of them may have ended the ledger's alert, so that only this peer's alert remains."""
     peer = Peer(config())
     peer.live(60, ALONE, "web")
     peer.state = announced(config(), "web")[1].state

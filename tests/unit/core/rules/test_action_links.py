@@ -1,4 +1,4 @@
-"""Links in messages: any peer checks them, a rotation spares them, and they fit one incident only."""
+"""Links in messages work on any peer, survive a secret rotation, and are valid for one incident only."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_a_code_fits_its_incident_and_no_other() -> None:
         assert not action_links.is_code(made, 17, "", wrong)
 
 
-def test_every_secret_of_the_ring_is_accepted_and_the_first_one_makes() -> None:
+def test_every_secret_is_accepted_and_the_first_one_signs() -> None:
     """Rotating the secret keeps links valid that were already sent. Removing the old secret revokes them."""
     before, during, after = _with(OLD), _with(NEW, OLD), _with(NEW)
     word = action_links.code(before, 17, "")

@@ -45,13 +45,13 @@ def read(folder: Path, text: str) -> Settings:
     ],
 )
 def test_dead_mans_switches_are_left_out(tmp_path: Path, text: str, expected: str) -> None:
-    """What may be one comes last, and a channel that gets other alerts too is none."""
+    """A possible switch comes last. A channel that also gets other alerts is not a switch."""
     assert read_by_people(read(tmp_path, text)) == tuple(expected.split())
 
 
 @pytest.mark.parametrize(("broken", "expected"), [("", "c"), ("c", "d"), ("c d", "b"), ("b c d", "c")])
 def test_a_broken_channel_is_notified_on_one_that_works(tmp_path: Path, broken: str, expected: str) -> None:
-    """Its fallbacks first, then the others. If all are broken, it waits on the first."""
+    """Its fallbacks are tried first, then the others. If all are broken, it waits on the first."""
     url = "json://192.0.2.9/"
     text = f"notify: {{a: {{url: {url}, fallback: c}}, b: {url}, c: {{url: {url}, fallback: d}}, d: {url}}}\n"
     assert listeners("a", read(tmp_path, text), broken.split()) == (expected,)

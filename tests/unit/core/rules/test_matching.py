@@ -1,4 +1,4 @@
-"""Matchers: what fits, what they are written like, and the advice when nothing could ever fit."""
+"""Matchers: what they match, their syntax, and the hint when one can never match."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CONFIG = settings(SHOP, service("bare"), *peer_services(), channels={"chat": ""}
 FACTS = facts("shop-api", Level.DOWN, Severity.CRITICAL, CONFIG)
 
 
-def test_the_facts_are_the_labels_and_what_everybody_has() -> None:
+def test_the_facts_are_the_labels_and_the_built_in_fields() -> None:
     assert FACTS == {
         "team": "payments",
         "zone": "eu [1]",
@@ -60,13 +60,13 @@ def test_the_facts_are_the_labels_and_what_everybody_has() -> None:
         ("owner!=me", True),
     ],
 )
-def test_what_fits(text: str, is_fit: bool) -> None:
-    """Globs are of the whole value and of its case; a label that is missing fits only what is negated."""
+def test_what_matches(text: str, is_fit: bool) -> None:
+    """Globs match the whole value and are case-sensitive. A missing label matches only a negation."""
     assert fits(read_text(text), FACTS) is is_fit
 
 
-def test_all_must_fit_and_the_first_that_does_not_is_named() -> None:
-    """Matchers are joined by AND; none at all fits everything."""
+def test_all_must_match_and_the_first_mismatch_is_named() -> None:
+    """Matchers are joined by AND; an empty list matches everything."""
     matchers = read_match({"team": ["payments"], "service": ["shop-*", "!shop-api"], "level": ["up"]})
     assert fits((), FACTS)
     assert misfit(matchers, FACTS) == Matcher(label="service", patterns=("shop-api",), is_not=True)
@@ -107,12 +107,12 @@ def test_an_error_comes_with_a_suggestion(text: str, words: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["service=cluster", "service=peer/b", "service=channel/chat", "team=x*"])
-def test_what_could_fit_one_day_is_taken(text: str) -> None:
-    """Subjects that are no services, and globs, which may fit what comes later."""
+def test_a_matcher_that_could_match_later_is_accepted(text: str) -> None:
+    """This covers subjects other than services, and globs."""
     assert read_text(text, known(CONFIG))
 
 
-def test_shown_is_what_can_be_read_again() -> None:
+def test_printed_matchers_can_be_parsed_again() -> None:
     matchers = (*read_text("team=a,b*"), *read_text("severity!=info"))
     assert shown(matchers) == "team=a,b* severity!=info"
     assert shown(()) == "everything"
@@ -148,7 +148,7 @@ def test_the_negated_is_the_opposite(values: list[str], value: str) -> None:
 
 
 def _like(value: str, glob: str) -> bool:
-    """A glob by the book: slow, short, and of another kind than the one it is held against."""
+    """A naive glob matcher that is independent of the implementation under test."""
     if not glob:
         return not value
     if glob[0] == "*":

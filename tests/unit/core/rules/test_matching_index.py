@@ -1,4 +1,4 @@
-"""Many rows of matchers at once: whatever fits one by one is found, and in what time."""
+"""The index of matchers finds the same rows as trying each one, and tries only a few."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FACTS = st.dictionaries(LABELS, st.text("ab", max_size=4))
 
 
 @given(rows=ROWS, facts=st.lists(FACTS, max_size=4))
-def test_what_fits_is_found_and_nothing_else(
+def test_the_index_finds_exactly_the_matching_rows(
     rows: list[tuple[Matcher, ...]], facts: list[dict[str, str]]
 ) -> None:
     index = Index(rows)
@@ -30,7 +30,7 @@ def test_what_fits_is_found_and_nothing_else(
         assert index.fitting(found) == [place for place, row in enumerate(rows) if fits(row, found)]
 
 
-def test_few_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_index_tries_few_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     rows = [
         (Matcher(label="service", patterns=(text.format(number),)),)
         for number in range(100, 266)

@@ -47,7 +47,7 @@ def _load(folder: Path, keys: str = WEEKLY, extra: str = "") -> Settings:
 def test_handovers_follow_the_local_clock(
     tmp_path: Path, every: str, start: str, handovers: list[str]
 ) -> None:
-    """Also at a time that the clock skips or repeats. The table is in UTC."""
+    """This also holds at a time that the clock skips or repeats. The table is in UTC."""
     settings = _load(tmp_path, f"people: [ann, bob], every: {every}, start: 2026-{start}")
     walls = [datetime.fromisoformat(f"2026-{one}Z").timestamp() for one in handovers]
     expected = [oncall.Turn(("ann", "bob")[turn % 2], wall) for turn, wall in enumerate(walls)]
@@ -58,7 +58,7 @@ def test_handovers_follow_the_local_clock(
 
 
 def test_the_newer_swap_applies(tmp_path: Path) -> None:
-    """Unless its channel was removed. A channel never becomes its own fallback."""
+    """It does not if its channel was removed. A channel never becomes its own fallback."""
     settings = _load(tmp_path, "people: ann, every: day 09:00")
     swaps = (SWAP, replace(SWAP, person="cy", ends_wall=150), replace(SWAP, person="gone"))
     found = [(one.person, one.until_wall) for one in oncall.shifts("web", settings, swaps, 50)]

@@ -48,7 +48,7 @@ def test_the_repeated_hour_of_new_york() -> None:
     ]
 
 
-def test_a_job_of_every_quarter_runs_through_both_nights() -> None:
+def test_a_quarter_hourly_job_runs_through_both_clock_changes() -> None:
     """No quarter is left out or comes twice: 92 in spring, 100 in autumn."""
     target = HeartbeatTarget(cron="*/15 * * * *", timezone="Europe/Berlin", grace_s=0)
     for day, quarters in (("2026-03-29", 92), ("2026-10-25", 100), ("2026-06-01", 96)):
@@ -104,19 +104,19 @@ def test_a_period_ignores_clocks() -> None:
     [("15 3 * * *", "UTC", 24), ("15 3 * * *", "Europe/Berlin", 25), ("0 8-18 * * MON-FRI", "UTC", 62)],
 )
 def test_the_longest_wait(cron: str, zone: str, hours: int) -> None:
-    """The night on which clocks go back, the weekend: what `check` promises must hold then, too."""
+    """The time that `check` prints must also hold over a weekend and when clocks go back."""
     assert longest_wait_s(HeartbeatTarget(cron=cron, timezone=zone, grace_s=0)) == hours * 3600
 
 
 @pytest.mark.parametrize(
     "cron", ["* * * *", "0 0 30 2 *", "60 * * * *", "* * * * * *", "", "@daily", "0 0 * * 8"]
 )
-def test_what_is_no_schedule(cron: str) -> None:
+def test_invalid_schedules(cron: str) -> None:
     with pytest.raises(ScheduleError):
         check(cron, "UTC")
 
 
-def test_a_zone_that_is_not_there() -> None:
+def test_an_unknown_time_zone() -> None:
     """Reporting it is up to the caller."""
     with pytest.raises(KeyError):
         check("0 0 * * *", "Europe/Atlantis")

@@ -1,4 +1,4 @@
-"""Active times in three time zones, over every change of clock: what the clock on the wall shows counts."""
+"""Active hours follow local time, in three time zones and across every daylight saving change."""
 
 from __future__ import annotations
 
@@ -70,8 +70,8 @@ def test_hours_of_the_week(text: str, at: str, expected: bool, zone: str) -> Non
         ("Australia/Lord_Howe", "2026-10-04 01:59", "02:00-02:30", "2026-10-04 02:30"),
     ],
 )
-def test_what_spring_leaves_out_is_no_time_at_all(zone: str, before: str, gone: str, after: str) -> None:
-    """A minute before the change and a minute later: time range is empty, and a longer range goes on."""
+def test_the_hour_skipped_in_spring_is_never_active(zone: str, before: str, gone: str, after: str) -> None:
+    """A range within the gap is empty, and a longer range continues after it."""
     assert wall(after, zone) - wall(before, zone) == 60
     skipped = read_hours(f"{gone} {zone}")
     longer = read_hours(f"01:00-05:00 {zone}")
@@ -88,7 +88,7 @@ def test_what_spring_leaves_out_is_no_time_at_all(zone: str, before: str, gone: 
         ("Australia/Lord_Howe", "2026-04-05 01:45", "01:30-02:00", 30),
     ],
 )
-def test_what_autumn_repeats_counts_both_times(zone: str, at: str, hours: str, minutes: int) -> None:
+def test_the_hour_repeated_in_autumn_counts_both_times(zone: str, at: str, hours: str, minutes: int) -> None:
     """The clock shows it twice, and both times the route is active; the range is as much longer."""
     given_hours = read_hours(f"{hours} {zone}")
     first, second = wall(at, zone), wall(at, zone, fold=1)
@@ -122,7 +122,7 @@ HOURS = st.builds(
 
 
 @given(one=HOURS, at_wall=MOMENTS)
-def test_a_range_and_its_opposite_share_out_all_time(one: Hours, at_wall: int) -> None:
+def test_a_range_and_its_opposite_partition_all_time(one: Hours, at_wall: int) -> None:
     """From a to b and from b to a: always exactly one of them holds, changes of clock included."""
     opposite = Hours(
         days=EVERY_DAY, from_minute=one.until_minute, until_minute=one.from_minute, timezone=one.timezone
@@ -135,8 +135,7 @@ def test_a_range_and_its_opposite_share_out_all_time(one: Hours, at_wall: int) -
     one=HOURS,
     at_wall=MOMENTS,
 )
-def test_days_share_out_the_week(days: tuple[int, ...], one: Hours, at_wall: int) -> None:
-    """On some days and on all others: together that is every day, and never both."""
+def test_complementary_days_partition_the_week(days: tuple[int, ...], one: Hours, at_wall: int) -> None:
     others = tuple(day for day in EVERY_DAY if day not in days)
     halves = [
         Hours(days=half, from_minute=one.from_minute, until_minute=one.until_minute, timezone=one.timezone)
@@ -158,7 +157,7 @@ def test_days_share_out_the_week(days: tuple[int, ...], one: Hours, at_wall: int
         ),
     ),
 )
-def test_shown_is_what_can_be_read_again(days: tuple[int, ...], one: Hours) -> None:
+def test_printed_hours_can_be_parsed_again(days: tuple[int, ...], one: Hours) -> None:
     written = Hours(
         days=days, from_minute=one.from_minute, until_minute=one.until_minute, timezone=one.timezone
     )
@@ -186,7 +185,7 @@ def test_the_next_change_is_the_first_minute_of_it() -> None:
         ("Europe/Berlin sun 1:00-2:00", "sun 01:00-02:00"),
     ],
 )
-def test_what_is_written_otherwise_is_read_too(text: str, expected: str) -> None:
+def test_alternative_spellings_are_accepted(text: str, expected: str) -> None:
     read = read_hours(text)
     assert shown(read).removesuffix(read.timezone).strip() == expected
 
@@ -207,7 +206,7 @@ def test_what_is_written_otherwise_is_read_too(text: str, expected: str) -> None
         ("mon 08:00-09:00 Europe/Berln", "unknown time zone", "did you mean `Europe/Berlin`?"),
     ],
 )
-def test_what_is_wrong_is_pointed_at(text: str, what: str, fix: str) -> None:
+def test_an_error_points_at_the_mistake(text: str, what: str, fix: str) -> None:
     with pytest.raises(InvalidValue) as caught:
         read_hours(text)
     assert what in caught.value.what
@@ -215,7 +214,7 @@ def test_what_is_wrong_is_pointed_at(text: str, what: str, fix: str) -> None:
 
 
 def test_the_moments_of_the_table_are_changes_of_clock() -> None:
-    """The changes that the properties lean on are where this time zone database has them."""
+    """The changes that the properties rely on are where this time zone database has them."""
     for zone, moments in CHANGES_2026.items():
         for text in moments:
             at = datetime.fromisoformat(text).replace(tzinfo=UTC)

@@ -19,7 +19,7 @@ def wall(text: str, zone: str, *, fold: int = 0) -> float:
 
 
 def cron(expression: str, for_s: float, zone: str = "UTC") -> Window:
-    """A window of everything."""
+    """A window that applies to all services."""
     return Window(match=(), cron=expression, for_s=for_s, timezone=zone)
 
 
@@ -36,20 +36,20 @@ def span(window: Window, near: str, zone: str) -> tuple[str, str]:
     return start_text, end_text
 
 
-def test_once() -> None:
+def test_a_one_off_window() -> None:
     window = Window(match=(), start_wall=100.0, end_wall=200.0)
     assert [open_until(window, now) for now in (99.0, 100.0, 199.9, 200.0)] == [0.0, 200.0, 200.0, 0.0]
 
 
 def test_a_plain_night() -> None:
-    """Two hours from two o'clock."""
+    """The window lasts two hours from 02:00."""
     window = cron("0 2 * * *", 7200, BERLIN)
     assert span(window, "2026-12-06 02:30", BERLIN) == ("12-06T02:00:00+01:00", "12-06T04:00:00+01:00")
     assert not open_until(window, wall("2026-12-06 01:59", BERLIN))
 
 
 def test_over_midnight_and_weeks() -> None:
-    """Saturday at ten in the evening until Sunday at six."""
+    """The window lasts from Saturday 22:00 to Sunday 06:00."""
     window = cron("0 22 * * sat", 8 * 3600, BERLIN)
     assert span(window, "2026-12-06 05:00", BERLIN) == ("12-05T22:00:00+01:00", "12-06T06:00:00+01:00")
     assert not open_until(window, wall("2026-12-06 22:30", BERLIN))
@@ -80,7 +80,7 @@ def test_a_start_that_spring_leaves_out(zone: str, near: str, expected: tuple[st
     ],
 )
 def test_across_the_gap_of_spring(zone: str, near: str, expected: tuple[str, str]) -> None:
-    """The whole length passes, although the clock on the wall is further by then."""
+    """The whole length passes, although the wall clock is further by then."""
     assert span(cron("0 22 * * *", 8 * 3600, zone), near, zone) == expected
 
 
@@ -94,7 +94,7 @@ def test_across_the_gap_of_spring(zone: str, near: str, expected: tuple[str, str
     ],
 )
 def test_across_the_repeat_of_autumn(zone: str, near: str, expected: tuple[str, str]) -> None:
-    """It ends when the clock on the wall shows its end, although its length has passed before."""
+    """It ends when the wall clock shows its end, although its length has passed before."""
     assert span(cron("0 22 * * *", 8 * 3600, zone), near, zone) == expected
 
 
@@ -135,20 +135,20 @@ def test_on_other_nights_both_readings_are_one() -> None:
 
 
 def test_a_start_that_exists_twice_is_the_first_and_an_end_the_second() -> None:
-    """A one-off window, too, is as long as anybody may read it."""
+    """An ambiguous one-off window also gets its longest interpretation."""
     local = datetime.fromisoformat("2026-10-25 02:30")
     assert latest_wall(local, BERLIN) - earliest_wall(local, BERLIN) == 3600.0
 
 
 def test_windows_that_overlap_end_with_the_last() -> None:
-    """Every hour for ninety minutes: of two that are open the later end counts."""
+    """A 90-minute window starts every hour."""
     window = cron("0 2,3 * * *", 5400)
     assert open_until(window, wall("2026-12-06 03:10", "UTC")) == wall("2026-12-06 04:30", "UTC")
     assert open_until(window, wall("2026-12-06 02:59", "UTC")) == wall("2026-12-06 03:30", "UTC")
 
 
 def test_seconds_within_a_minute_count() -> None:
-    """The end is not rounded to the minute, whatever is remembered for a minute."""
+    """The end is not rounded to the minute, although results are cached by the minute."""
     window = cron("0 2 * * *", 90)
     at = wall("2026-12-06 02:01", "UTC")
     assert [open_until(window, at + s) > 0 for s in (0, 29.5, 30, 31)] == [True, True, False, False]

@@ -38,7 +38,7 @@ def test_a_text_without_arguments_stays(text: str) -> None:
 
 
 def test_the_upgrade_masks_what_older_releases_have_stored() -> None:
-    """So no later answer or backup has it."""
+    """Later responses and backups therefore do not contain it."""
     book, command, error = RunBook(), "login admin hunter2", "exit code 1: aHVudGVyMg=="
     book.must("b", starting("1", on="local", action=command, restore="PW=hunter2 undo"))
     events = tuple(RunEvent(at_s=0, kind="", text=text) for text in (f"fault: {command}", error))

@@ -33,7 +33,7 @@ def level(book: Book, name: str = "web", peer_view: View | None = None) -> Level
     return evaluate.observe(book.state, CONFIG, peer_view or view(), instant(100.0))[name].verdict.level
 
 
-def test_every_subject_has_a_verdict() -> None:
+def test_every_subject_has_a_status() -> None:
     assert list(look(Book())) == ["web", "api", "peer/a", "peer/b", "peer/c", "cluster"]
 
 
@@ -50,8 +50,8 @@ def test_a_peer_that_is_not_eligible_does_not_count() -> None:
     assert level(book, peer_view=view(reporting=("a", "c"))) is None
 
 
-def test_a_peer_with_another_file_is_believed_what_it_names() -> None:
-    """Its votes count where the others do not suffice; what it does not name it may not even watch."""
+def test_only_explicit_votes_of_a_peer_with_another_file_count() -> None:
+    """They count if the others do not suffice. The peer may not probe the services that it omits."""
     book = Book()
     book.fails()
     book.report("b", {"web": down()}, config_hash="h2")
@@ -80,7 +80,7 @@ def test_a_minority_opens_an_incident_and_may_end_it() -> None:
     assert level(book, "api") is None
 
 
-def test_only_voters_are_asked() -> None:
+def test_only_voters_are_counted() -> None:
     """A service with fewer voters is judged by those alone, and by their number."""
     config = settings(service("web", voters=("c",)), *peer_services())
     book = Book()
@@ -90,7 +90,7 @@ def test_only_voters_are_asked() -> None:
     assert look(book, config=config)["web"].level is Level.DOWN
 
 
-def test_a_default_of_unknown_is_no_verdict() -> None:
+def test_a_default_of_unknown_is_no_status() -> None:
     """Peers that have just started vote unknown on everything they do not name."""
     book = Book()
     for peer in ("a", "b"):
@@ -98,8 +98,7 @@ def test_a_default_of_unknown_is_no_verdict() -> None:
     assert (level(book), level(book, "api")) == (None, None)
 
 
-def test_partial_after_is_the_services_own() -> None:
-    """A service may be impatient: the age at which dissent counts is its own setting."""
+def test_partial_after_is_set_per_service() -> None:
     config = settings(service("web"), service("hot", confirm=Confirm(partial_after_s=5.0)), *peer_services())
     book = Book()
     book.report("a", {name: down(WALL + 90) for name in ("web", "hot")})
@@ -108,7 +107,7 @@ def test_partial_after_is_the_services_own() -> None:
 
 
 def test_the_first_pass_records_its_time() -> None:
-    """A level is remembered since it was first seen, and changes its beginning only with the level."""
+    """The start time of a status changes only when the status does."""
     book = Book()
     first = look(book)
     again = look(book, 130.0, first)
@@ -117,8 +116,8 @@ def test_the_first_pass_records_its_time() -> None:
     assert look(book, 140.0, again)["web"].since_boot == 140.0
 
 
-def test_a_verdict_is_held_for_two_minutes() -> None:
-    """When no rule holds, the last level stays in force for two minutes, then it is unknown."""
+def test_a_status_is_held_for_two_minutes() -> None:
+    """When no rule holds, the last status stays in force for two minutes, then it is unknown."""
     book = Book()
     book.fails()
     held_verdicts = look(book)
@@ -130,8 +129,8 @@ def test_a_verdict_is_held_for_two_minutes() -> None:
     assert held_verdicts["web"].since_boot == 220.0
 
 
-def test_holding_begins_anew_with_every_rule_that_holds() -> None:
-    """The two minutes are counted from when a rule last held, not from when the level began."""
+def test_holding_begins_again_with_every_rule_that_holds() -> None:
+    """The two minutes are counted from when a rule last held, not from when the status began."""
     book = Book()
     held_verdicts = look(book, 150.0, look(book))
     book.report("a", {"web": down(WALL + 150)}, full=False)
@@ -142,7 +141,7 @@ def test_holding_begins_anew_with_every_rule_that_holds() -> None:
     assert look(book, 270.0, held_verdicts)["web"].level is Level.UNKNOWN
 
 
-def test_what_was_never_judged_is_unknown() -> None:
+def test_a_service_that_never_had_a_status_is_unknown() -> None:
     book = Book()
     book.fails("web", ("a",))
     book.report("b", {"web": Vote(opinion=Opinion.UNKNOWN)}, full=False)
@@ -162,8 +161,8 @@ def test_heartbeats_and_peers_are_judged_by_their_own_rules() -> None:
 # ---- the cluster
 
 
-def test_a_cluster_that_can_judge_is_up() -> None:
-    """While everything is judged and at most a minority is unhealthy, the cluster is up."""
+def test_a_cluster_that_can_determine_statuses_is_up() -> None:
+    """While every service has a status and at most a minority is unhealthy, the cluster is up."""
     book = Book()
     book.report("a", unhealthy_reason="no reference answers")
     assert look(book)["cluster"].level is Level.UP
@@ -190,7 +189,7 @@ def test_an_unhealthy_majority_is_down() -> None:
 
 
 def test_an_unhealthy_single_peer_is_an_incident_of_the_cluster() -> None:
-    """No other peer could have one about it. After five minutes without a judgement the cluster is down."""
+    """No other peer could have one about it. After five minutes without statuses the cluster is down."""
     book = Book(peers=("a",))
     book.report("a", unhealthy_reason="its probe worker ended with exit code 7", default=Opinion.UNKNOWN)
     config = settings(service("web", voters=("a",)), peers=("a",))
@@ -205,7 +204,7 @@ def test_an_unhealthy_single_peer_is_an_incident_of_the_cluster() -> None:
 
 
 def test_five_minutes_of_unknown_are_one_incident_of_the_cluster() -> None:
-    """More than five minutes without a judgement on services degrade the cluster, once for all of them."""
+    """More than five minutes of unknown statuses degrade the cluster, once for all of them."""
     book = Book()
     for peer in ("a", "b"):
         book.report(peer, {"web": Vote(opinion=Opinion.UNKNOWN)})
@@ -217,8 +216,8 @@ def test_five_minutes_of_unknown_are_one_incident_of_the_cluster() -> None:
     assert cluster.verdict.reason == expected
 
 
-def test_a_cluster_that_can_judge_hardly_anything_is_down() -> None:
-    """When most services cannot be judged, outages are missed: that is as loud as an outage."""
+def test_a_cluster_with_mostly_unknown_statuses_is_down() -> None:
+    """Outages would be missed, which is as serious as an outage."""
     book = Book()
     for peer in ("a", "b"):
         book.report(peer, default=Opinion.UNKNOWN)
@@ -240,7 +239,7 @@ def test_a_peer_with_another_file_for_two_minutes_is_degraded() -> None:
 
 
 def test_some_unknowns_are_expected() -> None:
-    """A new heartbeat and a peer on leave are unknown for good reasons: the cluster is up."""
+    """A new heartbeat and a peer in a planned stop are unknown for good reasons: the cluster is up."""
     config = settings(service("job", HeartbeatTarget(period_s=60, grace_s=10)), *peer_services())
     book = Book()
     book.must("b", c.Leaving(for_s=9999, at_wall=WALL))
@@ -253,7 +252,7 @@ def test_some_unknowns_are_expected() -> None:
 
 
 def test_a_heartbeat_whose_pings_are_refused_is_not_taken_for_new(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A missing ping would never be noticed, so the cluster reports that it cannot be judged."""
+    """A missing ping would never be noticed, so the cluster reports that its status is unknown."""
     monkeypatch.setattr(peers, "HEARTBEATS_MAX_AT_FIRST", 1)
     book, target = Book(), HeartbeatTarget(period_s=60.0, grace_s=10.0)
     config = settings(service("one", target), service("two", target))
@@ -266,7 +265,7 @@ def test_a_heartbeat_whose_pings_are_refused_is_not_taken_for_new(monkeypatch: p
 
 
 def test_evidence_says_what_each_voter_sees() -> None:
-    """Each voter's opinion and text; of a peer without a vote, why it has none."""
+    """It has each voter's opinion and text, or the reason why a peer has no vote."""
     book = Book()
     book.fails("web", ("a",))
     seen = evaluate.evidence(service("web"), book.state, view(reporting=("a", "b")), instant(100.0))
@@ -302,7 +301,7 @@ def test_only_members_have_a_vote() -> None:
     assert [seen.peer for seen in evaluate.evidence(web, book.state, view(), instant(100.0))] == list("abc")
 
 
-def test_idle_services_share_their_verdicts() -> None:
+def test_idle_services_share_their_statuses() -> None:
     """A thousand services in which nothing happens cost a handful of statuses a pass, whatever their past.
 
     What is equal becomes one object; a service of which something is reported keeps one of its own.
@@ -321,7 +320,7 @@ def test_idle_services_share_their_verdicts() -> None:
 
 
 def test_an_idle_service_keeps_its_own_history() -> None:
-    """Sharing mixes up neither voters nor pasts: each service goes on from what it was itself."""
+    """Services with different voters or histories do not share a status object."""
     config = settings(service("web"), service("api"), service("one", voters=("c",)), *peer_services())
     before = look(Book(), config=config)
     before["web"] = replace(before["web"], level=Level.DOWN, since_boot=50.0)

@@ -1,4 +1,4 @@
-"""Checkpoints: two hashes at one entry that differ are the cluster's incident, before everything else."""
+"""Checkpoints: different hashes at the same entry open a cluster incident that outranks all others."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_it_comes_before_everything_else() -> None:
 
 
 def test_between_checkpoints_a_known_difference_stays() -> None:
-    """While the peers are at different checkpoints nothing can be compared: no end, and no second page."""
+    """Different checkpoints cannot be compared, so there is neither a recovery nor a second page."""
     book = reporting(found(), a=(1024, "aaa"), c=(1024, "aaa"))
     assert evaluate.judge_checkpoints(book.state) == Verdict(
         level=None, reason="waiting for checkpoints of one entry, to compare them again"

@@ -1,6 +1,6 @@
 """Heartbeats: in time, late, missing, never seen, and due while nobody watched.
 
-Times are seconds after the last beat; the period is 60 s and the grace 10 s everywhere.
+Times are seconds after the last ping; the period is 60 s and the grace 10 s everywhere.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ def test_a_schedule(now: str, level: Level, reason: str) -> None:
         assert verdict.since_wall == at("2026-11-29 03:15:00")
 
 
-def test_a_ping_a_little_early_is_that_of_its_time() -> None:
+def test_a_slightly_early_ping_counts_for_its_due_time() -> None:
     """The clock of the job's machine may be ahead; a minute early is another matter."""
     now = at("2026-11-29 12:00:00")
     for early, level in (("03:14:51", Level.UP), ("03:14:00", Level.DOWN)):
@@ -158,7 +158,7 @@ def test_a_failure_is_down_at_once(ping: Heartbeat, reason: str) -> None:
     ],
 )
 def test_a_run(started_s: float, now_s: float, level: Level, reason: str) -> None:
-    """A run has the grace to end; as long as it goes on in time nothing is missing."""
+    """A run must end within the grace period. Until then, no ping is missing."""
     ping = Heartbeat(at_wall=WALL, started_wall=WALL + started_s)
     verdict = evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + now_s), WALL + now_s)
     assert (verdict.level, verdict.reason) == (level, reason)
@@ -204,7 +204,7 @@ def test_signals_from_the_future_are_not_believed() -> None:
     ids=["in time", "too long", "others end well meanwhile", "a later one has ended well"],
 )
 def test_one_of_several_runs_takes_too_long(run_s: float, ended_s: float, level: Level) -> None:
-    """Each run that said an id has the grace to end, whatever others do; until a later one has ended well."""
+    """Each run with an id must end within its own grace period, unless a later run has succeeded."""
     now = 10_000.0
     target = HeartbeatTarget(period_s=3600, grace_s=600)
     beats = {

@@ -1,4 +1,4 @@
-"""Peers as watched things: never joined, silent, gone, leaving, unhealthy, back again.
+"""The status of peers: never joined, silent, gone, leaving, unhealthy, back again.
 
 Each case is one way a peer can be; `votes` is what the other peers' probes say of it.
 """
@@ -22,7 +22,7 @@ DOWN = Verdict(level=Level.DOWN, reason="2 of 2 peers see it down", since_wall=W
 def judged(
     book: Book, votes: Verdict = UP, peer_view: View | None = None, boot: float = 100.0
 ) -> tuple[Level | None, str]:
-    """Level and reason of the status of b."""
+    """The status of b and its reason."""
     verdict = evaluate.judge_peer("b", votes, book.state, peer_view or view(boot=boot), instant(boot))
     return verdict.level, verdict.reason
 
@@ -35,7 +35,7 @@ def test_a_peer_that_reports_is_up(votes: Verdict) -> None:
 
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED, Level.PARTIAL])
 def test_the_others_votes_count_against_it(level: Level) -> None:
-    """A peer that reports but does not answer the others is what they see."""
+    """A peer that reports but fails the others' probes gets the status that they vote for."""
     assert judged(Book(), Verdict(level=level, reason="seen so")) == (level, "seen so")
 
 
@@ -83,12 +83,12 @@ def test_a_peer_that_never_joined(age_s: float, level: Level | None) -> None:
 
 
 def test_nothing_is_expected_of_a_peer_that_is_no_member() -> None:
-    """In the file and not (or no longer) in the cluster: no status, whatever the others see of it."""
+    """A peer that is in the file but not in the cluster has no status, whatever the others see."""
     assert judged(Book(peers=("a", "c")), DOWN, boot=1000.0) == (None, "not a member of the cluster")
 
 
 def test_silence_is_down_since_the_last_report() -> None:
-    """No report for more than 15 s: down, since the last one."""
+    """A peer is down after more than 15 s without a report."""
     peer_view = replace(view(), reported_boot={"a": 114.0, "b": 100.0, "c": 114.0})
     assert evaluate.judge_peer("b", UP, Book().state, peer_view, instant(115.0)).level is Level.UP
     verdict = evaluate.judge_peer("b", UP, Book().state, peer_view, instant(116.0))
@@ -96,7 +96,7 @@ def test_silence_is_down_since_the_last_report() -> None:
     assert verdict.reason == "not reporting for 16 s (crashed, unreachable or hung)"
 
 
-def test_the_verdict_of_the_votes_is_preferred() -> None:
+def test_the_status_of_the_votes_is_preferred() -> None:
     """When the others see it down too, their status is used: it has a reason and an earlier start."""
     verdict = evaluate.judge_peer(
         "b", DOWN, Book().state, view(boot=116.0, reporting=("a", "c")), instant(116.0)
@@ -114,7 +114,7 @@ def test_a_gone_peer_is_down() -> None:
 
 
 def test_a_planned_stop_is_excused_for_its_time() -> None:
-    """A peer that said goodbye is no status for as long as it asked, whatever the probes say; then down."""
+    """It has no status for the time that it announced, whatever the probes say. Then it is down."""
     book = Book()
     book.must("b", c.Leaving(for_s=60, at_wall=WALL + 100))
     assert judged(book, DOWN) == (None, "drained until 13:49:20 UTC")
@@ -185,7 +185,7 @@ def test_votes_cast_while_it_was_away_do_not_count_at_once(
 def test_nothing_is_held_against_a_peer_just_after_a_time_without_a_majority(
     resumed_s: float, level: Level | None
 ) -> None:
-    """Neither what others saw while they could not reach it, nor that it could not report."""
+    """Neither the others' failed probes nor its missing reports count."""
     back = {"resumed_boot": 100.0 - resumed_s}
     assert judged(Book(), DOWN, view(boot=100.0, **back))[0] is level
     assert judged(Book(), NONE, view(boot=100.0, reporting=("a", "c"), **back))[0] is level
@@ -194,7 +194,7 @@ def test_nothing_is_held_against_a_peer_just_after_a_time_without_a_majority(
 
 @pytest.mark.parametrize(("back_s", "level"), [(9.0, None), (10.0, Level.DOWN)])
 def test_votes_against_a_peer_that_reports_wait_after_any_loss(back_s: float, level: Level | None) -> None:
-    """Reports may have got through in the midst of it, so that they never seemed to pause."""
+    """Reports may have got through during it, so that they never seemed to pause."""
     assert judged(Book(), DOWN, view(boot=100.0, alone_boot=100.0 - back_s))[0] is level
 
 
@@ -207,7 +207,7 @@ def test_nothing_is_held_against_a_peer_before_the_first_report(reported_boot: d
 
 
 def test_an_added_member_has_two_minutes_to_join() -> None:
-    """Counted from when it became a member, not from when the cluster was founded."""
+    """The time counts from when it became a member, not from when the cluster was founded."""
     book = Book()
     rows = {peer: row for peer, row in book.state.peers.items() if peer != "b"}
     book.state = replace(book.state, peers=rows, founded_wall=WALL - 9999, resized_wall=WALL + 100)
@@ -216,13 +216,13 @@ def test_an_added_member_has_two_minutes_to_join() -> None:
 
 
 def test_two_peers_of_one_name_are_named() -> None:
-    """They take turns in whatever the others see; where the second one runs is what helps."""
+    """The others see them alternately, so the reason gives the location of the second one."""
     peer_view = view(namesakes={"b": "10.0.0.9"})
     expected = "two peers run under the name b; the other is at 10.0.0.9"
     assert judged(Book(), peer_view=peer_view) == (Level.DEGRADED, expected)
 
 
-def test_without_a_quorum_no_peer_is_called_down() -> None:
+def test_without_a_majority_no_peer_is_called_down() -> None:
     """No report can be written then, not even by this peer itself: silence says nothing of anybody."""
     peer_view = view(boot=100.0, has_quorum=False)
     for peer in ("a", "b"):

@@ -1,4 +1,4 @@
-"""Recoveries that are seen late, and recoveries that are none."""
+"""Recoveries that are seen late, and false recoveries."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_a_vote_that_is_left_over_waits_after_a_loss_of_the_majority_too() -> No
 
 
 def test_a_new_failure_after_the_recovery_waits_no_longer_than_any() -> None:
-    """Its vote is of a probe since then."""
+    """Its vote comes from a probe after the recovery."""
     book = recovered_but_for_c()
     book.must("a", book.closing(at_wall=WALL + 900))
     book.fails("web", ("c",), since_wall=WALL + 910)

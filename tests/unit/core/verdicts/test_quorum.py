@@ -1,7 +1,7 @@
 """The majority table: every combination of three peers' votes as a golden file, and each rule.
 
-The golden file is the policy of statuses for a reader; WATCHTOWER_REWRITE=1 writes it again, and the
-difference is then reviewed. What it must satisfy for any number of peers stands in tests/property.
+The golden file shows the rules in readable form; WATCHTOWER_REWRITE=1 regenerates it for review.
+tests/property has the properties for any number of peers.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PARTIAL_AFTER_S = 120.0
 
 
 def judged(opinions: tuple[str, ...], n: int, age_s: float) -> Verdict:
-    """The status when `opinions` (absent ones have no vote) have stood for `age_s`."""
+    """The status when `opinions` (absent ones have no vote) have lasted for `age_s`."""
     votes = [
         Vote(opinion=Opinion(opinion), since_wall=WALL - age_s) for opinion in opinions if opinion != "absent"
     ]
@@ -46,7 +46,7 @@ def test_all_votes_of_three_peers() -> None:
 
 
 @pytest.mark.parametrize("opinions", sorted(itertools.product(CHOICES, repeat=3)))
-def test_the_order_of_votes_is_nothing(opinions: tuple[str, str, str]) -> None:
+def test_the_order_of_votes_does_not_matter(opinions: tuple[str, str, str]) -> None:
     verdicts = {judged(order, 3, 0.0).level for order in itertools.permutations(opinions)}
     assert len(verdicts) == 1
 
@@ -94,7 +94,7 @@ def test_trouble_began_with_the_first_failing_vote() -> None:
     assert verdict.counts == {Opinion.UP: 1, Opinion.DOWN: 1, Opinion.DEGRADED: 1, Opinion.UNKNOWN: 0}
 
 
-def test_the_reason_of_no_verdict_counts_the_votes() -> None:
+def test_the_reason_for_an_unknown_status_counts_the_votes() -> None:
     assert judged(("down", "up"), 3, 0.0).reason == "the 3 peers do not agree: 1 up, 1 down"
 
 
@@ -113,9 +113,9 @@ def test_the_reason_of_no_verdict_counts_the_votes() -> None:
         (Level.UP, (), 3, False),
     ],
 )
-def test_what_the_missing_votes_could_make_of_it(
+def test_which_statuses_the_missing_votes_could_produce(
     level: Level, opinions: tuple[str, ...], n: int, *, expected: bool
 ) -> None:
-    """A level is still possible when all missing votes cast badly would make it."""
+    """A status is possible if it would result from all missing votes being failures."""
     counts = judged(opinions, n, 0.0).counts
     assert quorum.could_be(level, counts, n) is expected

@@ -1,6 +1,6 @@
-"""The majority at its edges: votes that nobody counted, and a status without trouble.
+"""Edge cases of the majority rules: missing counts, and a status without failing votes.
 
-Beside the table of test_quorum.py; each case here is one that a changed line of the code would get wrong.
+These cases complement test_quorum.py. Each detects a mutant (see tests/mutation).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from watchtower.core.verdicts import quorum
 
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
 def test_what_is_not_counted_is_missing(level: Level) -> None:
-    """Counts that do not name an opinion count none: every vote is still out, and could be bad."""
+    """An opinion that is not listed has zero votes, so all votes are missing and could be failures."""
     assert quorum.could_be(level, {}, 1)
 
 
@@ -30,12 +30,12 @@ def test_a_single_vote_ends_an_incident_only_if_its_probe_succeeded(
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7])
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
 def test_half_is_no_majority(level: Level, n: int) -> None:
-    """As many good votes as leave half of the peers put the level out of reach, one fewer does not."""
+    """A failing status is impossible once at most half of the peers could still vote for it."""
     enough = n - n // 2
     assert not quorum.could_be(level, {Opinion.UP: enough}, n)
     assert quorum.could_be(level, {Opinion.UP: enough - 1}, n)
 
 
-def test_without_trouble_there_is_no_beginning() -> None:
+def test_without_a_failing_vote_there_is_no_start_time() -> None:
     good = [Vote(opinion=Opinion.UP, since_wall=WALL)] * 2
     assert quorum.judge(good, 3, now_wall=WALL, partial_after_s=120.0).since_wall == 0.0

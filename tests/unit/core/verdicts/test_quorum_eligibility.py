@@ -22,7 +22,7 @@ def reason(book: Book, peer_view: View | None = None, now: Instant | None = None
     return ineligible(book.state, "b", peer_view or view(), now or instant(100.0))
 
 
-def test_a_peer_of_which_nothing_is_wrong_votes() -> None:
+def test_a_healthy_peer_votes() -> None:
     assert reason(Book()) is None
 
 
@@ -35,7 +35,7 @@ def test_not_joined() -> None:
 
 
 def test_leaving() -> None:
-    """A peer that said goodbye has no vote until it joins again, even after its excuse has run out."""
+    """A peer that announced a stop has no vote until it joins again, even after the announced time."""
     book = Book()
     book.must("b", c.Leaving(for_s=1, at_wall=WALL))
     assert reason(book) is Ineligible.LEAVING
@@ -46,7 +46,7 @@ def test_leaving() -> None:
 
 @pytest.mark.parametrize(("age_s", "expected"), [(15.0, None), (15.1, Ineligible.SILENT)])
 def test_silent(age_s: float, expected: Ineligible | None) -> None:
-    """A report older than 15 s is none."""
+    """A report older than 15 s does not count."""
     assert reason(Book(), view(boot=100.0), instant(100.0 + age_s)) is expected
 
 

@@ -33,8 +33,8 @@ def refused(book: Book, channel: str, at_wall: float, outcome: Outcome = Outcome
     book.settle(item, outcome, at_wall=at_wall + 1.0)
 
 
-def test_somebody_is_reached() -> None:
-    """Nothing is wrong; and while one channel works, that the other does not is notified there."""
+def test_one_working_channel_is_enough() -> None:
+    """The failure of one channel is reported on the other."""
     book = Book()
     assert nobody_reached(seen(book)) == ""
     book.state = replace(book.state, channels={"chat": ChannelRow(trouble="404")})
@@ -42,15 +42,15 @@ def test_somebody_is_reached() -> None:
 
 
 def test_no_channel() -> None:
-    """None in the file, or none that takes anything until somebody fixes it."""
+    """The file has no channel, or only misconfigured ones."""
     book = Book()
     assert nobody_reached(seen(book, config=settings(channels={}))) == "no channel is configured"
     book.state = replace(book.state, channels=dict.fromkeys(("chat", "mail"), ChannelRow(trouble="404")))
     assert nobody_reached(seen(book)) == "no channel works"
 
 
-def test_channels_that_take_nothing_for_a_minute() -> None:
-    """What fails has its time; a channel that takes others meanwhile works."""
+def test_channels_that_accept_nothing_for_a_minute() -> None:
+    """A failure gets a grace period. A channel that accepts other messages meanwhile counts as working."""
     book = Book()
     refused(book, "chat", WALL)
     refused(book, "mail", WALL + 10.0)
@@ -75,7 +75,7 @@ def test_one_short_message_does_not_vouch_for_a_channel_that_loses_alerts(outcom
 
 
 def test_without_a_majority_peers_notify_by_themselves() -> None:
-    """What the ledger knows of the lease no longer counts, only whether a channel takes anything."""
+    """What the ledger knows of the lease no longer counts, only whether a channel accepts anything."""
     book, made = Book(), world()
     peer_view = listen(View(me="a", started_boot=0.0), book.state, instant(0.0))
     alone = replace(made.snap.cluster, leader="", links={"b": False, "c": False})

@@ -1,6 +1,6 @@
-"""Fire drills: when one is due by the clock of its time zone, when it is on, arrived, missed.
+"""Fire drills: when one is due by the clock of its time zone, and whether it arrives.
 
-The life of a drill from start to proof is told by the scenarios drill_arrives and drill_is_missed.
+Complete drills are shown in the scenarios drill_arrives and drill_is_missed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def since(wall_s: float, drill: Drill | None = None) -> State:
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe"])
 def test_a_drill_is_due_by_the_clock_of_its_zone(zone: str) -> None:
-    """Ten on the clock on the wall, on both sides of the change of the clocks, and once."""
+    """It is due once at 10:00 local time, before and after a daylight saving change."""
     for day in ("2026-03-23", "2026-03-30", "2026-04-06", "2026-10-05", "2026-11-02"):
         due_wall, config = wall(f"{day} 10:00", zone), drilling(zone)
         state = since(due_wall - 3 * 86_400)
@@ -55,7 +55,7 @@ def test_a_drill_is_due_by_the_clock_of_its_zone(zone: str) -> None:
 
 
 def test_one_drill_however_many_were_missed() -> None:
-    """A cluster that stood still for a month holds one drill, not four."""
+    """A cluster that was stopped for a month runs one drill, not four."""
     config, start_wall = drilling(), wall("2026-12-07 10:00", "UTC")
     late = at(start_wall + 30 * 86_400)
     command = selfcheck.due_drill(since(start_wall - 60), config, late)
@@ -68,8 +68,8 @@ def test_without_a_schedule_nothing_is_due() -> None:
     assert selfcheck.due_drill(since(0.0), settings(), at(9e9)) is None
 
 
-def test_a_drill_is_on_until_it_arrives_or_is_missed() -> None:
-    """At any moment it is on, arrived or missed, and never two of them."""
+def test_a_drill_runs_until_it_arrives_or_is_missed() -> None:
+    """At any moment it is running, arrived or missed, and never two of them."""
     config, begun = drilling(), drilled(Drill(), "chat", "sue", 1000.0, is_planned=False)
     assert (
         selfcheck.is_drill_running(begun, config, at(1899.0)),
@@ -92,7 +92,7 @@ def test_a_drill_is_on_until_it_arrives_or_is_missed() -> None:
 
 
 def test_a_second_drill_does_not_excuse_the_first() -> None:
-    """While the new one is on, what was missed stays missed."""
+    """While the new one is running, what was missed stays missed."""
     config, begun = drilling(), drilled(Drill(), "chat", "sue", 1000.0, is_planned=False)
     again = drilled(begun, "chat", "sue", 5000.0, is_planned=False)
     assert selfcheck.is_drill_running(again, config, at(5001.0))
@@ -100,7 +100,7 @@ def test_a_second_drill_does_not_excuse_the_first() -> None:
 
 
 def test_each_channel_has_its_own_proof() -> None:
-    """What arrives on one says nothing of another; one that is not configured any more is nobody's."""
+    """A drill on one channel proves nothing about another. Removed channels are ignored."""
     two = settings(channels={"chat": "mail", "mail": ""}).channels
     config = replace(drilling(), channels=two)
     drill = drilled(Drill(), "chat", "sue", 1000.0, is_planned=False)
@@ -112,7 +112,7 @@ def test_each_channel_has_its_own_proof() -> None:
     assert (drill.arrived_wall, drill.last_arrived_wall) == (0.0, 9001.0)
 
 
-def test_what_is_unproven_has_a_limit() -> None:
+def test_the_number_of_unproven_drills_is_limited() -> None:
     """The oldest is forgotten, never the drill that has just begun."""
     drill = Drill()
     for number in range(UNPROVEN_KEPT + 1):
@@ -138,8 +138,8 @@ def test_no_drill_starts_while_the_incident_of_another_is_open() -> None:
     )
 
 
-def test_the_verdicts_of_a_drill() -> None:
-    """Down while it runs; a finished drill without an incident has no status."""
+def test_the_statuses_of_a_drill() -> None:
+    """A drill is down while it runs; a finished drill without an incident has no status."""
     state = since(0.0, drilled(Drill(), "chat", "sue", 1000.0, is_planned=False))
     ((subject, verdict),) = selfcheck.drill_verdicts(state, drilling(), at(1001.0))
     assert (subject, verdict.level) == ("drill/chat", Level.DOWN)

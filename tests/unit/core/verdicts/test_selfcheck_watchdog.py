@@ -44,23 +44,23 @@ def test_a_healthy_alerter_may_ping() -> None:
         ({"probes": ProbeStats(lag_s=11.0)}, "late"),
     ],
 )
-def test_a_peer_that_is_not_well_is_silent(fields: dict[str, Any], word: str) -> None:
+def test_an_unhealthy_peer_does_not_ping(fields: dict[str, Any], word: str) -> None:
     assert word in selfcheck.peer_watchdog_failure(well(**fields))
     assert word in selfcheck.watchdog_failure(well(**fields))
 
 
-def test_a_fault_of_the_resolver_alone_holds_no_ping() -> None:
+def test_a_resolver_fault_alone_does_not_stop_the_ping() -> None:
     """Alerts are delivered, among them that about the resolver."""
     assert selfcheck.watchdog_failure(well(unhealthy_reason="resolver", is_only_resolver_at_fault=True)) == ""
 
 
-def test_a_stall_holds_the_ping() -> None:
+def test_a_stall_stops_the_ping() -> None:
     """Entries may still be committed."""
     stalled = replace(well().cluster, stall=Stall(reason="no reports arrive", for_s=20.0))
     assert selfcheck.peer_watchdog_failure(well(cluster=stalled)) == "it has no majority: no reports arrive"
 
 
-def test_a_log_that_stands_still_holds_the_ping() -> None:
+def test_a_log_that_does_not_advance_stops_the_ping() -> None:
     """Reading works without a majority, confirmed alerts do not."""
     stuck = replace(well().cluster, last_commit_age_s=11.0)
     assert "committed" in selfcheck.watchdog_failure(well(cluster=stuck))
@@ -74,7 +74,7 @@ def test_only_the_alerter_pings_for_the_cluster() -> None:
     assert selfcheck.peer_watchdog_failure(other) == ""
 
 
-def test_what_waits_for_too_long_holds_the_ping() -> None:
+def test_an_overdue_notification_stops_the_ping() -> None:
     """A notification that is unsent after five minutes means that alerts are not delivered."""
     book = Book()
     book.fails()
@@ -85,8 +85,8 @@ def test_what_waits_for_too_long_holds_the_ping() -> None:
     assert selfcheck.peer_watchdog_failure(well(state=book.state, now=late)) == ""
 
 
-def test_a_misconfigured_channel_holds_the_ping_unless_another_stands_in() -> None:
-    """Its fallback delivers the alerts."""
+def test_a_misconfigured_channel_without_a_fallback_stops_the_ping() -> None:
+    """A fallback would deliver the alerts."""
     state = replace(Book().state, channels={"chat": ChannelRow(trouble="invalid_auth", trouble_wall=WALL)})
     alone, covered = settings(), settings(channels={"chat": "mail", "mail": ""})
     assert "channel chat" in selfcheck.watchdog_failure(well(state=state, settings=alone))
