@@ -12,7 +12,7 @@ from sphinx.application import Sphinx
 project = html_title = "watchtower"
 extensions = ["myst_parser"]
 root_doc = "docs/README"
-include_patterns = ["*.md", "docs/**.md", "tests/*/*.md"]
+include_patterns = ["*.md", "docs/**.md", "tests/**.md"]
 # Without this, Sphinx walks through virtual environments.
 exclude_patterns = [".*", "build", "dist"]
 
@@ -24,6 +24,9 @@ suppress_warnings = ["misc.highlighting_failure"]
 highlight_language = "none"
 
 html_theme = "furo"
+html_static_path = ["site.css"]
+html_css_files = ["site.css"]
+html_search_scorer = str(Path(__file__).with_name("search.js"))
 html_show_copyright = False
 html_copy_source = False
 

@@ -20,17 +20,21 @@ from watchtower.cli.demo_socket import Access, find_demo
 from watchtower.notify.mail.body import mail_parts
 
 DEMO = (sys.executable, "-m", "watchtower", "demo")
+LINES_S = 40
+"""The services stay up for this long, so that their lines of latency have enough points."""
 
 
 async def overview(demo: Access) -> bytes:
     async with chromium() as tab:
-        await tab.emulate(1000, 700)
+        await tab.emulate(1200, 830)
         await tab.open(f"{demo.url}/login")
         await tab.evaluate(f"token.value = {json.dumps(demo.token)}; token.form.submit()")
-        # By then the lines of latency have enough points.
+        await asyncio.sleep(LINES_S)  # noqa: TID251 - the picture needs this much history
+        await asyncio.to_thread(subprocess.run, [*DEMO, "break", "redis"], check=True)
         await tab.wait(r"/down for [2-5]\d s/.test(document.body.innerText)", 90)
-        await tab.open(demo.url)
-        await tab.wait("document.body.innerText.includes('live')")
+        await tab.open(f"{demo.url}/")
+        # A server's default font is wider than that of any desktop.
+        await tab.evaluate("document.body.style.fontFamily = 'Roboto'")
         return await tab.picture()
 
 
@@ -39,7 +43,7 @@ async def alert() -> bytes:
         file.write(mail_parts(SAMPLES["cause_with_dependents"]()).html)
         file.flush()
         async with chromium() as tab:
-            await tab.emulate(440, 500)
+            await tab.emulate(440, 490)
             await tab.open(Path(file.name).as_uri())
             return await tab.picture()
 
@@ -51,7 +55,6 @@ def main() -> None:
     with subprocess.Popen(DEMO, stdout=subprocess.DEVNULL) as process:
         try:
             demo = wait_for(find_demo, 60, "the demo")
-            subprocess.run([*DEMO, "break", "redis"], check=True)
             (ROOT / "docs" / "overview.png").write_bytes(asyncio.run(overview(demo)))
         finally:
             process.terminate()

@@ -12,7 +12,12 @@ from support.web.chromium import chromium
 
 pytestmark = pytest.mark.timeout(600)
 
-SEARCHES = {"replace+dead+host": "operations/replace-a-host", "mute+database": "guide/muting"}
+FIRST_RESULTS = {
+    "replace+dead+host": "replace-a-host",
+    "mute+database": "guide/muting",
+    "Route+53": "route53",
+}
+FIRST = "document.querySelector('#search-results li a')"
 
 
 def test_the_site_has_no_dead_link_and_can_be_searched(tmp_path):
@@ -22,8 +27,9 @@ def test_the_site_has_no_dead_link_and_can_be_searched(tmp_path):
 
     async def search():
         async with chromium() as tab:
-            for words, page in SEARCHES.items():
+            for words, page in FIRST_RESULTS.items():
                 await tab.open(f"{(tmp_path / 'search.html').as_uri()}?q={words}")
-                await tab.wait(f"!!document.querySelector('#search-results a[href*=\"{page}\"]')", 60)
+                await tab.wait(f"!!{FIRST}", 60)
+                assert page in await tab.evaluate(f"{FIRST}.pathname")
 
     asyncio.run(search())
