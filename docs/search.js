@@ -7,7 +7,7 @@ var Scorer = {
   partialTerm: 2,
   score([page, title, , , score]) {
     const words = new URLSearchParams(location.search).get("q").toLowerCase().match(/[a-z]+|\d+/g) ?? [];
-    const inTitle = words.every((word) => title.toLowerCase().includes(word));
-    return score + (inTitle ? 20 : 0) - (/^(docs\/internals|tests)\//.test(page) ? 30 : 0);
+    const inTitle = words.filter((word) => title.toLowerCase().includes(word)).length;
+    return score + 10 * inTitle - (/^(docs\/internals|tests)\//.test(page) ? 30 : 0);
   },
 };
