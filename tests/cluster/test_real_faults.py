@@ -26,6 +26,8 @@ from support.cluster.faults import (
     long_plan,
     lose_majority,
     restart_in_turn,
+    stop_alerter,
+    stop_sender,
 )
 from support.cluster.judging import Judgement, percentile, table
 from support.cluster.rig import Rig
@@ -36,6 +38,7 @@ log = logging.getLogger(__name__)
 
 SEED = 20261124
 KILLS = ("kill -9 of the alerter", "kill -9 while sending", "kill -9 of any peer")
+FREEZES = ("SIGSTOP of the alerter", "SIGSTOP while sending")
 IDLE_S = (1.0, 4.0)
 """Between the end of one fault and the next."""
 
@@ -63,16 +66,22 @@ def test_another_peer_sends_in_the_promised_time(tmp_path: Path, measured: Calla
         judgement = carry_out(rig, (kill_alerter, kill_sender, kill_alerter, kill_any, restart_in_turn) * 3)
     measured(f"{len(rig.faults)} faults\n{table(judgement.rows)}")
     demand(judgement)
-    kills = [row for row in judgement.rows if row.kind in KILLS]
-    others = [late_s for row in kills for late_s in row.late_s]
-    in_flight = [delay_s for row in kills for delay_s in row.in_flight_s]
+    demand_takeover(judgement, KILLS)
     planned = judgement.row("planned stop").late_s
-    # Figures over too few incidents would show nothing.
-    assert len(others) >= 5
     assert len(planned) >= 5
-    assert percentile(others, 99) <= 5.0, f"others after a kill: {sorted(others)}"
-    assert max(in_flight, default=0.0) <= 20.0, f"in flight at a kill: {sorted(in_flight)}"
     assert percentile(planned, 99) <= 1.0, f"others after a planned stop: {sorted(planned)}"
+
+
+@pytest.mark.timing
+def test_a_frozen_alerter_is_replaced_in_the_promised_time(
+    tmp_path: Path, measured: Callable[[str], None]
+) -> None:
+    """The promise assumes healthy other peers, so each freeze waits until the previous one has no effect."""
+    with Rig(tmp_path, seed=SEED, is_long=True) as rig:
+        judgement = carry_out(rig, (Rig.wait_well, stop_alerter, Rig.wait_well, stop_sender) * 5)
+    measured(f"{len(rig.faults)} faults\n{table(judgement.rows)}")
+    demand(judgement)
+    demand_takeover(judgement, FREEZES)
 
 
 @pytest.mark.parametrize(
@@ -140,3 +149,14 @@ def demand(judgement: Judgement) -> None:
     """Nothing is wrong, and the channel that can be searched had no repeat at all."""
     assert not judgement.violations, "\n".join(judgement.violations)
     assert all(row.repeats["hook"] == [0, 0] for row in judgement.rows), table(judgement.rows)
+
+
+def demand_takeover(judgement: Judgement, kinds: Sequence[str]) -> None:
+    """The times of guarantee 14 hold after the faults of these kinds."""
+    rows = [row for row in judgement.rows if row.kind in kinds]
+    others = [late_s for row in rows for late_s in row.late_s]
+    in_flight = [delay_s for row in rows for delay_s in row.in_flight_s]
+    # Figures over too few incidents would show nothing.
+    assert len(others) >= 5
+    assert percentile(others, 99) <= 5.0, f"new incidents: {sorted(others)}"
+    assert max(in_flight, default=0.0) <= 20.0, f"in flight: {sorted(in_flight)}"
