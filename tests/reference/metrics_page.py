@@ -49,4 +49,4 @@ def rows(declared: list[Family | services.ServiceGauge]) -> list[tuple[str, ...]
 def variants(one: Family | services.ServiceGauge) -> str:
     """The values of the last label, where they are fixed."""
     values = getattr(one, "variants", ())
-    return f" {one.labels.split()[-1].capitalize()}s: {', '.join(values)}." if values else ""
+    return f" Values of `{one.labels.split()[-1]}`: {', '.join(values)}." if values else ""
