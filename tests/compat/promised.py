@@ -1,6 +1,6 @@
 """Compares what releases offered with what is offered today.
 
-What changed on purpose stands in `intended.md`, with the line of the changelog that says so to users.
+`intended.md` lists the intended changes, each with the line of the changelog that announces it.
 """
 
 from __future__ import annotations

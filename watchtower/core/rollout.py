@@ -1,4 +1,6 @@
-"""The rollout of a revision: when the alerter accepts or refuses it. rerouting.py says who learns of it.
+"""The rollout of a revision: when the alerter accepts or refuses it.
+
+core/revisions/rerouting.py determines who is notified of it.
 
 The notice is sent before the peers switch, because afterwards they no longer know the old channels.
 """

@@ -31,7 +31,7 @@ class Clock(Protocol):
 
 
 WRITE_S: Final = 2.0
-"""A write that takes longer counts as failed (progress.py), and is normally given up."""
+"""A write that takes longer counts as failed (quorum_loss/progress.py), and is normally given up."""
 
 
 class Submit(Protocol):

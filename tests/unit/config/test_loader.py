@@ -1,6 +1,6 @@
 """Good files: what each shape of the format becomes in Settings.
 
-Files that are wrong are test_loader_errors.py.
+Invalid files are tested in test_loader_errors.py.
 """
 
 from __future__ import annotations

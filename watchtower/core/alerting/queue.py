@@ -1,7 +1,7 @@
 """Which of the queued notifications may be sent next, and in which order.
 
 A lane keeps the order for one service, and each channel sends on its own. Within a channel the order is that
-of priority.py, in which recoveries, reminders and summaries can wait.
+of rules/priority.py, in which recoveries, reminders and summaries can wait.
 """
 
 from __future__ import annotations

@@ -245,7 +245,7 @@ def priority_of(context: Context, subject: str) -> Priority:
 
 
 def in_order(context: Context, work: Mapping[str, _T]) -> Iterator[_T]:
-    """The work for some subjects, in the order of priority.py."""
+    """The work for some subjects, in the order of rules/priority.py."""
     order = by_priority(work, lambda subject: priority_of(context, subject))
     return (work[name] for name in causes_first(order, work.keys(), context.settings.graph.needs))
 

@@ -1,7 +1,8 @@
 """Runs of experiments as the ledger keeps them. core/ledger/chaos.py changes them.
 
 `action`, `restore` and `on` are descriptions without secrets. Nothing in a run is ever executed: a peer that
-undoes a fault looks the experiment up in its own configuration, and compares the hashes (restores.py).
+undoes a fault looks the experiment up in its own configuration, and compares the hashes
+(core/chaos/restores.py).
 """
 
 from __future__ import annotations

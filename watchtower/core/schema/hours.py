@@ -1,4 +1,4 @@
-"""Times of the week, for routes and experiments. schedules.py evaluates them."""
+"""Times of the week, for routes and experiments. rules/schedules.py evaluates them."""
 
 from __future__ import annotations
 

@@ -595,7 +595,7 @@ class HungUpError(ConnectionResetError):
 
 
 def error_of(code: int, message: str, easy: Easy) -> Exception | None:
-    """Translate the result of a transfer into an exception for failures.py; None on success.
+    """Translate the result of a transfer into an exception for probes/failures.py; None on success.
 
     Only numeric codes are interpreted, because libcurl's messages change between versions.
     """
