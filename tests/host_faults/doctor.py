@@ -151,6 +151,8 @@ def _run_inside(when: str, names: list[str]) -> None:
         FAULTS[name](hosts)
     if when != "later":
         hosts.start()
+        if "full-disk" in names:  # it answers /livez for a moment before it finds that it cannot start
+            hosts.processes["b"].wait(30)
     wait_for(lambda: all(_has_started(hosts, peer) for peer in PEERS), 30, "the start of each peer")
     if _CUTTING.isdisjoint(names):
         wait_for(lambda: all(hosts.is_true(peer, "/readyz") for peer in PEERS), 30, "a majority")
