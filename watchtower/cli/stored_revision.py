@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-import click
 from msgspec.structs import replace
 
 from watchtower.cli.options import read_settings
@@ -18,6 +17,7 @@ from watchtower.cli.output import note
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import TextStore
 from watchtower.config.access import load_access, load_rules
+from watchtower.config.masking import InvalidConfig
 from watchtower.core.rules.access import under_rules
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
@@ -61,10 +61,9 @@ def _load_running(path: Path, read: Callable[[str | None], Settings]) -> Setting
         return local
     try:
         revised = read(text)
-    except ConfigError:
-        click.echo(
-            f"Note: revision {number} needs variables or files that are missing here; using {path}.", err=True
-        )
+    except ConfigError as error:
+        why = error.summary if isinstance(error, InvalidConfig) else str(error)
+        note(f"revision {number} cannot be loaded here, so {path} is used: {why}")
         return local
     # A fault can still be restored after a revision has removed its experiment.
     return replace(revised, chaos=local.chaos | revised.chaos)

@@ -43,3 +43,15 @@ def test_secrets_come_from_the_revision_in_force(
         assert settings.http.ping_key
         assert settings.http.ping_key.reveal() == f"{expected}-ping-key-0123456789"
     assert "running" in running_settings(path).services
+
+
+def test_a_revision_that_cannot_be_loaded_is_reported_with_its_error(tmp_path: Path, capsys) -> None:
+    path = tmp_path / "watchtower.yaml"
+    path.write_bytes(config_text("local") + f"storage: {{path: '{tmp_path}/data'}}".encode())
+    store = TextStore(running_access(path))
+    store.path.mkdir(parents=True)
+    store.set_current(Current(number=1, text_hash=store.keep(BROKEN)))
+    assert "local" in running_settings(path).services
+    printed = capsys.readouterr().err
+    assert "NOT_SET_ON_THIS_HOST" in printed
+    assert "0123456789" not in printed
