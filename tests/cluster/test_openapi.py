@@ -23,7 +23,8 @@ pytestmark = pytest.mark.timeout(900)
 CHECKS = "status_code_conformance,content_type_conformance,response_schema_conformance"
 STREAMS = "/events$"
 DISRUPTIVE = "drain$|/transfer$|/resize$"
-FAILS_AT_SOME_PEERS = {"GET /leader", "GET /alerter"}
+MAY_NEVER_SUCCEED = {"GET /leader", "GET /alerter", "GET /api/v1/health"}
+"""Peer a need not have these roles, and the services of the test are down."""
 
 
 @pytest.fixture
@@ -146,7 +147,7 @@ def test_no_request_gets_an_undocumented_answer(cluster: Cluster) -> None:
         ("--phases=fuzzing", "--max-examples=5"),
     )
     failed = _run(cluster, *many, f"--exclude-path-regex={STREAMS}|{DISRUPTIVE}")
-    assert {one for one in failed if one.startswith("GET ")} <= FAILS_AT_SOME_PEERS
+    assert {one for one in failed if one.startswith("GET ")} <= MAY_NEVER_SUCCEED
     _run(cluster, *few, f"--exclude-path-regex={STREAMS}", token="")
     _run(cluster, *many, f"--include-path-regex={DISRUPTIVE}")
     cluster.kill("b", "c")
