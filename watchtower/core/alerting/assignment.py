@@ -148,11 +148,15 @@ def _is_recent_recovery(context: Context, item: Notification) -> bool:
 
 
 def successors(context: Context) -> Iterator[Command]:
-    """Send the recoveries of a removed channel to the incident's current audience."""
+    """Send the undelivered recoveries of a removed channel to the incident's current audience."""
     state, settings = context.state, context.settings
     items, configured = narrowed(context).notifications.values(), settings.alert_channels
     recoveries = [
-        item for item in items if item.channel not in configured and _is_recent_recovery(context, item)
+        item
+        for item in items
+        if item.channel not in configured
+        and _is_recent_recovery(context, item)
+        and not outbox.has_arrived(state, item)
     ]
     if not recoveries:
         return
