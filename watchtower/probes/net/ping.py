@@ -21,7 +21,7 @@ from watchtower.core.status import Clock
 
 PERMISSION: Final = (
     "set `sysctl -w net.ipv4.ping_group_range='0 2147483647'`, also in /etc/sysctl.d, "
-    "or in systemd AmbientCapabilities=CAP_NET_RAW (see watchtower.service)"
+    "or in systemd AmbientCapabilities=CAP_NET_RAW"
 )
 """How to permit pinging, for both families."""
 
