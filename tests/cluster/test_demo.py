@@ -70,7 +70,7 @@ def test_an_outage_is_posted_for_customers_while_a_peer_dies(
     assert not re.search(r"redis|peer|127\.0", text_at(customers), re.IGNORECASE)
     assert run("statuspage", "post", "customers", post).returncode == 0
 
-    killed = re.match(r"peer (\w) is killed", run("demo", "kill", "alerter").stdout)
+    killed = re.match(r"peer (\w) was killed", run("demo", "kill", "alerter").stdout)
     assert killed
     assert Peers([url]).get("/api/v1/status")["peer"] != killed[1]
     assert "99.98 %" in text_at(url)

@@ -53,7 +53,7 @@ async def _other_site(tab: Tab, made: World, other: str, base: str, peer: str) -
         await tab.open(f"{other}/")
         form = f"<form method=post enctype=text/plain action={base}{path}></form>"
         await tab.evaluate(f"document.body.innerHTML = '{form}'; document.forms[0].submit()")
-        await tab.wait("document.body.innerText.includes('a page of another address')")
+        await tab.wait("document.body.innerText.includes('origin is neither http.public_url')")
     assert made.submitted == []
 
 

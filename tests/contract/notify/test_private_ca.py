@@ -127,7 +127,7 @@ def test_ca_files_in_common_formats_are_accepted(ca, public, tmp_path):
         (lambda path: path.write_text("<html>Sign in</html>"), "no certificate"),
         (lambda path: path.write_text("-----BEGIN EC PRIVATE KEY-----\nAAAA"), "holds a key"),
         (lambda path: path.write_text("-----BEGIN CERTIFICATE REQUEST-----\nAAAA"), "signing request"),
-        (lambda path: path.write_text("-----BEGIN CERTIFICATE-----\nAAAA"), "cut off"),
+        (lambda path: path.write_text("-----BEGIN CERTIFICATE-----\nAAAA"), "truncated"),
         (lambda path: path.write_bytes(bytes(private_ca.BYTES_MAX + 1)), "larger than 2 MiB"),
     ],
 )

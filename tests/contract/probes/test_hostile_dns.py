@@ -139,7 +139,7 @@ ODD: dict[str, tuple[Reply, ResultKind, str]] = {
     "an update": (
         lambda question: header(question, 0, flags=0xA980),
         ResultKind.PROTOCOL,
-        "the answer",
+        "invalid DNS response",
     ),
 }
 

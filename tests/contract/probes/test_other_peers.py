@@ -17,7 +17,7 @@ from watchtower.core.status import QuorumDoc, UnconfirmedAlert
 from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
 
 PATH = "/quorum?alerts=1&posted=1"
-FAIL = b'{"status": "fail", "output": "this peer is not in a quorum"}'
+FAIL = b'{"status": "fail", "output": "this peer is not in a majority"}'
 PASS = FAIL.replace(b"fail", b"pass")
 
 
@@ -54,7 +54,7 @@ def test_a_peer_reports_its_quorum_and_its_alerts() -> None:
     answers, plain = asyncio.run(main())
     assert plain == {
         "status": "fail",
-        "output": "this peer is not in a quorum",
+        "output": "this peer is not in a majority",
         "can_speak": True,
         "sync_s": 0.0,
     }
