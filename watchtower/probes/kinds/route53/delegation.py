@@ -1,11 +1,15 @@
-"""Finds the DNS zone of each service's name, so that the right hosted zone is read from AWS."""
+"""Finds the DNS zone of each service's name, so that the right hosted zone is read from AWS.
+
+Every peer imports this module, but few use it. It loads dnspython and libcurl on first use, which saves the
+others 10 MB.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from watchtower.aws.client import has_local_endpoint
 from watchtower.aws.inventory import dns_name
@@ -14,9 +18,9 @@ from watchtower.clock import SystemClock
 from watchtower.core.settings import Service
 from watchtower.probes.failures import LocalError
 from watchtower.probes.kinds.route53 import Route53Target
-from watchtower.probes.net.authoritative import ask_first
-from watchtower.probes.net.dns import question
-from watchtower.probes.tools import Tools
+
+if TYPE_CHECKING:
+    from watchtower.probes.tools import Tools
 
 _EACH_S: Final = 4.0
 _ALL_S: Final = 10.0
@@ -25,6 +29,8 @@ _CONCURRENCY: Final = 16
 
 async def find_delegations(services: Sequence[Service]) -> dict[str, Delegation]:
     """The delegations by `Target.aws_record`. A name that gets no DNS answer in time is left out."""
+    from watchtower.probes.tools import Tools  # noqa: PLC0415 - large
+
     targets = {
         one.target.aws_record(): one.target for one in services if isinstance(one.target, Route53Target)
     }
@@ -55,6 +61,9 @@ async def _from_roots(target: Route53Target, tools: Tools) -> Delegation | None:
 
 
 async def _at_servers(target: Route53Target, tools: Tools) -> Delegation | None:
+    from watchtower.probes.net.authoritative import ask_first  # noqa: PLC0415 - large
+    from watchtower.probes.net.dns import question  # noqa: PLC0415 - large
+
     servers, name = await tools.finder(target.dns).named(target.servers, _EACH_S), target.name
     while name and (
         answer := (await ask_first(servers, question(name, "NS", mode="direct"), _EACH_S)).answer

@@ -16,7 +16,6 @@ import msgspec
 from watchtower.core.formatting import clean, milliseconds
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.targets import PeerTarget
-from watchtower.probes.kind import ProbeKind
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.http import probe as http
 from watchtower.probes.probe import Failure, Observation, ProbeRun
@@ -75,6 +74,3 @@ def _unready(answer: http.HttpResponse) -> Failure:
     reason = document.get("output")
     shown = clean(reason) if isinstance(reason, str) and reason else "no reason given"
     return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, clean(f"not ready: {shown}"))
-
-
-KIND: Final = ProbeKind(target=PeerTarget, probe=probe, cost_ms=0.25)  # assumed to equal HTTP; not measured
