@@ -136,15 +136,17 @@ def fallbacks(context: Context) -> Iterator[Command]:
 
 def may_be_copied(context: Context, item: Notification) -> bool:
     """True while `fallbacks` or `successors` may still copy the item, as time passes or messages change."""
-    if item.channel not in context.settings.alert_channels and _is_recent_recovery(context, item):
+    if item.channel not in context.settings.alert_channels and _is_owed_recovery(context, item):
         return True
     channel = channels(context)[item.channel]
     return bool(channel.fallback) and item.id not in channel.elsewhere and _may_fall_back(context.state, item)
 
 
-def _is_recent_recovery(context: Context, item: Notification) -> bool:
+def _is_owed_recovery(context: Context, item: Notification) -> bool:
+    """True if the item is a recent recovery that is not known to have arrived."""
     incident = context.state.incidents.get(item.incident) if item.kind is NoticeKind.RESOLVED else None
-    return incident is not None and context.now.wall - incident.closed_wall < SUCCEEDS_WITHIN_S
+    is_recent = incident is not None and context.now.wall - incident.closed_wall < SUCCEEDS_WITHIN_S
+    return is_recent and not outbox.has_arrived(context.state, item)
 
 
 def successors(context: Context) -> Iterator[Command]:
@@ -152,11 +154,7 @@ def successors(context: Context) -> Iterator[Command]:
     state, settings = context.state, context.settings
     items, configured = narrowed(context).notifications.values(), settings.alert_channels
     recoveries = [
-        item
-        for item in items
-        if item.channel not in configured
-        and _is_recent_recovery(context, item)
-        and not outbox.has_arrived(state, item)
+        item for item in items if item.channel not in configured and _is_owed_recovery(context, item)
     ]
     if not recoveries:
         return
