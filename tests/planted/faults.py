@@ -485,8 +485,8 @@ def _(patch):
     """A digest is sent with members that are silenced."""
     real = muting._unwanted_digest
 
-    def faulty_unwanted_digest(state, digest, active):
-        found = real(state, digest, active)
+    def faulty_unwanted_digest(*arguments):
+        found = real(*arguments)
         return "" if found.startswith("part of it") else found
 
     patch(muting, "_unwanted_digest", faulty_unwanted_digest)
@@ -1190,7 +1190,12 @@ def _(patch):
     patch(QuorumLossSender, "sent", faulty_sent)
 
 
-@fault("dates-a-takeover-now", PlanFile("recovery-before-the-takeover"))
+@fault(
+    "dates-a-takeover-now",
+    UnitTest(
+        "unit.peer.test_quorum_loss", "test_the_new_majority_learns_the_alerts_of_a_peer_that_answers_slowly"
+    ),
+)
 def _(patch):
     """An alert that was sent without a majority counts as sent when the ledger takes it over."""
     notified = QuorumLossSender.notified.fget
