@@ -16,13 +16,13 @@ from watchtower.probes.prober import Prober
 
 CYCLE_S = 30.0
 DOWN_S = 10.0
-_look = Prober.probe
+_probe = Prober.probe
 
 
 async def probe(self: Prober, service: Service, deadline_boot: float) -> Result:
     """Return a synthetic result for a service, and really probe everything else."""
     if not isinstance(service.target, HttpTarget):
-        return await _look(self, service, deadline_boot)
+        return await _probe(self, service, deadline_boot)
     now_wall = self._clock.now().wall
     is_down = (now_wall + crc32(service.name.encode()) % 1000 * CYCLE_S / 1000) % CYCLE_S < DOWN_S
     return Result(

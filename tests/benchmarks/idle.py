@@ -98,7 +98,7 @@ def report(figures: dict[str, Any]) -> str:
         lines.append(f"| {name} |" + "".join(_cells(one[key]) for one in rounds))
     others = ", ".join(f"{one['others_percent']:.0f}" for one in rounds)
     sentences = (
-        f"{figures['minutes']:g} minutes each, every target looked at every {INTERVAL_S} s.",
+        f"{figures['minutes']:g} minutes each, every target probed every {INTERVAL_S} s.",
         f"All else on the machine, targets included, used {others} % of a core. {figures['machine']}.",
     )
     return "\n".join([*lines, "", " ".join(sentences)])

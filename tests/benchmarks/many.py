@@ -28,7 +28,7 @@ from support.sinks.http import HttpSink
 
 KINDS = ("http", "tcp", "dns")
 START_S = 300.0
-LOOK_EVERY_S = 1.0
+POLL_EVERY_S = 1.0
 
 
 def measure(targets: Targets, options: argparse.Namespace) -> dict[str, Any]:
@@ -70,7 +70,7 @@ def _watch(cluster: Cluster, services: int, for_s: float) -> dict[str, Any]:
             unanswered += not verdicts
             lags_ms[peer].append(1000 * lag_s(cluster.get(peer, "/livez", timeout_s=ANSWER_S)))
             rss_mb[peer].append(tree_rss_mb(pid))
-        rest(LOOK_EVERY_S)
+        rest(POLL_EVERY_S)
     took_s = time.monotonic() - began
     cpu_s = {peer: tree_cpu_s(pid) - cpu_s[peer] for peer, pid in pids.items()}
     after = {peer: counts(cluster, peer) for peer in pids}
@@ -83,7 +83,7 @@ def _watch(cluster: Cluster, services: int, for_s: float) -> dict[str, Any]:
         "others_percent": 100 * (busy_s() - machine_s - sum(cpu_s.values())) / took_s,
         "peers": {
             peer: {
-                "looks_per_s": (after[peer]["started"] - before[peer]["started"]) / took_s,
+                "probes_per_s": (after[peer]["started"] - before[peer]["started"]) / took_s,
                 "left_out": sum(after[peer][key] - before[peer][key] for key in ("skipped", "stale")),
                 "cpu_percent": 100 * cpu_s[peer] / took_s,
                 "rss_mb": [rss_mb[peer][0], max(rss_mb[peer]), rss_mb[peer][-1]],
@@ -97,13 +97,13 @@ def _watch(cluster: Cluster, services: int, for_s: float) -> dict[str, Any]:
 def report(figures: dict[str, Any]) -> str:
     """The table and its conclusion."""
     lines = [
-        "| peer | looks/s | left out | CPU, % of a core | RSS first / highest / last, MB | lag p99, ms |",
+        "| peer | probes/s | skipped | CPU, % of a core | RSS first / highest / last, MB | lag p99, ms |",
         "|---|---|---|---|---|---|",
     ]
     for peer, one in figures["peers"].items():
         rss = " / ".join(f"{mb:.0f}" for mb in one["rss_mb"])
         lines.append(
-            f"| {peer} | {one['looks_per_s']:.0f} | {one['left_out']} | {one['cpu_percent']:.0f} "
+            f"| {peer} | {one['probes_per_s']:.0f} | {one['left_out']} | {one['cpu_percent']:.0f} "
             f"| {rss} | {one['lag_p99_ms']:.0f} |"
         )
     sentences = (

@@ -36,7 +36,7 @@ GROWTH_MB_MAX = 20.0
 def ceilings(targets: Targets, options: argparse.Namespace) -> tuple[list[dict[str, Any]], str]:
     """Both sides' ceilings, then ours idle and at three quarters of its ceiling; and the table."""
     found = []
-    lines = ["| kind | side | ceiling, looks/s |", "|---|---|---|"]
+    lines = ["| kind | side | ceiling, probes/s |", "|---|---|---|"]
     for kind in filter(is_known, options.kind):
         most = options.known_ceiling
         known = {"kind": kind, "side": Ours.name, "ceiling": most}
@@ -53,8 +53,8 @@ def ceilings(targets: Targets, options: argparse.Namespace) -> tuple[list[dict[s
 
 
 def _timed(one: dict[str, Any], what: str) -> str:
-    came = f"{one['looks_per_s']:.0f} of {one['rate']:.0f} looks/s came, {one['down']} down"
-    return f"| {what}: {came} | lag p99 {one['lag_p99_ms']:.1f} ms, API p99 {one['api_p99_ms']:.1f} ms |"
+    arrived = f"{one['probes_per_s']:.0f} of {one['rate']:.0f} probes/s arrived, {one['down']} down"
+    return f"| {what}: {arrived} | lag p99 {one['lag_p99_ms']:.1f} ms, API p99 {one['api_p99_ms']:.1f} ms |"
 
 
 def ceiling(side: type[Ours | Theirs], kind: str, targets: Targets) -> dict[str, Any]:
@@ -64,13 +64,13 @@ def ceiling(side: type[Ours | Theirs], kind: str, targets: Targets) -> dict[str,
         try:
             steps.append(_step(side, Load(kind, rate, INTERVAL_S), targets))
         except AssertionError as error:  # it did not even begin in time
-            steps.append({"rate": rate, "looks_per_s": 0.0, "is_good": False, "why": str(error)[:200]})
-        came, is_good = steps[-1]["looks_per_s"], steps[-1]["is_good"]
-        sys.stderr.write(f"{kind} {side.name}: {came:.0f} of {rate:.0f} looks/s\n")
+            steps.append({"rate": rate, "probes_per_s": 0.0, "is_good": False, "why": str(error)[:200]})
+        arrived, is_good = steps[-1]["probes_per_s"], steps[-1]["is_good"]
+        sys.stderr.write(f"{kind} {side.name}: {arrived:.0f} of {rate:.0f} probes/s\n")
         if not is_good:
             break
         rate *= STEP
-    most = max((one["looks_per_s"] for one in steps if one["is_good"]), default=0.0)
+    most = max((one["probes_per_s"] for one in steps if one["is_good"]), default=0.0)
     return {"kind": kind, "side": side.name, "ceiling": most, "steps": steps}
 
 
@@ -85,15 +85,20 @@ def _step(side: type[Ours | Theirs], load: Load, targets: Targets) -> dict[str, 
         window = Window(run.roots, targets, load)
         rest(WINDOW_S)
         figures = {"rate": load.rate, **window.close(), **run.about()}
-    is_good = figures["looks_per_s"] >= GOOD_SHARE * load.rate and figures["up"] >= GOOD_SHARE * load.services
+    is_good = (
+        figures["probes_per_s"] >= GOOD_SHARE * load.rate and figures["up"] >= GOOD_SHARE * load.services
+    )
     return {**figures, "is_good": is_good}
 
 
-def overloads(targets: Targets, options: argparse.Namespace) -> tuple[list[dict[str, Any]], str]:
-    """The checks of every kind that was asked for, and the table."""
+def overloads(
+    targets: Targets, options: argparse.Namespace, measured: list[dict[str, Any]]
+) -> tuple[list[dict[str, Any]], str]:
+    """The checks of every kind that was asked for, and the table. `measured` is what `ceilings` has found."""
     checks = []
+    known = {row["kind"]: row["ceiling"] for row in measured if row["side"] == Ours.name}
     for kind in filter(is_known, options.kind):
-        most = options.known_ceiling or ceiling(Ours, kind, targets)["ceiling"]
+        most = known.get(kind) or options.known_ceiling or ceiling(Ours, kind, targets)["ceiling"]
         checks += overload(kind, most, targets, options)
     lines = ["| kind | check | seen | |", "|---|---|---|---|"]
     lines += [
@@ -122,11 +127,11 @@ def overload(kind: str, most: float, targets: Targets, options: argparse.Namespa
     growth_mb = max(one["rss_mb"] for one in samples[half:]) - max(one["rss_mb"] for one in samples[:half])
     down, told = max(one["down"] for one in [*samples, after]), after["told"]
     found = [
-        ("looks left out are counted", f"{left_out:.0f} in {OVERLOADED_S:g} s", left_out > 0),
+        ("skipped probes are counted", f"{left_out:.0f} in {OVERLOADED_S:g} s", left_out > 0),
         ("services down at worst", f"{down:.0f}", down == 0),
         ("messages", f"{told:.0f}", told == 0),
         (f"memory grows by at most {GROWTH_MB_MAX:g} MB", f"{growth_mb:.1f} MB", growth_mb <= GROWTH_MB_MAX),
-        (f"calm within {CALM_WITHIN_S:g} s", f"{calm_s:.1f} s", calm_s <= CALM_WITHIN_S),
+        (f"recovers within {CALM_WITHIN_S:g} s", f"{calm_s:.1f} s", calm_s <= CALM_WITHIN_S),
     ]
     return [
         {"kind": kind, "what": f"{heavy.rate:.0f}/s: {what}", "seen": seen, "ok": ok}

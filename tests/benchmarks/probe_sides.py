@@ -177,7 +177,7 @@ class Window:
     def __init__(self, roots: dict[str, int], targets: Targets, load: Load) -> None:
         self._roots, self._targets, self._kind = roots, targets, load.kind
         self._began = time.monotonic()
-        self._looks, self._connections = targets.count(load.kind), targets.connections()
+        self._probes, self._connections = targets.count(load.kind), targets.connections()
         self._machine = busy_s()
         self._cpu_s = {name: tree_cpu_s(pid) for name, pid in roots.items()}
         self._rss_mb = self._all_rss_mb()
@@ -186,15 +186,15 @@ class Window:
         """The measurements since the window was opened."""
         took_s = time.monotonic() - self._began
         cpu_s = {name: tree_cpu_s(pid) - self._cpu_s[name] for name, pid in self._roots.items()}
-        looks = self._targets.count(self._kind) - self._looks
+        probes = self._targets.count(self._kind) - self._probes
         total_s = sum(cpu_s.values())
         is_counted = self._kind in ("http", "https")
-        connections = self._targets.connections() - self._connections if is_counted else looks
+        connections = self._targets.connections() - self._connections if is_counted else probes
         return {
             "took_s": took_s,
-            "looks_per_s": looks / took_s,
-            "connections_per_look": connections / max(looks, 1),
-            "cpu_ms_per_look": 1000 * total_s / max(looks, 1),
+            "probes_per_s": probes / took_s,
+            "connections_per_probe": connections / max(probes, 1),
+            "cpu_ms_per_probe": 1000 * total_s / max(probes, 1),
             "cpu_percent": 100 * total_s / took_s,
             "cpu_percent_of": {name: 100 * one / took_s for name, one in cpu_s.items()},
             "rss_before_mb": self._rss_mb,
@@ -211,7 +211,7 @@ def warm_up(targets: Targets, load: Load, begun: int) -> None:
     wait_for(
         lambda: targets.count(load.kind) - begun >= 0.8 * load.services,
         60 + 4 * load.interval_s,
-        f"{load.services} looks",
+        f"{load.services} probes",
         every_s=0.5,
     )
     rest(load.interval_s)

@@ -26,8 +26,8 @@ from benchmarks.probe_targets import KINDS, Targets, is_known
 from benchmarks.prometheus import BLACKBOX, PROMETHEUS, require
 
 COLUMNS = (
-    "kind, looks/s", "side", "came, /s", "CPU ms per look", "CPU, % of a core", "RSS before and after, MB",
-    "up", "lag p99, ms", "API p99, ms",
+    "kind, probes/s", "side", "arrived, /s", "CPU ms per probe", "CPU, % of a core",
+    "RSS before and after, MB", "up", "lag p99, ms", "API p99, ms",
 )  # fmt: skip
 HEAD = ("| " + " | ".join(COLUMNS) + " |", "|" + "---|" * len(COLUMNS))
 REFUSED = "| {kind} | | not measured: this watchtower's configuration refuses the kind | | | | | | |"
@@ -58,10 +58,10 @@ def report(figures: dict[str, Any]) -> str:
         ours, theirs = (first, second) if first["side"] == Ours.name else (second, first)
         lines += [row(ours), row(theirs), _ratio(ours, theirs)]
     others = ", ".join(f"{one['others_percent']:.0f}" for one in measured)
-    fresh = min((one["connections_per_look"] for one in measured), default=1.0)
+    fresh = min((one["connections_per_probe"] for one in measured), default=1.0)
     sentences = (
-        f"{figures['seconds']:g} s each, every target looked at every {figures['interval_s']:g} s;",
-        f"at least {fresh:.2f} connections per look.",
+        f"{figures['seconds']:g} s each, every target probed every {figures['interval_s']:g} s;",
+        f"at least {fresh:.2f} connections per probe.",
         f"All else on the machine, targets included, used {others} % of a core. {figures['machine']}.",
     )
     return "\n".join([*lines, "", " ".join(sentences)])
@@ -73,8 +73,8 @@ def row(one: dict[str, Any]) -> str:
     cells = (
         f"{one['kind']}, {one['rate']:g}",
         one["side"],
-        f"{one['looks_per_s']:.1f}",
-        f"{one['cpu_ms_per_look']:.2f}",
+        f"{one['probes_per_s']:.1f}",
+        f"{one['cpu_ms_per_probe']:.2f}",
         f"{one['cpu_percent']:.1f}",
         f"{one['rss_before_mb']:.0f}, {one['rss_mb']:.0f}",
         f"{one['up']} of {one['services']}",
@@ -84,8 +84,8 @@ def row(one: dict[str, Any]) -> str:
 
 
 def _ratio(ours: dict[str, Any], theirs: dict[str, Any]) -> str:
-    parts = {key: ours[key] / theirs[key] if theirs[key] else 0.0 for key in ("cpu_ms_per_look", "rss_mb")}
-    cpu, rss = parts["cpu_ms_per_look"], parts["rss_mb"]
+    parts = {key: ours[key] / theirs[key] if theirs[key] else 0.0 for key in ("cpu_ms_per_probe", "rss_mb")}
+    cpu, rss = parts["cpu_ms_per_probe"], parts["rss_mb"]
     return f"| {ours['kind']}, {ours['rate']:g} | **ours / theirs** | | **{cpu:.2f}** | | {rss:.2f} | | | |"
 
 
@@ -107,7 +107,7 @@ def main(arguments: list[str]) -> int:
                 figures["ceilings"], text = ceilings(targets, options)
                 sys.stdout.write(text + "\n")
             if options.overload:
-                checks, text = overloads(targets, options)
+                checks, text = overloads(targets, options, figures.get("ceilings", []))
                 figures["checks"] = checks
                 sys.stdout.write(text + "\n")
     if options.json is not None:
@@ -119,16 +119,18 @@ def _options(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks probes")
     parser.add_argument("--kind", action="append", choices=KINDS, help="may be repeated; by default all")
     parser.add_argument(
-        "--rate", action="append", type=float, help="looks a second; may be repeated; 0: none"
+        "--rate", action="append", type=float, help="probes a second; may be repeated; 0: none"
     )
     parser.add_argument("--seconds", type=float, default=40.0)
-    parser.add_argument("--interval", type=float, default=10.0, help="seconds between looks at one target")
+    parser.add_argument("--interval", type=float, default=10.0, help="seconds between probes of one target")
     parser.add_argument("--witnesses", type=int, default=0, choices=(0, 2), help="make it a cluster of three")
-    parser.add_argument("--ceiling", action="store_true", help="also raise the rate until looks fail to come")
+    parser.add_argument("--ceiling", action="store_true", help="also raise the rate until probes go missing")
     parser.add_argument(
         "--overload", action="store_true", help="also check what happens at twice the ceiling"
     )
-    parser.add_argument("--known-ceiling", type=float, default=0.0, help="ours, not to be looked for again")
+    parser.add_argument(
+        "--known-ceiling", type=float, default=0.0, help="use this as the ceiling of the peer"
+    )
     parser.add_argument("--json", type=Path, default=None)
     options = parser.parse_args(arguments)
     options.kind = options.kind or list(KINDS)

@@ -29,7 +29,7 @@ rule_files: [{folder}/rules.yml]
 scrape_configs:
 - job_name: blackbox
   metrics_path: /probe
-  params: {{module: [look]}}
+  params: {{module: [probe]}}
   static_configs: [{{targets: [{targets}]}}]
   relabel_configs:
   - {{source_labels: [__address__], target_label: __param_target}}
@@ -76,7 +76,7 @@ def prometheus_stack(
     listed = ", ".join(f"'{target}'" for target in targets)
     text = SCRAPE.format(interval=f"{interval_s:g}", folder=folder, blackbox=blackbox, targets=listed)
     (folder / "rules.yml").write_text(RULES)
-    (folder / "blackbox.yml").write_text(f"modules: {{look: {module}}}\n")
+    (folder / "blackbox.yml").write_text(f"modules: {{probe: {module}}}\n")
     (folder / "prometheus.yml").write_text(
         text + (ALERTING.format(alertmanager=alertmanager) if hook else "")
     )
