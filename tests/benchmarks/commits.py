@@ -122,7 +122,7 @@ def _flushes_ms(folder: Path) -> list[float]:
 
 def report(figures: dict[str, Any]) -> str:
     """Both tables."""
-    lines = ["| what | p50, ms | p99, ms | worst, ms | fate unknown |", "|---|---|---|---|---|"]
+    lines = ["| what | p50, ms | p99, ms | worst, ms | outcome unknown |", "|---|---|---|---|---|"]
     lines.append(f"| the disk alone: append and fdatasync | {_spread(figures['flushes_ms'])} | |")
     for name, one in figures["alone"].items():
         lines.append(

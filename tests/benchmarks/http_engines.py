@@ -76,7 +76,7 @@ async def by_pycurl(urls: list[str], ca_file: str, options: argparse.Namespace) 
 
     async def ask(url: str) -> None:
         easy = engine.take(requests[url].next_options())
-        code, words = await engine.run(easy, ca_file)
+        code, words = await engine.run(easy, ca_file, on_slow=lambda: None)
         assert (code, easy.getinfo(pycurl.RESPONSE_CODE)) == (0, 200), words
         assert len(easy.response.body()) == 1024
         engine.release(easy)

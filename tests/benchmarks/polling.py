@@ -37,7 +37,7 @@ RARELY_S = 15.0
 RATES = (10, 50)
 METER = struct.Struct("dd")
 HEADER = (
-    "| request | verdicts changed, 1/s | CPU ms at 50/s | at 10/s | every 15 s "
+    "| request | status changes, 1/s | CPU ms at 50/s | at 10/s | every 15 s "
     "| kB, with gzip | same answer, s |\n"
     "|---|---|---|---|---|---|---|"
 )
@@ -173,7 +173,7 @@ def main(arguments: list[str]) -> int:
     """Measure and print."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks polling")
     parser.add_argument("--services", type=int, default=1000)
-    parser.add_argument("--changes", type=int, default=100, help="verdicts a second")
+    parser.add_argument("--changes", type=int, default=100, help="status changes a second")
     parser.add_argument("--peers", type=int, choices=(1, 3), default=3)
     parser.add_argument("--seconds", type=float, default=6.0, help="for each path and rate")
     parser.add_argument("--rounds", type=int, default=3, help="of requests every 15 s")
