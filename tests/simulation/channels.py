@@ -140,6 +140,9 @@ class Claims(Protocol):
     def let_go(self, channel: str, message: Message) -> None:
         """The first byte of a message is leaving."""
 
+    def swallowed(self, receipt: Receipt) -> None:
+        """A message was neither delivered nor answered."""
+
     def unsearched(self, delivery_id: str) -> None:
         """A search was not answered."""
 
@@ -321,6 +324,8 @@ class SimTransport:
             mode, exchange.refused = "forbids", FILTERED
         if mode not in ("accepts", "hangs", "loses answers", "is away"):
             channel.refused += 1
+            if mode in ("swallows", "drops packets"):
+                self._sender.swallowed(self._receipt(channel.name, message, mode))
         else:
             self._sender.delivered(replace(attempt.requests[0], at=self._time.now))
             if attempt.is_first_request:

@@ -162,6 +162,8 @@ class History:
         """Each actual change of a service: the time, the service and its new condition."""
         self.misled: list[tuple[str, str, float, float]] = []
         """Who saw which service wrongly, from when to when."""
+        self.swallowed: list[Receipt] = []
+        """Messages that were not delivered, although their senders cannot know that."""
         self.unsearched: set[tuple[str, str]] = set()
         """(process, delivery id) of searches that a channel did not answer."""
         self.asked: list[tuple[float, str, str, float]] = []

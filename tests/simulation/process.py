@@ -341,6 +341,10 @@ class Process:
         """True until the healing."""
         return not self._world.history.healed_at
 
+    def swallowed(self, receipt: Receipt) -> None:
+        """A channel neither delivered nor answered a message."""
+        self._world.history.swallowed.append(receipt)
+
     def unsearched(self, delivery_id: str) -> None:
         """A channel did not answer a search."""
         self._world.history.unsearched.add((self.id, delivery_id))

@@ -54,12 +54,23 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
             ):  # a dead man's switch expects repeats
                 notified[key] = receipt
             elif kind == NoticeKind.FIRING and is_new and earlier and _could_know(history, earlier, receipt):
-                if _is_news(history, replay, service, earlier, receipt):
+                if _may_have_ended(history, service, earlier, receipt) or _is_news(
+                    history, replay, service, earlier, receipt
+                ):
                     continue
                 yield (
                     f"{receipt.at:.2f} {receipt.process} announces {service} on {receipt.channel}, which "
                     f"{earlier.process} had sent without a majority at {earlier.at:.2f}"
                 )
+
+
+def _may_have_ended(history: History, service: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether a recovery in between got no answer. The peers must then assume that it has arrived."""
+    return any(
+        lost.channel == again.channel and (service, NoticeKind.RESOLVED) in lost.about
+        for lost in history.swallowed
+        if earlier.at < lost.at < again.at
+    )
 
 
 def _is_news(history: History, replay: Replay, service: str, earlier: Receipt, again: Receipt) -> bool:
