@@ -34,7 +34,7 @@ from watchtower.core.alerting.delivery import (
 )
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
-from watchtower.core.ledger.outbox import is_waiting
+from watchtower.core.ledger.outbox import is_open, is_waiting, worth_sending
 from watchtower.core.model import (
     DEFERRED,
     REFUSED,
@@ -335,14 +335,19 @@ class Claims:
         """Send the item, omitting the parts that were sent while there was no majority."""
         known = _parts_already_sent(item, state, notified, held.found)
         held.first_wall = min(known.values(), default=math.inf)
-        left = tuple(name for name in item.members if name in state.notifications and name not in known)
+        left = [member for member in worth_sending(state, item) if member.id not in known]
         if known and not left:
             ending = Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no majority")
             self._settling(held, ending, now)
             return
+        has_ended = all(member.kind.is_alert and not is_open(state, member) for member in left)
+        if known and has_ended and item.arrival is Arrival.NO:
+            # Once the claim is released, the ledger withdraws these alerts and treats them as missed.
+            self._settling(held, Ending(outcome=Outcome.NOT_SENT, detail="its new alerts are resolved"), now)
+            return
         held.phase = Phase.SENDING
         yield Sending(
-            item=replace(item, members=left) if known else item,
+            item=replace(item, members=tuple(member.id for member in left)) if known else item,
             channel=channel,
             claim_id=held.claim_id,
             send_until_boot=held.send_until_boot,

@@ -648,6 +648,26 @@ def test_a_digest_leaves_out_what_was_notified_without_quorum(
     assert settle.took_s == (40 if known else 0)
 
 
+def test_a_digest_is_not_sent_if_its_only_new_alert_ends_during_the_claim() -> None:
+    book = Book()
+    web, db = *book.opened("web"), *book.opened("db")
+    draft = replace(book.draft("chat", "*", "1", NoticeKind.DIGEST), sender="a")
+    book.must("a", Coalesce(epoch=1, draft=draft, members=(web.id, db.id), at_wall=1.0))
+    bench = Bench(book, wanted=settings(service("web"), service("db")))
+    (claim,) = bench.step().claims
+    bench.apply(claim)
+    book.closed("db")
+    notified = {("web", "chat"): instant(60.0).wall}
+    for bench.boot in range(100, 130):
+        now = instant(bench.boot)
+        orders = bench.sender.step(book.state, bench.session, bench.settings, now, notified=notified)
+        assert orders.sends == ()
+        for command in (*orders.settles, *orders.claims):
+            bench.apply(command)
+    assert book.state.notifications[draft.id].stage is Stage.DELIVERED
+    assert book.item(db).stage is Stage.CANCELLED
+
+
 @pytest.mark.parametrize(
     ("detail", "is_down"), [(TOO_LATE, False), (f"{TOO_LATE}: connecting took 6 s", True)]
 )
