@@ -440,7 +440,8 @@ def _cause(row: _Row) -> str:
 
 def _line(row: _Row) -> str:
     item, notice = row.item, row.item.notice
-    cause = wording.headline_cause(notice.evidence, _cause(row))
+    report = wording.last_report(item.service, notice.reason)
+    cause = wording.headline_cause(notice.evidence, _cause(row).removesuffix(report)) + report
     level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
     line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
     line += f" ({cause})" * bool(cause) + ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)

@@ -35,6 +35,7 @@ from watchtower.core.rules import action_links
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.schema.prometheus import alert_links, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
+from watchtower.core.verdicts.evaluate import LAST_REPORTED
 from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.message import (
     LINE_MAX,
@@ -170,7 +171,15 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
 
 def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str) -> str:
     """What the peers saw, or else `reason`, except for a probed service, where it only counts votes."""
-    return cause(evidence) or ("" if evidence and is_service(subject) else clean(reason, LINE_MAX))
+    if seen := cause(evidence):
+        return seen + last_report(subject, reason)
+    return "" if evidence and is_service(subject) else clean(reason, LINE_MAX)
+
+
+def last_report(subject: str, reason: str) -> str:
+    """The clause of `reason` in which a failing peer names its own problem, which no probe shows; or ""."""
+    _, found, problem = reason.partition(LAST_REPORTED)
+    return found + clean(problem, LINE_MAX) if found and subject.startswith(PEER_PREFIX) else ""
 
 
 def headline_cause(evidence: tuple[Evidence, ...], text: str) -> str:

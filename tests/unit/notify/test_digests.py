@@ -7,8 +7,9 @@ from msgspec.structs import replace
 from support.notify import digests as made
 
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.model import Incident, Level, NoticeKind, Notification, Opinion
+from watchtower.core.model import Evidence, Incident, Level, NoticeKind, Notification, Opinion
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
+from watchtower.core.verdicts.evaluate import LAST_REPORTED
 from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.message import Message
 from watchtower.notify.text_formats import plain
@@ -65,6 +66,19 @@ def test_lines_differ_when_only_the_end_of_a_long_value_does(label: str) -> None
     )
     for kind in (NoticeKind.FIRING, NoticeKind.RESOLVED):
         assert len(set(lines(made.digest(incidents, members(incidents, kind), 0)))) == 4
+
+
+@pytest.mark.parametrize("other", ["api", "web"], ids=["listed", "first"])
+def test_a_digest_names_the_problem_that_a_peer_has_reported(other: str) -> None:
+    problem = "it has no free file descriptor or memory for a connection"
+    evidence = (Evidence(peer="b", opinion=Opinion.DOWN, text="no answer"),)
+    reason = f"2 of 2 peers see it down{LAST_REPORTED}{problem}"
+    items = [
+        made.member(1, "peer/a", NoticeKind.FIRING, evidence=evidence, reason=reason),
+        made.member(2, other, NoticeKind.FIRING),
+    ]
+    message = made.digest([made.incident(1, "peer/a"), made.incident(2, other)], items, 0)
+    assert f"no answer; it last reported: {problem}" in plain(message)
 
 
 def test_what_has_expired_or_was_removed_has_not_recovered() -> None:

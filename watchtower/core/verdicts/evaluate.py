@@ -52,6 +52,7 @@ from watchtower.core.view import STILL_S, HeldVerdict, View
 _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
 JOIN_GRACE_S: Final = 120.0
+LAST_REPORTED: Final = "; it last reported: "
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 REJOIN_GRACE_S: Final = 10.0
 """For this long after a join or a loss of the majority, down votes may date from the peer's absence."""
@@ -512,7 +513,7 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
         is_back = now.boot - view.alone_boot < REJOIN_GRACE_S
         excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
         if row.unhealthy_reason:  # the others see only that it does not answer
-            votes = replace(votes, reason=f"{votes.reason}; it last reported: {row.unhealthy_reason}")
+            votes = replace(votes, reason=f"{votes.reason}{LAST_REPORTED}{row.unhealthy_reason}")
         elif not excuse and failing_s < BUSY_S and _is_only_slow(peer, state, view):
             excuse = "reports, but is slow to answer"
         return replace(votes, level=None, reason=excuse) if excuse else votes
