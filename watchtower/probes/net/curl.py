@@ -15,7 +15,7 @@ import selectors
 import socket
 from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import pycurl
 from cryptography import x509
@@ -197,6 +197,14 @@ class Engine:
             owner.collect()
 
 
+class _Selector(Protocol):
+    """What a multi handle needs of `select.epoll`, which only Linux has."""
+
+    def register(self, fd: int, events: int, /) -> None: ...
+    def modify(self, fd: int, events: int, /) -> None: ...
+    def unregister(self, fd: int, /) -> object: ...
+
+
 class _PortableEpoll:
     """An emulation of epoll for systems without it. Elsewhere, `selectors` would only add overhead."""
 
@@ -224,7 +232,7 @@ class _Multi:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        selector: select.epoll | _PortableEpoll,
+        selector: _Selector,
         by_fd: dict[int, _Multi],
     ) -> None:
         self._loop = loop
