@@ -29,7 +29,7 @@ _CONCURRENCY: Final = 16
 
 async def find_delegations(services: Sequence[Service]) -> dict[str, Delegation]:
     """The delegations by `Target.aws_record`. A name that gets no DNS answer in time is left out."""
-    from watchtower.probes.tools import Tools  # noqa: PLC0415 - large
+    from watchtower.probes.tools import Tools  # noqa: PLC0415 - large, and rarely needed
 
     targets = {
         one.target.aws_record(): one.target for one in services if isinstance(one.target, Route53Target)
@@ -61,8 +61,8 @@ async def _from_roots(target: Route53Target, tools: Tools) -> Delegation | None:
 
 
 async def _at_servers(target: Route53Target, tools: Tools) -> Delegation | None:
-    from watchtower.probes.net.authoritative import ask_first  # noqa: PLC0415 - large
-    from watchtower.probes.net.dns import question  # noqa: PLC0415 - large
+    from watchtower.probes.net.authoritative import ask_first  # noqa: PLC0415 - large, and rarely needed
+    from watchtower.probes.net.dns import question  # noqa: PLC0415 - large, and rarely needed
 
     servers, name = await tools.finder(target.dns).named(target.servers, _EACH_S), target.name
     while name and (
