@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from simulation import audience, configuration
-from simulation.history import Applied, History
+from simulation.history import Applied, History, Second
 from simulation.receivers import Delivery, Word, read
 from simulation.replay import Replay
+from simulation.targets import NAMED
 
 from watchtower.core import commands as c
 
@@ -139,10 +140,21 @@ def _covered(
     if not cause or not began or not _lasts(history, cause, since + 1, delivery.at):
         return ""
     # A cause with unknown status mutes nothing, and restarting or unhealthy peers have not seen it fail.
-    if any(not one.is_steady for one in history.seconds if since < one.at < delivery.at):
+    if not all(_can_confirm(history, cause, one) for one in history.seconds if since < one.at < delivery.at):
         return ""
     if _is_muted(history, known, cause, delivery):
         return "muted"
     is_covered = began + CAUSE_KNOWN_S / 2 < _acknowledged_at(history, replay, known, cause, delivery)
     is_same = not any(service == name and at > began for at, service in replay.shifts)
     return "acknowledged" if is_covered and is_same else ""
+
+
+def _can_confirm(history: History, service: str, second: Second) -> bool:
+    """Whether the peers are steady, and enough of them can look the service up."""
+    slow = {
+        peer
+        for peer in second.senders
+        if any(spell.since <= second.at <= spell.until for spell in history.of("slow lookups", peer))
+    }
+    is_unresolved = service in NAMED and bool(slow) and len(second.senders) - len(slow) < second.needed
+    return second.is_steady and not is_unresolved
