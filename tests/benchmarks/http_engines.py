@@ -78,7 +78,7 @@ async def by_pycurl(urls: list[str], ca_file: str, options: argparse.Namespace) 
         easy = engine.take(requests[url].next_options())
         code, words = await engine.run(easy, ca_file, on_slow=lambda: None)
         assert (code, easy.getinfo(pycurl.RESPONSE_CODE)) == (0, 200), words
-        assert len(easy.response.body()) == 1024
+        assert len(easy.response.body().raw) == 1024
         engine.release(easy)
 
     try:
@@ -127,7 +127,7 @@ def child(engine: str, urls: list[str], targets: Targets, options: argparse.Name
         "--rate", str(options.rate), "--seconds", str(options.seconds),
         *(word for url in urls for word in ("--url", url)),
     ]  # fmt: skip
-    return float(subprocess.run(command, cwd=TESTS, check=True, capture_output=True, text=True).stdout)
+    return float(subprocess.run(command, cwd=TESTS, check=True, stdout=subprocess.PIPE, text=True).stdout)
 
 
 if __name__ == "__main__":
