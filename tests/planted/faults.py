@@ -67,7 +67,7 @@ from watchtower.probes import proof, votes
 from watchtower.probes.others import Others
 from watchtower.web.api import health
 from watchtower.web.api import status as status_api
-from watchtower.web.api.refused_pings import RefusedPings
+from watchtower.web.api.heartbeat_refused import RefusedPings
 
 FAULTS: Final[dict[str, Fault]] = {}
 

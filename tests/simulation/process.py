@@ -51,7 +51,7 @@ from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.votes import Vantage
 from watchtower.revisions.follower import RevisionFollower
 from watchtower.revisions.host_file import Start
-from watchtower.web.api.refused_pings import RefusedPings
+from watchtower.web.api.heartbeat_refused import RefusedPings
 
 
 class Host:

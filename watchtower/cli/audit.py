@@ -43,8 +43,8 @@ from watchtower.cli.client import (
 from watchtower.cli.in_force import InForce, is_typed
 from watchtower.cli.options import FILE, read_settings
 from watchtower.cli.output import print_json, write_private
+from watchtower.cli.revisions_stored import note_only_file
 from watchtower.cli.route53 import from_plan_file
-from watchtower.cli.stored_revision import note_only_file
 from watchtower.clock import SystemClock
 from watchtower.config.sources import at_home
 from watchtower.core.chaos.snapshot import RunList

@@ -21,7 +21,7 @@ from watchtower.chaos.runner import LedgerError, Runner, RunRefusedError, check_
 from watchtower.cli.audit import remember_run
 from watchtower.cli.chaos_ledger import CHAOS, HttpLedger, run_path
 from watchtower.cli.client import Client, NoAnswerError, client_options, peer_url, user_name
-from watchtower.cli.groups import LazyGroup
+from watchtower.cli.command_groups import LazyGroup
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import FILE, confirm, yes_option
 from watchtower.cli.output import fail, print_json, print_table, time_text

@@ -149,7 +149,7 @@ class Client:
         """How to reach the peers, without services or channels; None with `--url`, or without a file."""
         if self.urls or (path := self.file) is None:
             return None
-        from watchtower.cli.stored_revision import running_access  # noqa: PLC0415 - slow; --url needs none
+        from watchtower.cli.revisions_stored import running_access  # noqa: PLC0415 - slow; --url needs none
 
         return running_access(path)
 
@@ -158,7 +158,7 @@ class Client:
         """The whole configuration, even if `--url` is given."""
         if (path := self.file) is None:
             return None
-        from watchtower.cli.stored_revision import running_settings  # noqa: PLC0415 - as above
+        from watchtower.cli.revisions_stored import running_settings  # noqa: PLC0415 - as above
 
         return running_settings(path)
 
@@ -180,7 +180,7 @@ class Client:
         If the secrets of `path` are missing, the installed file is still used, provided that the cluster's
         name can be compared.
         """
-        from watchtower.cli.stored_revision import running_access  # noqa: PLC0415 - as above
+        from watchtower.cli.revisions_stored import running_access  # noqa: PLC0415 - as above
 
         if self.file is None or (self.uses_installed and not names_cluster):
             self._config_path = path

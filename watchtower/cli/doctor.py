@@ -14,7 +14,7 @@ import msgspec
 from watchtower import installed
 from watchtower.cli.client import Client, Peers, client_options
 from watchtower.cli.output import print_json
-from watchtower.cli.stored_revision import running_access
+from watchtower.cli.revisions_stored import running_access
 from watchtower.core.settings import Settings
 from watchtower.doctor.evidence import HERE, Evidence, Finding, Status
 from watchtower.doctor.examiner import KEPT_S, VISITS_S

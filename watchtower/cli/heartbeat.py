@@ -11,10 +11,10 @@ from typing import Final
 import click
 
 from watchtower.cli.client import Client, file_or_client_options
-from watchtower.cli.groups import Group
+from watchtower.cli.command_groups import Group
 from watchtower.cli.in_force import InForce
 from watchtower.cli.output import note, print_json
-from watchtower.cli.stored_revision import note_only_file, running_access, running_settings, stored_number
+from watchtower.cli.revisions_stored import note_only_file, running_access, running_settings, stored_number
 from watchtower.core.formatting import duration_text, one_line
 from watchtower.core.rules.heartbeat import curl_line, schedule_text, urls_at
 from watchtower.core.rules.outline import HeartbeatOutline, Outline, outline_of

@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 
 from watchtower.cli.client import Client, author_option, client_options
-from watchtower.cli.groups import Listing
+from watchtower.cli.command_groups import Listing
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import limit_option, timestamp
 from watchtower.cli.output import (

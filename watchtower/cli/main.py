@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 
 from watchtower import __version__
-from watchtower.cli.groups import LazyGroup
+from watchtower.cli.command_groups import LazyGroup
 from watchtower.errors import WatchtowerError
 from watchtower.process import collect_garbage_rarely
 

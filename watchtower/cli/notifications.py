@@ -23,7 +23,7 @@ from watchtower.cli.client import (
     failure_text,
     user_name,
 )
-from watchtower.cli.groups import Listing
+from watchtower.cli.command_groups import Listing
 from watchtower.cli.options import Duration, limit_option
 from watchtower.cli.output import (
     Cell,

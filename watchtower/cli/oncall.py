@@ -9,7 +9,7 @@ from urllib.parse import quote
 import click
 
 from watchtower.cli.client import Client, author_option, client_options
-from watchtower.cli.groups import Group
+from watchtower.cli.command_groups import Group
 from watchtower.cli.options import parse_time
 from watchtower.cli.output import print_json, print_table
 from watchtower.core.formatting import clean, local_time

@@ -16,7 +16,7 @@ from watchtower.cli.client import Client, file_or_client_options
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import parse_time, peer_option, read_settings
 from watchtower.cli.output import Cell, Row, print_json, print_table
-from watchtower.cli.stored_revision import note_only_file
+from watchtower.cli.revisions_stored import note_only_file
 from watchtower.core.alerting.announce import first_reminders_s
 from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
 from watchtower.core.alerting.routing import Recipient

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import click
 
 from watchtower.cli.client import Client, author_option, client_options
-from watchtower.cli.groups import Group
+from watchtower.cli.command_groups import Group
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import combine, matchers_of, timestamp
 from watchtower.cli.output import Cell, Row, period_text, print_json, print_table, time_text

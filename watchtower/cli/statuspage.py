@@ -17,7 +17,7 @@ from watchtower.cli.client import (
     author_option,
     client_options,
 )
-from watchtower.cli.groups import Group
+from watchtower.cli.command_groups import Group
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.core.formatting import clean, duration, listed, plural
 from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX, Impact, PostStatus

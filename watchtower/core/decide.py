@@ -21,7 +21,7 @@ from watchtower.core.alerting.assignment import (
 )
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.digests import digests
-from watchtower.core.alerting.flushes import flushes
+from watchtower.core.alerting.groups_flushes import flushes
 from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences

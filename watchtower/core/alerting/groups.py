@@ -1,7 +1,7 @@
 """The groups of a route with `group_by`: which alerts belong to a group, and when its next message is due.
 
-A notification that names a group is held in the outbox until flushes.py queues it. The times are those of
-Alertmanager: the first message after `group_wait`, and changes at each `group_interval` from then on.
+A notification that names a group is held in the outbox until groups_flushes.py queues it. The times are
+those of Alertmanager: the first message after `group_wait`, and changes at each later `group_interval`.
 """
 
 from __future__ import annotations

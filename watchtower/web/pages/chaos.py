@@ -33,7 +33,7 @@ class ExperimentsPage:
             return self._templates.not_found(request, "Run not found. Only the latest runs are kept.")
         due = {name: due_wall(one, snap.state, snap.now.wall) for name, one in snap.settings.chaos.items()}
         return self._templates.page(
-            "experiments.html",
+            "chaos.html",
             request,
             runs=runs,
             shown=shown,

@@ -43,13 +43,13 @@ class ConfigPages:
         """The history of revisions, with a link to `?service=` once that exists."""
         history = await self._api.list_revisions(request)
         saved = self._snapshot().settings.services.get(request.query.get("service", ""))
-        return self._templates.page("config.html", request, history=history, plan=None, saved=saved)
+        return self._templates.page("revisions.html", request, history=history, plan=None, saved=saved)
 
     @route("POST", "/config", Scope.ADMIN, HTML)
     async def go_back(self, request: web.Request) -> web.Response:
         """Show what a rollback or a release would change, and apply it after a confirmation."""
         form, history = await form_fields(request), await self._api.list_revisions(request)
-        page = partial(self._templates.page, "config.html", request, history=history, plan=None)
+        page = partial(self._templates.page, "revisions.html", request, history=history, plan=None)
         change = ChangeBody(
             rollback=whole_number(form.get("rollback", "")),
             release="release" in form,
@@ -69,7 +69,7 @@ class ConfigPages:
             diff = await self._api.get_difference(request)
         except HttpError as error:
             return self._templates.not_found(request, f"The changes cannot be shown: {error}.")
-        return self._templates.page("config_diff.html", request, diff=diff)
+        return self._templates.page("revisions_diff.html", request, diff=diff)
 
     @route("GET", "/config/file", Scope.ADMIN, HTML)
     async def file_page(self, request: web.Request) -> web.Response:
@@ -80,14 +80,16 @@ class ConfigPages:
                 text = await editor.text()
         except HttpError as error:
             return self._templates.not_found(request, f"The configuration cannot be shown: {error}.")
-        return self._templates.page("config_file.html", request, text=text, based_on=base, plan=None)
+        return self._templates.page("revisions_file.html", request, text=text, based_on=base, plan=None)
 
     @route("POST", "/config/file", Scope.ADMIN, HTML, bytes_max=ESCAPED_BYTES_MAX)
     async def save_file(self, request: web.Request) -> web.Response:
         """Show the errors or the changes of a text, and apply it once it was reviewed."""
         form = await form_fields(request)
         text, base = form.get("text", ""), parse_number(form.get("base", ""), "base")
-        page = partial(self._templates.page, "config_file.html", request, text=text, based_on=base, plan=None)
+        page = partial(
+            self._templates.page, "revisions_file.html", request, text=text, based_on=base, plan=None
+        )
         change, digest = ChangeBody(text=text, base=self._base()), hashlib.sha256(text.encode()).hexdigest()
         try:
             if form.get("apply") == f"{change.base}-{digest}":
@@ -167,7 +169,7 @@ class ConfigPages:
         running = None if form.is_edited else self._snapshot().settings.services.get(name)
         return partial(
             self._templates.page,
-            "config_service.html",
+            "revisions_service.html",
             request,
             name=name,
             status_warning=unchecked_status_warning(running) if running else "",

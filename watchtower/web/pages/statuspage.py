@@ -95,7 +95,7 @@ class PostForms:
             if draft and all(one.incident != draft.get("incident") for one in page.open):
                 draft["incident"] = NEW  # the text must not get lost if its incident has ended meanwhile
         return self._page(
-            "status_pages.html",
+            "statuspage.html",
             request,
             path=f"{self._templates.base}/status-pages" + (f"?incident={about}" if about else ""),
             pages=sorted(listing.pages, key=lambda page: page.name not in drafts),
@@ -114,7 +114,7 @@ class PostForms:
             return self._templates.not_found(request, "This status page has no post with that id.")
         thread = [one for one in listing.posts if one.incident == post.incident]
         return self._page(
-            "status_post.html",
+            "statuspage_post.html",
             request,
             page=next((one for one in listing.pages if one.name == post.page), None),
             post=post,

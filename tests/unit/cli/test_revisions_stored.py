@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from watchtower.cli.stored_revision import running_access, running_settings
+from watchtower.cli.revisions_stored import running_access, running_settings
 from watchtower.cluster.storage.revisions import Current, TextStore, hash_of_text
 
 
