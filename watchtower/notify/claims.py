@@ -501,7 +501,7 @@ class _Seen(Struct):
     failure_boot: float = 0.0
 
 
-class _Row(Struct):
+class _ObservedChannel(Struct):
     """A channel's ledger row, with the start of its pause and its recent attempts on the local clock."""
 
     row: ChannelRow = ChannelRow()
@@ -519,7 +519,7 @@ class Timers:
 
     def __init__(self) -> None:
         self._seen: dict[str, _Seen] = {}
-        self._rows: dict[str, _Row] = {}
+        self._rows: dict[str, _ObservedChannel] = {}
         self._refused: dict[str, float] = {}
         self._observed_boot = -math.inf
         self._outbox: dict[str, Notification] = {}
@@ -539,11 +539,11 @@ class Timers:
                 seen.failures, seen.failure_boot = item.failures, self._boot_of(item.settled_wall, now)
             self._seen[item.id] = seen
         for name, row in state.channels.items():
-            self._observe_channel(self._rows.setdefault(name, _Row()), row, now)
+            self._observe_channel(self._rows.setdefault(name, _ObservedChannel()), row, now)
         self._refused = {key: boot for key, boot in self._refused.items() if boot > now.boot}
         self._observed_boot = now.boot
 
-    def _observe_channel(self, seen: _Row, row: ChannelRow, now: Instant) -> None:
+    def _observe_channel(self, seen: _ObservedChannel, row: ChannelRow, now: Instant) -> None:
         if seen.row == row:
             return
         if (seen.row.retry_at_wall, seen.row.retry_after_s) != (row.retry_at_wall, row.retry_after_s):
@@ -562,7 +562,7 @@ class Timers:
 
     def channel(self, name: str, me: str, settings: Settings, now: Instant) -> ChannelState:
         """The channel's state on the local clock, as if `me` were its only sender."""
-        seen = self._rows.get(name) or _Row()
+        seen = self._rows.get(name) or _ObservedChannel()
         to_wall = now.wall - now.boot
         row = replace(
             seen.row,

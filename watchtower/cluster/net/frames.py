@@ -88,7 +88,7 @@ class _TimeoutNow(TypedDict):
     term: Number
 
 
-class _Hello(TypedDict):
+class _HelloFrame(TypedDict):
     """The first message on every link, repeated when its content changes."""
 
     type: Literal["hello"]
@@ -102,7 +102,7 @@ class _Hello(TypedDict):
     disks: Disks
 
 
-class _PreVote(TypedDict):
+class _PreVoteFrame(TypedDict):
     """Asks whether the receiver would vote for the sender (Raft dissertation, section 9.6)."""
 
     type: Literal["pre_vote"]
@@ -138,8 +138,8 @@ _decoders: Final[dict[str, msgspec.json.Decoder[Any]]] = {
     "apply_command": msgspec.json.Decoder(_ApplyCommand),
     "apply_command_response": msgspec.json.Decoder(_ApplyCommandResponse),
     "timeout_now": msgspec.json.Decoder(_TimeoutNow),
-    "hello": msgspec.json.Decoder(_Hello),
-    "pre_vote": msgspec.json.Decoder(_PreVote),
+    "hello": msgspec.json.Decoder(_HelloFrame),
+    "pre_vote": msgspec.json.Decoder(_PreVoteFrame),
     "pre_vote_answer": msgspec.json.Decoder(_PreVoteAnswer),
     "call": msgspec.json.Decoder(_Call),
     "reply": msgspec.json.Decoder(_Call),

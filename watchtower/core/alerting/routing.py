@@ -82,7 +82,7 @@ class Trial(Struct, frozen=True, kw_only=True):
     misfit: str
 
 
-class _Match(Struct, frozen=True, kw_only=True):
+class _RuleTargets(Struct, frozen=True, kw_only=True):
     """The channels and escalations that one rule names."""
 
     reason: str
@@ -168,7 +168,7 @@ def at_any_time(found: Facts, settings: Settings, index: matching.Index) -> tupl
 
 def _possible_matches(
     found: Facts, settings: Settings, index: matching.Index
-) -> Iterator[tuple[_Match, tuple[Hours, ...], tuple[Hours, ...]]]:
+) -> Iterator[tuple[_RuleTargets, tuple[Hours, ...], tuple[Hours, ...]]]:
     """The rules that may apply, each with its own hours and those in which an earlier route replaces it."""
     if fixed := _direct_match(found["service"], settings):
         yield fixed, (), ()
@@ -301,19 +301,19 @@ def of_service(service: Service, settings: Settings, at_wall: float, swaps: Swap
     )
 
 
-def _direct_match(subject: str, settings: Settings, broken: Collection[str] = ()) -> _Match | None:
+def _direct_match(subject: str, settings: Settings, broken: Collection[str] = ()) -> _RuleTargets | None:
     """Failing channels, drills and services with their own `alert:` bypass the routes."""
     repeat_s = settings.alerting.repeat_s
     if subject.startswith(CHANNEL_PREFIX):
         others = selfcheck.listeners(subject.removeprefix(CHANNEL_PREFIX), settings, broken)
         reason = "the other channels" if others else "there is no other channel"
-        return _Match(reason=reason, notify=others, repeat_s=repeat_s)
+        return _RuleTargets(reason=reason, notify=others, repeat_s=repeat_s)
     if subject.startswith(DRILL_PREFIX):
         drilled = (subject.removeprefix(DRILL_PREFIX),)
-        return _Match(reason="the channel of the drill", notify=drilled, repeat_s=0.0)
+        return _RuleTargets(reason="the channel of the drill", notify=drilled, repeat_s=0.0)
     if subject.startswith(f"{TEST_OUTAGE}/"):
         broken = (subject.removeprefix(f"{TEST_OUTAGE}/"),)
-        return _Match(reason="the channel of the experiment", notify=broken, repeat_s=0.0)
+        return _RuleTargets(reason="the channel of the experiment", notify=broken, repeat_s=0.0)
     service = settings.services.get(subject)
     if service is None or service.alert is None:
         return None
@@ -361,21 +361,25 @@ def _mismatch_reason(route: Route, found: Facts) -> str:
     return f"{matching.shown((wrong,))} does not match: {is_so}"
 
 
-def _rule_match(rule: str, notify: tuple[str, ...], repeat_s: float) -> _Match:
-    return _Match(reason=rule if notify else f"{rule} names no channel", notify=notify, repeat_s=repeat_s)
+def _rule_match(rule: str, notify: tuple[str, ...], repeat_s: float) -> _RuleTargets:
+    return _RuleTargets(
+        reason=rule if notify else f"{rule} names no channel", notify=notify, repeat_s=repeat_s
+    )
 
 
-def _default(settings: Settings) -> _Match:
+def _default(settings: Settings) -> _RuleTargets:
     repeat_s = settings.alerting.repeat_s
     if settings.default_alert is not None:
         reason = "no route matches, so `defaults.alert`" if settings.routes else "`defaults.alert`"
         return _rule_match(reason, settings.default_alert, repeat_s)
     first = first_channel(settings)
     reason = "no route matches, so the first channel" if settings.routes else "the first channel"
-    return _Match(reason=reason if first else "no channel is configured", notify=first, repeat_s=repeat_s)
+    return _RuleTargets(
+        reason=reason if first else "no channel is configured", notify=first, repeat_s=repeat_s
+    )
 
 
-def _merge(matches: tuple[_Match, ...], settings: Settings) -> Audience:
+def _merge(matches: tuple[_RuleTargets, ...], settings: Settings) -> Audience:
     """Merge the rules' recipients. If a channel is named twice for the same time, the first rule wins."""
     calls: dict[tuple[float, str], Recipient] = {}
     for match in matches:
@@ -387,7 +391,7 @@ def _merge(matches: tuple[_Match, ...], settings: Settings) -> Audience:
     )
 
 
-def _recipients(match: _Match, settings: Settings) -> Iterator[Recipient]:
+def _recipients(match: _RuleTargets, settings: Settings) -> Iterator[Recipient]:
     for named in match.notify:
         steps = settings.escalations.get(named)
         if steps is None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
 from watchtower.core.ledger import groups, incidents, outbox, pruning
-from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, lease_refusal, refuse
+from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, epoch_refusal, refuse
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, State, finding_of
 from watchtower.core.versions import BATCHES_SINCE
@@ -39,7 +39,7 @@ def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> st
         is_open = not isinstance(command, c.Open)
         refusal = _transition_refusal(transaction.state, entry, command, is_open=is_open)
         return refusal or transition(transaction, command)
-    refusal = lease_refusal(transaction.state, entry, command.epoch)
+    refusal = epoch_refusal(transaction.state, entry, command.epoch)
     if isinstance(command, c.Assign):
         return refusal or outbox.assign(transaction, command)
     if isinstance(command, c.Flush):
@@ -52,7 +52,7 @@ def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> st
 
 
 def _transition_refusal(state: State, entry: Entry, command: c.Transition, *, is_open: bool) -> str:
-    refusal = lease_refusal(state, entry, command.epoch)
+    refusal = epoch_refusal(state, entry, command.epoch)
     row = state.service(command.service)
     if refusal:
         return refusal

@@ -66,7 +66,7 @@ def proposer_refusal(state: State, entry: Entry) -> str:
     return ""
 
 
-def lease_refusal(state: State, entry: Entry, epoch: int) -> str:
+def epoch_refusal(state: State, entry: Entry, epoch: int) -> str:
     """Refuse unless the proposer holds the alerting lease in `epoch`."""
     lease = state.lease
     if epoch != lease.epoch:

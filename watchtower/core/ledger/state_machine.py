@@ -33,7 +33,7 @@ from watchtower.core.ledger import (
 from watchtower.core.ledger.peers import (
     DONE,
     Applied,
-    lease_refusal,
+    epoch_refusal,
     proposer_refusal,
     refuse,
 )
@@ -294,7 +294,7 @@ def _by_alerter(effect: Callable[[State, Any], Applied]) -> _Effect:
     """Guard `effect` by the lease."""
 
     def guarded(state: State, entry: Entry, command: Any) -> Applied:
-        if refusal := lease_refusal(state, entry, command.epoch):
+        if refusal := epoch_refusal(state, entry, command.epoch):
             return state, refuse(refusal)
         return effect(state, command)
 

@@ -60,7 +60,7 @@ _HEADLINES: Final = {
 }
 
 
-class _History(Struct, frozen=True):
+class _RowHistory(Struct, frozen=True):
     window: Period
     days: tuple[PublicDay, ...]
     outages: tuple[MergedOutage, ...]
@@ -75,7 +75,7 @@ class Publisher:
         self._rows: list[Row] = []
         self._by_key: dict[str, Row] = {}
         self._uptime: Uptime | None = None
-        self._histories: list[_History] = []
+        self._histories: list[_RowHistory] = []
         self._archived: dict[int, Incident] = {}
         self._works: list[maintenance.Work] | None = None
         self._plans: maintenance.Plans = ()
@@ -232,15 +232,15 @@ def _summary(
     return status, _HEADLINES[status]
 
 
-def _history(row: Row, snap: Snapshot) -> _History:
+def _history(row: Row, snap: Snapshot) -> _RowHistory:
     uptime, services = snap.uptime, filter(None, map(snap.settings.service_called, row.services))
     names = row.services[0] if len(row.services) == 1 else row.services
     days = tuple(map(_day, uptime.days(names, DAYS)))
     outages = uptime.merged_outages(services, DAYS * DAY_S, OUTAGES_MAX)
-    return _History(uptime.window(names, DAYS * DAY_S), days, outages)
+    return _RowHistory(uptime.window(names, DAYS * DAY_S), days, outages)
 
 
-def _archived(rows: Sequence[Row], histories: Sequence[_History], snap: Snapshot) -> dict[int, Incident]:
+def _archived(rows: Sequence[Row], histories: Sequence[_RowHistory], snap: Snapshot) -> dict[int, Incident]:
     """The resolved incidents of outages that have not ended. They make feed ids, which outlast the ledger."""
     numbers = []
     for is_ongoing in (True, False):  # separately, because one that a pause has left may be months old
