@@ -28,46 +28,18 @@ _NESTING_MAX: Final = 40
 _TEXT_MAX: Final = 4_000
 _ITEMS_MAX: Final = 100
 
-VARIABLES: Final[Mapping[str, str]] = {
-    "subject": "the standard subject line",
-    "summary": "what has happened, in one sentence",
-    "state": "DOWN, DEGRADED, PARTIAL, WORSE, STILL, FLAPPING, SETTLED, RECOVERED, CLOSED, DIGEST and others",
-    "kind": "firing, worsened, changed, resolved, reminder, escalation, flapping, settled, digest, "
-    "ceiling, test",
-    "level": "up, degraded, partial, down, unknown",
-    "severity": "critical, warning, info",
-    "service": "the name in the file",
-    "title": "the display name of the service",
-    "reason": "the reason for the status",
-    "since": "when the problem began, in UTC and in the local time of alerting.timezone",
-    "at": "when the notification was created, in the same form",
-    "duration": "from the first sign of trouble until then, as in 4 min 12 s",
-    "cluster": "the name of the cluster",
-    "peer": "the peer that sends",
-    "incident": "the number of the incident, or 0 if there is none",
-    "delivery_id": "the id of the delivery",
-    "attempt": "which attempt this is",
-    "acknowledge": "the link that acknowledges the incident",
-    "silence": "the link that silences the incident",
-    "runbook": "the runbook's address",
-    "dashboard": "the dashboard's address",
-    "status": "the link to the page with the details",
-    "standard": "the whole standard text",
-}
-"""The variables of a template: text or numbers, empty where they do not apply."""
-LISTS: Final[Mapping[str, Mapping[str, str]]] = {
-    "evidence": {
-        "peer": "which peer probed",
-        "zone": "from where",
-        "opinion": "up, degraded, down or unknown",
-        "text": "what it saw",
-        "latency_ms": "how long the probe took",
-        "suspect": "true while its latest probe contradicts its vote; `text` then describes that probe",
-    },
-    "facts": {"label": "as in Since, Votes, Cause, Affected", "value": "the text of the fact"},
-    "groups": {"title": "a heading", "lines": "the lines below it, to be joined"},
-    "links": {"label": "as in Runbook", "url": "the address"},
-    "notes": {"text": "a caution about the delivery, for example that it may be a repeat"},
+VARIABLES: Final = (
+    "subject", "summary", "state", "kind", "level", "severity", "service", "title", "reason", "since", "at",
+    "duration", "cluster", "peer", "incident", "delivery_id", "attempt", "acknowledge", "silence", "runbook",
+    "dashboard", "status", "standard",
+)  # fmt: skip
+"""The variables of a template: text or numbers. docs/reference/templates.md describes them."""
+LISTS: Final[Mapping[str, tuple[str, ...]]] = {
+    "evidence": ("peer", "zone", "opinion", "text", "latency_ms", "suspect"),
+    "facts": ("label", "value"),
+    "groups": ("title", "lines"),
+    "links": ("label", "url"),
+    "notes": ("text",),
 }
 """The lists that a template may loop over, and the fields of their items."""
 
@@ -75,7 +47,7 @@ _ALLOWED_NODES: Final = (
     nodes.Template, nodes.Output, nodes.TemplateData, nodes.If, nodes.Const, nodes.CondExpr, nodes.And,
     nodes.Or, nodes.Not, nodes.Compare, nodes.Operand, nodes.Concat, nodes.Keyword,
 )  # fmt: skip
-_LOOP: Final = {"index": "", "first": "", "last": "", "length": ""}
+_LOOP: Final = ("index", "first", "last", "length")
 
 SAMPLE: Final[Mapping[str, Any]] = {
     **dict.fromkeys(VARIABLES, "sample"),
@@ -205,7 +177,7 @@ class _Validator:
     def __init__(self) -> None:
         self._count = 0
 
-    def visit(self, node: nodes.Node, scope: Mapping[str, Mapping[str, str]], loops: int, depth: int) -> None:
+    def visit(self, node: nodes.Node, scope: Mapping[str, tuple[str, ...]], loops: int, depth: int) -> None:
         self._count += 1
         if depth > _NESTING_MAX or self._count > NODES_MAX:
             raise InvalidTemplate("it is too large or nested too deeply", "simplify it", node.lineno)
@@ -224,7 +196,7 @@ class _Validator:
         for child in node.iter_child_nodes():
             self.visit(child, scope, loops, depth + 1)
 
-    def _loop(self, node: nodes.For, scope: Mapping[str, Mapping[str, str]], loops: int, depth: int) -> None:
+    def _loop(self, node: nodes.For, scope: Mapping[str, tuple[str, ...]], loops: int, depth: int) -> None:
         fields = _items_of(node.iter, scope)
         if fields is None and isinstance(node.iter, nodes.Name):
             what = f"there is no list `{shown_key(node.iter.name)}`"
@@ -238,7 +210,7 @@ class _Validator:
         for child in (*node.body, *node.else_, *([node.test] if node.test else [])):
             self.visit(child, inner, loops + 1, depth + 1)
 
-    def _attribute(self, node: nodes.Getattr | nodes.Getitem, scope: Mapping[str, Mapping[str, str]]) -> None:
+    def _attribute(self, node: nodes.Getattr | nodes.Getitem, scope: Mapping[str, tuple[str, ...]]) -> None:
         owner = node.node.name if isinstance(node.node, nodes.Name) else ""
         if isinstance(node, nodes.Getitem) or owner not in scope:
             fix = "write {% for item in evidence %}{{ item.peer }}{% endfor %}"
@@ -248,7 +220,7 @@ class _Validator:
             raise InvalidTemplate(what, suggestion(node.attr, scope[owner]), node.lineno)
 
 
-def _items_of(node: nodes.Node, scope: Mapping[str, Mapping[str, str]]) -> Mapping[str, str] | None:
+def _items_of(node: nodes.Node, scope: Mapping[str, tuple[str, ...]]) -> tuple[str, ...] | None:
     """The fields of a list's items; None if `node` is not a list of the message."""
     if isinstance(node, nodes.Filter) and node.name == "first" and node.node is not None:
         _check_filter(node)
@@ -256,10 +228,10 @@ def _items_of(node: nodes.Node, scope: Mapping[str, Mapping[str, str]]) -> Mappi
     if isinstance(node, nodes.Name):
         return LISTS.get(node.name)
     is_lines = isinstance(node, nodes.Getattr) and node.attr == "lines" and isinstance(node.node, nodes.Name)
-    return {} if is_lines and "lines" in scope.get(getattr(node.node, "name", ""), {}) else None  # type: ignore[attr-defined] # a Getattr, as is_lines says
+    return () if is_lines and "lines" in scope.get(getattr(node.node, "name", ""), ()) else None  # type: ignore[attr-defined] # a Getattr, as is_lines says
 
 
-def _check_name(node: nodes.Name, scope: Mapping[str, Mapping[str, str]]) -> None:
+def _check_name(node: nodes.Name, scope: Mapping[str, tuple[str, ...]]) -> None:
     known = {*VARIABLES, *LISTS, *scope}
     if node.name not in known:
         what = f"there is no variable `{shown_key(node.name)}`"
