@@ -29,6 +29,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Layout, Reading, Side, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Submit
+from watchtower.core.verdicts.route53 import error_text
 from watchtower.core.versions import FINDINGS_SINCE, ROUTE53_FALLBACKS_SINCE
 from watchtower.supervision import TaskSupervisor
 
@@ -266,7 +267,7 @@ class Poller:
         if self._state().gate < ROUTE53_FALLBACKS_SINCE:
             readings = {key: _without_fallbacks(one) for key, one in readings.items()}
         for error in {one.error for one in readings.values()} - {"", *(one.error for one in before.values())}:
-            log.warning("cannot read from AWS: %s", error)
+            log.warning("cannot read from AWS: %s", error_text(error))
         changes = {
             key: readings.get(key) for key in (*before, *readings) if before.get(key) != readings.get(key)
         }

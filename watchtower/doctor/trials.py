@@ -28,6 +28,7 @@ from watchtower.core.addresses import is_address
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, Tried, Why
 from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings
+from watchtower.core.verdicts.route53 import error_text
 from watchtower.notify import destinations
 from watchtower.outbound import sockets
 from watchtower.outbound.failures import network_phrase
@@ -159,7 +160,7 @@ class Trials:
         for name, key in keys.items():
             by_error.setdefault(readings[key].error, []).append(name)
         for error, names in by_error.items():
-            text = f"{error or 'records and health can be read'} (for {listed(names, 3)})"
+            text = f"{error_text(error) or 'records and health can be read'} (for {listed(names, 3)})"
             self._done.append(Tried(where, not error, text, Kind.AWS, trouble=error and text))
 
 

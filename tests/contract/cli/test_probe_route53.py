@@ -183,6 +183,8 @@ def test_check_names_the_host_without_permission(aws: Account, pair: Pair, tmp_p
     assert result.exit_code == 1
     assert f"AWS from {socket.gethostname()}" in result.output
     assert "the IAM permission cloudwatch:GetMetricData is missing" in result.output
+    file.write_text(file.read_text().replace(NAME, "www.elsewhere.test"))
+    assert "not found in Route 53: no hosted zone" in runner.invoke(check, words).output
 
 
 def test_a_mistyped_name_is_not_blamed_on_aws(aws: Account) -> None:

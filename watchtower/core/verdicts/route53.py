@@ -50,10 +50,15 @@ def with_reading(verdict: Verdict, service: Service, state: State, now_wall: flo
     return replace(verdict, reason=f"{verdict.reason}; {note}") if note else verdict
 
 
+def error_text(error: str) -> str:
+    """The stored error of a reading, as it is shown to people."""
+    return error.replace(NOT_FOUND, "not found in Route 53", 1)
+
+
 def belief(reading: Reading, now_wall: float) -> str:
     """A text like `Route 53 saw primary unhealthy 40 s ago`, the error, or "" without health checks."""
     if reading.error.startswith(NOT_FOUND):
-        return reading.error.replace(NOT_FOUND, "not found in Route 53", 1)
+        return error_text(reading.error)
     if reading.error:
         return f"AWS cannot be read{f' on peer {reading.peer}' if reading.peer else ''}: {reading.error}"
     known = [side for side in reading.layout.sides if side.is_healthy is not None]
