@@ -74,6 +74,10 @@ def _flow(value: Any) -> str:
 
 
 def _quoted(text: str) -> str:
+    """The text as a scalar that every YAML parser reads as a string.
+
+    Each library quotes for its own version of YAML: PyYAML leaves `1e3` bare, and ruamel.yaml `yes`.
+    """
     if _PLAIN.fullmatch(text) and not _TYPED.fullmatch(text):
         return text
     if text.isprintable():
