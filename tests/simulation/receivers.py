@@ -75,7 +75,7 @@ def read(delivery: Delivery) -> dict[str, Word]:
     tag, headline = tagged.groups()
     if tag in _NOTICES:
         return {}
-    if headline.startswith("Nothing answers"):
+    if re.match(r"Peer \S+ cannot reach \d+ services", headline):
         return dict.fromkeys(delivery.everything, Word.DOWN)
     words, text = dict[str, Word](), _REST.sub("", delivery.text)
     if tag not in ("DIGEST", "MISSED"):

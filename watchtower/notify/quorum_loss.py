@@ -232,7 +232,7 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
             facts=((WHY, clean(first.text, LINE_MAX) if first else ""), *since),
         )
     if outgoing.is_cut_off and count > LISTED_WHEN_CUT_OFF_MAX:
-        outline = Outline(headline=f"Nothing answers peer {me}: {count} services", text=summary, facts=since)
+        outline = Outline(headline=f"Peer {me} cannot reach {count} services", text=summary, facts=since)
         parts = [f"[DOWN] {outline.headline},"]
     severities = [settings.services[one].severity for one in names if one in settings.services]
     return Message(

@@ -448,7 +448,7 @@ def before(
     last = max(earlier, key=lambda other: other.number)
     lasted = rounded_duration(last.closed_wall - last.since_wall)
     ended = utc_and_local(last.closed_wall, zone)
-    return f"up since {ended}; incident {last.number} before that lasted {lasted}"
+    return f"up since {ended}; the previous incident (#{last.number}) lasted {lasted}"
 
 
 def _named(grouped: list[Incident], settings: Settings) -> str:

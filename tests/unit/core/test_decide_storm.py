@@ -109,4 +109,5 @@ def test_when_the_cause_is_resolved_all_are_held_and_those_that_stay_are_notifie
         storm.decided()
     late = [item for item in storm.book.state.notifications.values() if item.service.startswith("site")]
     assert {item.service for item in late} == {"site-00000", "site-00002"}
-    assert all(item.notice.reason.endswith("; gateway (#1) is resolved, this is not") for item in late)
+    note = "; gateway (#1) is resolved, but this incident is still open"
+    assert all(item.notice.reason.endswith(note) for item in late)

@@ -518,7 +518,7 @@ def grouping_note(context: Context, incident: Incident) -> str:
     if grouped is None or root is None:
         return ""
     if not root.is_open:
-        return f"{_root_text(root)} is resolved, this is not"
+        return f"{_root_text(root)} is resolved, but this incident is still open"
     minutes = round((context.now.wall - grouped.since_wall) / 60)
     return f"was grouped under {_root_text(root)} for {minutes} min, still {incident.level.value}"
 

@@ -41,11 +41,11 @@ def proposal_refusal(state: State, command: c.ProposeRevision) -> str:
     if not command.id or max(len(command.id), len(command.text_hash)) > _ID_MAX:
         return f"a revision needs an id; the id and the hash have at most {_ID_MAX} characters"
     if by_id(state.revisions, command.id):
-        return "this revision is proposed already"
+        return "this revision has already been proposed"
     if other := pending(state.revisions):
         return f"revision {other.number} by {other.by} is being applied: wait for it, then try again"
     if command.base != (base := base_of(state.revisions)):
-        return f"the configuration has changed meanwhile (revision {base}): review it, then try again"
+        return f"the configuration has changed in the meantime (revision {base}): review it, then try again"
     is_needless = not command.text_hash and in_force(state.revisions) is None
     return "no revision is in force: the peers run their local files already" if is_needless else ""
 

@@ -74,6 +74,7 @@ _DEADLINE_WITHIN_S: Final = 10 * 366 * 86_400
 """A job that runs on the 29th of February can pause for eight years."""
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
 _CANNOT_JUDGE: Final = "cannot judge "
+"""Earlier releases parse this prefix too. With other words, one of them would repeat the alert."""
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 FUTURE_MAX_S: Final = 10.0
 
@@ -572,7 +573,9 @@ def _discount_single_vote(votes: Verdict, now: Instant) -> Verdict:
     if votes.level not in (Level.DOWN, Level.DEGRADED) or sum(votes.counts.values()) != 1:
         return votes
     is_old = now.wall - votes.since_wall >= SINGLE_VOTE_ALERT_AFTER_S
-    return replace(votes, level=Level.PARTIAL if is_old else None, reason=f"{votes.reason}, but it reports")
+    return replace(
+        votes, level=Level.PARTIAL if is_old else None, reason=f"{votes.reason}, but it is still reporting"
+    )
 
 
 def _never_joined(state: State, votes: Verdict, now: Instant) -> Verdict:
@@ -606,7 +609,7 @@ def _other_config_reason(peer: str, state: State, view: View, now: Instant) -> s
     mine, theirs = view.section_hashes.get(view.me, {}), view.section_hashes.get(peer, {})
     sections = sorted(name for name in {**mine, **theirs} if mine.get(name) != theirs.get(name))
     where = f": {', '.join(sections[:SECTIONS_SHOWN_MAX])} differ" if mine and theirs and sections else ""
-    return f"runs another configuration file than the one in force{where}"
+    return f"runs a different configuration file from the one in force{where}"
 
 
 def _with_level(votes: Verdict, level: Level, reason: str, since_wall: float) -> Verdict:

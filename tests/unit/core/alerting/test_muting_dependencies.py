@@ -85,7 +85,7 @@ def test_a_late_alert_says_why_it_was_muted() -> None:
     assert suppressed(late, shop) is held(late, shop) is None
     assert grouping_note(late, shop) == "was grouped under db (#1) for 10 min, still down"
     over = scene(about(1, "db", closed_wall=WALL + 9), shop, shop=Level.DOWN)
-    assert grouping_note(over, shop) == "db (#1) is resolved, this is not"
+    assert grouping_note(over, shop) == "db (#1) is resolved, but this incident is still open"
     assert grouping_note(over, about(2, "shop")) == ""
     assert grouping_note(scene(shop), shop) == "", "the cause is long forgotten"
 

@@ -50,7 +50,7 @@ def test_one_revision_for_each_base(book: Book) -> None:
     assert "revision 1 by jane is being applied" in book.do("c", rival).reason
     answer(book)
     book.must("a", ACCEPT)
-    assert "changed meanwhile (revision 1)" in book.do("c", rival).reason
+    assert "changed in the meantime (revision 1)" in book.do("c", rival).reason
     assert not book.do("a", REFUSE).ok
 
 

@@ -232,7 +232,7 @@ def test_a_peer_with_another_file_for_two_minutes_is_degraded() -> None:
     hashes = {"a": {"notify": "1", "services": "2"}, "b": {"notify": "1", "services": "3", "routes": "4"}}
     peer_view = view(boot=300.0, differs_boot={"b": 180.0}, section_hashes=hashes)
     found = evaluate.observe(book.state, CONFIG, peer_view, instant(300.0))["peer/b"]
-    expected = "runs another configuration file than the one in force: routes, services differ"
+    expected = "runs a different configuration file from the one in force: routes, services differ"
     assert (found.level, found.verdict.reason) == (Level.DEGRADED, expected)
     early = evaluate.observe(book.state, CONFIG, peer_view, instant(299.9))["peer/b"]
     assert early.level is Level.UP

@@ -67,7 +67,7 @@ def test_a_single_vote_does_not_outweigh_its_reports(level: Level) -> None:
     counts = {**dict.fromkeys(Opinion, 0), Opinion(level.value): 1}
     votes = Verdict(level=level, reason="1 of 1 peers", since_wall=WALL, counts=counts)
     assert judged(Book(), votes, boot=119.0) == (Level.UP, "reports and answers")
-    assert judged(Book(), votes, boot=120.0) == (Level.PARTIAL, "1 of 1 peers, but it reports")
+    assert judged(Book(), votes, boot=120.0) == (Level.PARTIAL, "1 of 1 peers, but it is still reporting")
     silent = view(boot=120.0, reporting=("a", "c"))
     assert judged(Book(), votes, silent, boot=120.0)[0] is Level.DOWN
 
