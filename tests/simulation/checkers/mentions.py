@@ -25,6 +25,8 @@ EARLY_S: Final = 25.0
 """Votes may be this old when an incident opens."""
 UNMUTED_S: Final = 10.0
 """A confirmed outage that outlasts its silence by this much, with a majority, must be mentioned."""
+COMMIT_S: Final = 0.1
+"""An end that was decided just within `group_wait` is applied this much later, even on healthy hosts."""
 JOB: Final = "nightly"
 LOSS_S: Final = 10
 
@@ -90,7 +92,7 @@ def _may_be_muted(history: History, promise: Promise, since: float, until: float
         spans += [(began, ended + EARLY_S) for began, ended in history.failures(cause)]
         spans += [(began, ended + EARLY_S) for _, name, began, ended in history.misled if name == cause]
     is_short = bool(promise.cause) and until - since < promise.found_s
-    is_short |= bool(promise.wait_s) and until - since < promise.wait_s + history.slower_s
+    is_short |= bool(promise.wait_s) and until - since < promise.wait_s + COMMIT_S + history.slower_s
     if promise.wait_s and history.faults["slow-disks"]:  # the end is applied long after it was decided
         is_short |= all(
             end < since + promise.wait_s for began, end in history.failures(name) if began < until
