@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 from simulation.channels import Receipt
 from simulation.history import Ack, History, Outage, Tenure
+from simulation.ideal import IdealWorld, paced
 from simulation.outcome import CHECKERS, violations
 from simulation.plans import load, parse
 from simulation.replay import Replay
@@ -309,3 +310,13 @@ def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
 def test_every_checker_has_a_test_in_this_file() -> None:
     tried = {name.removeprefix("test_").split("_sees_")[0] for name in globals() if "_sees_" in name}
     assert tried == set(CHECKERS)
+
+
+@pytest.mark.slow
+def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
+    with paced():
+        history = IdealWorld(load(SEEDS / "acknowledged-in-two-threads.txt")).run()
+        unconfirmed = {one.id for one in history.deliveries if not one.is_confirmed}
+        (reply,) = (one for one in history.amended if one.is_reply and one.first_id in unconfirmed)
+        repeated = [*history.amended, replace(reply, at=1.0)]
+        assert who_objects(doctored(history, amended=repeated)) == {"amendments"}

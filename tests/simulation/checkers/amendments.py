@@ -44,8 +44,14 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _wrong(history: History, replay: Replay) -> Iterator[str]:
-    replies = Counter(one.delivery_id for one in history.amended if one.is_reply)
-    yield from (f"reply {key} was posted {count} times" for key, count in replies.items() if count > 1)
+    # An unconfirmed alert has a thread of its own, beside the one that the majority may have begun.
+    unconfirmed = {one.id for one in history.deliveries if not one.is_confirmed}
+    replies = Counter(
+        (one.delivery_id, one.first_id if one.first_id in unconfirmed else "")
+        for one in history.amended
+        if one.is_reply
+    )
+    yield from (f"reply {key} was posted {count} times" for (key, _), count in replies.items() if count > 1)
     latest: dict[str, float] = {}
     for one in sorted(history.amended, key=lambda one: one.at):
         if one.at - latest.get(one.process, -APART_S) < APART_S:
