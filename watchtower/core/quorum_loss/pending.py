@@ -112,7 +112,8 @@ def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMe
     channel = end.channels[0]
     if not (end.group and step.is_alertmanager(channel)):
         return end
-    first = (entry for entry in needed if entry.channel == channel and entry.has_posted and not entry.step)
+    alerts = (entry for entry in needed if entry.content is Content.DOWN)
+    first = (entry for entry in alerts if entry.channel == channel and not entry.step)
     news = tuple(name for entry in first for name in entry.subjects if step.group(name, channel) == end.group)
     rest = {incident.service: incident for incident in (*end.rest, *map(step.incident, news))}
     return replace(end, news=news, rest=tuple(rest.values()))

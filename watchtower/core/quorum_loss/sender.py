@@ -279,8 +279,9 @@ class QuorumLossSender:
         delivered = (alert for alert in self._alerts.values() if alert.taken_by)
         self._alerts |= {alert.id: self._with_possible_recoveries(step, alert) for alert in delivered}
         self._groups.begin(step, self._alerts.values())
+        needed = pending.pending_messages(step, self._alerts.values(), self._unsent, self._groups)
+        wanted = [missing for missing in needed if not self._is_unproven(step, missing)]
         # A pager takes one request for each page that is closed: new alerts do not wait for those.
-        wanted = tuple(pending.pending_messages(step, self._alerts.values(), self._unsent, self._groups))
         return (
             *self._new_alerts(step, (missing for missing in wanted if missing.channel in self._pagers)),
             *(pending.with_new_alerts(step, end, wanted) for end in self._due_recoveries(step)),
@@ -373,12 +374,13 @@ class QuorumLossSender:
             self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + ALERTS_EVERY_S
 
     def _note_included_alerts(self, end: Outgoing, now: Instant) -> None:
-        if end.news:
+        for has_posted in sorted({is_posted(subject) for subject in end.news}):
             id_, channel = self._new_id(), end.channels[0]
+            subjects = tuple(subject for subject in end.news if is_posted(subject) is has_posted)
             alert = UnconfirmedAlert(
-                id=id_, by=self._me, channel=channel, subjects=end.news, at_wall=now.wall
+                id=id_, by=self._me, channel=channel, subjects=subjects, at_wall=now.wall
             )
-            self._alerts[id_] = replace(alert, taken_by=channel, may_cross=False, has_posted=True)
+            self._alerts[id_] = replace(alert, taken_by=channel, may_cross=False, has_posted=has_posted)
 
     def _note_copies(self, alert: UnconfirmedAlert, channels: tuple[str, ...]) -> None:
         """Record a copy for each channel that may have received the alert, so that it gets the recovery."""
@@ -578,20 +580,23 @@ class QuorumLossSender:
 
     # New alerts
 
+    def _is_unproven(self, step: StepContext, missing: PendingMessage) -> bool:
+        """True if the message names services that an isolated peer must first probe again."""
+        is_of_services = missing.content is Content.DOWN and not missing.has_posted
+        return is_of_services and step.own.is_cut_off and step.boot - self._noticed_boot < PROBED_S
+
     def _new_alerts(self, step: StepContext, wanted: Iterable[PendingMessage]) -> Iterator[Outgoing]:
         for missing in wanted:
             limit = missing.channel, step.has_critical(missing.subjects)
             ahead_s = self._limit_boot.get(limit, -math.inf) - step.boot
-            is_cut_off = step.own.is_cut_off and not missing.has_posted
-            is_unproven = is_cut_off and step.boot - self._noticed_boot < PROBED_S
-            is_early = is_unproven or (ahead_s > (ALERTS_BURST - 1) * ALERTS_EVERY_S and not missing.is_apart)
+            is_early = ahead_s > (ALERTS_BURST - 1) * ALERTS_EVERY_S and not missing.is_apart
             if (missing.content is Content.DOWN and is_early) or not self._is_free(step, missing.channel):
                 continue
             alert = self._draft(step, missing)
             message = replace(
                 unconfirmed.message_about(step.context, missing.content, (alert,), alert.subjects),
                 seen=step.seen(alert.subjects),
-                is_cut_off=is_cut_off,
+                is_cut_off=step.own.is_cut_off and not missing.has_posted,
                 elsewhere=step.elsewhere,
                 is_again=missing.is_again,
                 is_apart=missing.is_apart,

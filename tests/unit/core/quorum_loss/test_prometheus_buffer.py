@@ -15,7 +15,7 @@ from support.core.builders import WALL, settings
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import PutAlerts
 from watchtower.core.ledger.prometheus import ALERTS_MAX
-from watchtower.core.model import Instant, Matcher, Silence, SilenceKind, State
+from watchtower.core.model import Instant, Matcher, Opinion, Silence, SilenceKind, State, Vote
 from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
@@ -59,6 +59,12 @@ class Peers(Alerter):
         self.new_id = map(str, count()).__next__
         self.losses = {name: QuorumLossSender(name, self.new_id) for name in "bc"}
         self.others: dict[str, PeerState] = {}
+        self.own = OwnVotes()
+
+    def see(self, *, down: str = "", up: str = "") -> None:
+        """The peers' own probes find these services, one for each letter, down and up."""
+        vote = Vote(opinion=Opinion.DOWN, text="refused", since_wall=WALL + self.now_s)
+        self.own = OwnVotes(down=dict.fromkeys(down, vote), up=frozenset(up))
 
     def keep(self, *names: str, to: str = "bc", lasts_s: float = 9_999, **labels: str) -> None:
         """Like `post`, with a 503 from these peers."""
@@ -80,7 +86,7 @@ class Peers(Alerter):
 
     def _step(self, name: str, status: ClusterStatus, now: Instant) -> None:
         loss, book = self.losses[name], self.book
-        for one in loss.step(Context(book.state, self.settings, self.view, now), status, OwnVotes()):
+        for one in loss.step(Context(book.state, self.settings, self.view, now), status, self.own):
             self.got.append(
                 (now.boot, one.channels[0], describe(one, self.settings, now.wall, may_repeat=False))
             )
@@ -257,6 +263,30 @@ def test_a_recovery_and_an_alert_of_one_interval_share_a_message(peers: Peers) -
     peers.keep("B")
     peers.live(150).keep("B", lasts_s=0)
     assert peers.live(350).received() == ["30 A", "130 B -A", "230 -B"]
+
+
+def test_a_group_is_not_resolved_while_a_service_waits_for_its_alert(peers: Peers) -> None:
+    peers.load(FILE + "services: {x: 'tcp://x.test:1', y: 'tcp://y.test:1'}")
+    peers.see(down="x")
+    peers.live(70).see(down="y", up="x")
+    peers.live(170).see(up="xy")
+    bodies = peers.live(350).bodies()
+    assert [{one["labels"]["service"]: one["status"] for one in body["alerts"]} for body in bodies] == [
+        {"x": "firing"},
+        {"x": "resolved", "y": "firing"},
+        {"y": "resolved"},
+    ]
+
+
+def test_a_service_joins_the_recovery_of_a_posted_alert(peers: Peers) -> None:
+    """It is recorded as a service, or older releases would not learn of its alert."""
+    peers.load(FILE + "services: {x: 'tcp://x.test:1'}")
+    peers.keep("A")
+    peers.live(50).keep("A", lasts_s=0)
+    peers.see(down="x")
+    assert [body["status"] for body in peers.live(150).bodies()] == ["firing", "firing"]
+    (record,) = (one for one in peers.losses["b"].alerts if one.taken_by == "hook" and one.subjects)
+    assert (record.subjects, record.has_posted) == (("x",), False)
 
 
 def test_the_ledger_takes_a_group_over_before_its_next_interval(peers: Peers) -> None:
