@@ -85,25 +85,25 @@ def test_a_frozen_alerter_is_replaced_in_the_promised_time(
 
 
 @pytest.mark.parametrize(
-    ("names", "witness", "plan"),
+    ("names", "witnesses", "plan"),
     [
-        (("a", "b", "c", "d", "e"), "", (kill_minority, lose_majority)),
-        (("a", "b", "w"), "w", (cut_sites, kill_alerter)),
+        (("a", "b", "c", "d", "e"), (), (kill_minority, lose_majority)),
+        (("a", "b", "w"), ("w",), (cut_sites, kill_alerter)),
     ],
     ids=["five peers", "two sites and a witness"],
 )
 def test_other_sizes_of_cluster(
-    tmp_path: Path, full: bool, names: tuple[str, ...], witness: str, plan: tuple[Break, ...]
+    tmp_path: Path, full: bool, names: tuple[str, ...], witnesses: tuple[str, ...], plan: tuple[Break, ...]
 ) -> None:
     """Five peers spare two; a witness keeps two sites going, and neither judges nor alerts meanwhile."""
-    extra = {witness: ", witness: true"}
+    extra = dict.fromkeys(witnesses, ", witness: true")
     with Rig(tmp_path, names=names, peer_extra=extra, services=4, seed=SEED, is_long=full) as rig:
         judgement = carry_out(rig, plan * 5 if full else plan[:1])
         voters = {vote["peer"] for vote in rig.cluster.get("a", "/api/v1/services/s1")["votes"]}
         senders = {arrival.peer for arrival in rig.arrivals()}
     demand(judgement)
-    assert voters == {name for name in names if name != witness}
-    assert witness not in senders
+    assert voters == set(names) - set(witnesses)
+    assert senders.isdisjoint(witnesses)
 
 
 @pytest.mark.timing
