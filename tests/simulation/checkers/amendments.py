@@ -67,9 +67,8 @@ def _wrong(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _incidents(item: Notification, replay: Replay) -> set[int]:
-    members = [
-        one for one in replay.state.notifications.values() if one.digest == item.id and one.id in item.members
-    ]
+    # Not from the final state: the ledger prunes a reminder once the next one has been sent.
+    members = [replay.items[name] for name in item.members if replay.digest_of.get(name) == item.id]
     return {one.incident for one in (item, *members) if one.kind.is_alert}
 
 
