@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from watchtower.core.alerting import groups
+from watchtower.core.alerting.muting import Silences
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import Incident, NoticeKind, Notification, State
 from watchtower.core.records.prometheus import api_fingerprint, fingerprint
@@ -23,13 +24,15 @@ from watchtower.notify.text_formats import plain
 _NO_END: Final = "0001-01-01T00:00:00Z"
 
 
-def alert_group(item: Notification, state: State, settings: Settings) -> AlertGroup | None:
+def alert_group(
+    item: Notification, state: State, settings: Settings, silences: Silences
+) -> AlertGroup | None:
     """The group that a notification is about; None if it is about no incident."""
     parts = list(
         outbox.worth_sending(state, item) or filter(None, map(state.notifications.get, item.members))
     ) or [item]
     key = groups.shared_by(parts)
-    parts += groups.still_firing(state, key, item.channel) if key else ()
+    parts += groups.still_firing(state, key, item.channel, silences) if key else ()
     numbers = sorted({part.incident for part in parts} & state.incidents.keys())
     latest = {state.incidents[number].service: state.incidents[number] for number in numbers}
     return (

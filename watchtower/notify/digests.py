@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
+from watchtower.core.alerting.muting import Silences
 from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
@@ -157,11 +158,15 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     )
 
 
-def with_rest_of_group(message: Message, item: Notification, state: State, settings: Settings) -> Message:
+def with_rest_of_group(
+    message: Message, item: Notification, state: State, settings: Settings, silences: Silences
+) -> Message:
     """Add the name of the message's group and the other alerts that are firing in it."""
     key, outline = item.notice.group or "", message.outline
     own = {item.incident, *(member.incident for member in message.members)}
-    others = [other for other in still_firing(state, key, item.channel) if other.incident not in own]
+    others = [
+        other for other in still_firing(state, key, item.channel, silences) if other.incident not in own
+    ]
     rows = sorted(_rows(others, state, settings), key=lambda row: row.rank)
     rest = (
         (_listing(f"Still firing in this group ({len(rows)})", [_line(row) for row in rows], rows),)

@@ -345,7 +345,8 @@ class Dispatcher:
         """The full message, or its plain form if that cannot be made or broke the previous attempt."""
         item, state, settings = order.item, self._state, self._settings
         try:
-            message = render(item, state, settings, may_repeat=order.may_repeat)
+            now_wall = self._clock.now().wall
+            message = render(item, state, settings, may_repeat=order.may_repeat, now_wall=now_wall)
         except Exception:  # an alert without its details is better than none
             log.exception(_UNRENDERED, item.id)
             return plain_form.of_notification(item, state, settings, may_repeat=order.may_repeat)

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, delivery, mentions
+from watchtower.core.alerting import announce, delivery, mentions, muting
 from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
@@ -64,11 +64,17 @@ UNDELIVERED_NOTE: Final = "The alert itself may not have reached you."
 
 
 def render(
-    notification: Notification, state: State, settings: Settings, *, may_repeat: bool = True
+    notification: Notification,
+    state: State,
+    settings: Settings,
+    *,
+    may_repeat: bool = True,
+    now_wall: float = 0.0,
 ) -> Message:
     """The message for one attempt at `notification`. Never raises.
 
-    `may_repeat` is False if a search has ruled out a duplicate.
+    `may_repeat` is False if a search has ruled out a duplicate. `now_wall` decides which silences are
+    active; without it, the time of the notification does.
     """
     is_repeat = may_repeat and notification.arrival is not Arrival.NO
     if notification.kind is NoticeKind.POST or settings.is_public(notification.channel):
@@ -100,10 +106,13 @@ def render(
         is_broadcast=notice.severity is Severity.CRITICAL,
     )
     channel = settings.channels.get(notification.channel)
+    silences = muting.Silences(state, settings, now_wall or notice.at_wall)
     if channel is not None and channel.is_alertmanager:
-        message = replace(message, alert_group=alertmanager.alert_group(notification, state, settings))
+        message = replace(
+            message, alert_group=alertmanager.alert_group(notification, state, settings, silences)
+        )
     elif notice.group:
-        message = digests.with_rest_of_group(message, notification, state, settings)
+        message = digests.with_rest_of_group(message, notification, state, settings, silences)
     return wording.with_alert(message, state.incidents.get(notification.incident))
 
 

@@ -108,7 +108,8 @@ class Alerter:
         for item in {one.channel: one for one in wanted[::-1]}.values():
             assert book.claim(item, item.sender, policy_rev=book.state.policy_rev).ok
             if works := item.channel not in self.broken:
-                self.got.append((self.now_s, item.channel, render(book.item(item), book.state, settings)))
+                message = render(book.item(item), book.state, settings, now_wall=wall)
+                self.got.append((self.now_s, item.channel, message))
             book.settle(item, Outcome.ACCEPTED if works else Outcome.NOT_SENT, item.sender, at_wall=wall)
 
     def messages(self, channel: str) -> list[Message]:

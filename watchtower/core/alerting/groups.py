@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
+from watchtower.core.alerting.muting import Silences
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import flushed_wall, row_of
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, zero_if_future
@@ -82,8 +83,11 @@ def shared_by(items: Iterable[Notification]) -> str:
     return keys.pop() if len(keys) == 1 else ""
 
 
-def still_firing(state: State, key: str, channel: str) -> list[Notification]:
-    """The latest alert of each open, unmuted incident that the channel has received as part of the group."""
+def still_firing(state: State, key: str, channel: str, silences: Silences) -> list[Notification]:
+    """The latest alert of each open, unmuted incident that the channel has received as part of the group.
+
+    Only the alerter marks an incident as muted, so during a failover a new silence is not yet on it.
+    """
     mine = (
         item for item in state.notifications.values() if item.notice.group == key and item.channel == channel
     )
@@ -92,7 +96,8 @@ def still_firing(state: State, key: str, channel: str) -> list[Notification]:
     return [
         item
         for number, item in latest.items()
-        if (incident := state.incidents[number]).muted is None or incident.is_flapping
+        if ((incident := state.incidents[number]).muted is None or incident.is_flapping)
+        and not silences.matching(incident)
     ]
 
 

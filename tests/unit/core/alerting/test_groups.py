@@ -13,10 +13,11 @@ from watchtower.cli.lint import warnings
 from watchtower.cli.main import main
 from watchtower.core.alerting import announce, delivery
 from watchtower.core.alerting.context import Context
-from watchtower.core.commands import AddSwap, StartDrill
+from watchtower.core.commands import AddSwap, SetSilence, StartDrill
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Instant
+from watchtower.core.model import Instant, Matcher, Silence, SilenceKind
 from watchtower.core.records.oncall import Swap
+from watchtower.notify.render import render
 from watchtower.notify.text_formats import plain
 
 FILE = """
@@ -82,6 +83,32 @@ def test_escalation_counts_from_the_message(tmp_path: Path) -> None:
     first, second = it.messages("chat")
     assert (len(first.members), second.title, dict(second.facts)["Group"]) == (2, "C", "team=db")
     assert "Still firing in this group (2)" in plain(second)
+
+
+@pytest.mark.parametrize("channel", ["chat", "hook"])
+def test_a_silence_applies_before_the_alerter_has_seen_it(tmp_path: Path, channel: str) -> None:
+    """During a failover, any peer may send a message while no alerter marks incidents as muted."""
+    it = Alerter(tmp_path, FILE % f"notify: {channel}")
+    it.post("Noisy", team="db")
+    it.until(20).post("Later", team="db")
+    last = it.until(80).book.state.notifications[it.messages(channel)[-1].delivery_id]
+    silence = Silence(
+        id="quiet",
+        kind=SilenceKind.SILENCE,
+        matchers=(Matcher(label="alertname", patterns=("Noisy",)),),
+        author="ops",
+        reason="",
+        starts_wall=WALL + 80,
+        ends_wall=WALL + 90,
+        created_wall=WALL + 80,
+    )
+    it.book.must("a", SetSilence(silence=silence))
+
+    def text_at(at_s: float) -> str:
+        message = render(last, it.book.state, it.settings, now_wall=WALL + at_s)
+        return plain(message) if channel == "chat" else str(message.alert_group)
+
+    assert ["Noisy" in text_at(at_s) for at_s in (85, 95)] == [False, True]
 
 
 def test_the_group_wait_does_not_count_as_a_delay(tmp_path: Path) -> None:
