@@ -84,7 +84,7 @@ class SimChannel:
         self.wait_s = 0.0
         self.slow_s = 0.0
         self.filtered = ""
-        """Messages about this service are rejected."""
+        """Messages about this service are rejected, unless they close a page."""
         self.tried: set[str] = set()
         self.received: list[Receipt] = []
         self.amended: set[str] = set()
@@ -320,7 +320,9 @@ class SimTransport:
         """Handle a request at the channel, even if its sender has died since."""
         channel, message = attempt.channel, attempt.message
         mode = channel.mode_for(self._sender.name)
-        if mode == "accepts" and channel.filtered and channel.filtered in dict(_about(message)):
+        is_filtered = channel.filtered and channel.filtered in dict(_about(message))
+        # Only mail and Slack report a rejection of the content, so it cannot keep a page from being closed.
+        if mode == "accepts" and is_filtered and not attempt.requests[0].closes:
             mode, exchange.refused = "forbids", FILTERED
         if mode not in ("accepts", "hangs", "loses answers", "is away"):
             channel.refused += 1
