@@ -98,6 +98,7 @@ class Second(Struct, frozen=True, kw_only=True):
     is slow, or looks broken to some peer. `accepting`: the channels that accept messages from any peer.
     `senders`: the peers that see the services and may vote on them; `needed`: how many of them can end any
     incident. `is_steady`: all that run are such peers, and have been for a while, with or without a majority.
+    `entries`: how much of the log each running peer has applied.
     """
 
     at: float
@@ -108,6 +109,7 @@ class Second(Struct, frozen=True, kw_only=True):
     senders: tuple[str, ...]
     needed: int
     is_steady: bool
+    entries: dict[str, int]
 
     @property
     def watchers(self) -> int:

@@ -59,8 +59,9 @@ class Item(Struct, frozen=True, kw_only=True):
 
 
 class Claimed(Struct, frozen=True, kw_only=True):
-    """A claim that was granted."""
+    """A claim that was granted. `entry` is its index in the log."""
 
+    entry: int
     id: str
     claim_id: str
     peer: str
@@ -198,6 +199,7 @@ class Replay:
     def _claim(self, command: c.Claim, applied: Applied) -> None:
         entry = applied.entry
         claimed = Claimed(
+            entry=applied.number,
             id=command.id,
             claim_id=command.claim_id,
             peer=entry.by,

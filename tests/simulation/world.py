@@ -321,6 +321,7 @@ class World:
             senders=senders,
             needed=(len(self.peers) - bool(self.plan.shape.witness)) // 2 + 1 if has_majority else 1,
             is_steady=is_settled and len(senders) == len(voters) > 0 and not targets.doubted,
+            entries={one.name: one.state.entries for one in self.living},
         )
 
     def _sample_outages(self, *, has_majority: bool) -> None:

@@ -124,7 +124,7 @@ class _Ends:
                 if self._is_unreturned(by, second.at) or self._may_wait(channel, named):
                     continue
                 counts = channel in second.accepting and second.watchers >= second.needed
-                counts &= second.has_majority or (named <= probed and self._is_known(named, by, second.at))
+                counts &= second.has_majority or (named <= probed and self._is_known(named, by, second))
                 what = f"all is well, and {channel} still shows {by.subject!r} of {by.at:.0f}"
                 held_s = max((one.held_s for one in self._promises if one.service in named), default=0.0)
                 yield what, counts, (found_s + held_s,)
@@ -138,9 +138,9 @@ class _Ends:
             one.is_open or self._replay.closed[one.number].at > second.at for one in own
         )
 
-    def _is_known(self, named: frozenset[str], by: Delivery, at: float) -> bool:
+    def _is_known(self, named: frozenset[str], by: Delivery, second: Second) -> bool:
         """Not guaranteed: the recovery from an outage that only currently absent peers know of."""
-        history = self._history
+        history, at = self._history, second.at
         running, then = history.running(at), history.running(by.at)
         if not by.is_confirmed:
             sender = history.processes[by.process].peer
@@ -157,8 +157,9 @@ class _Ends:
         majority_at = max((one.at for one in history.seconds if one.has_majority and one.at < at), default=0)
         losses = (one for one in history.spells if one.what in ("wiped", "damaged"))
         without_ledger = {one.who for one in losses if majority_at < one.since < at}
-        if by.at > majority_at - 1:  # a restart may not know that the last entries were committed
-            without_ledger |= {one.peer for one in history.processes.values() if by.at < one.born < at}
+        if by.at > majority_at - 2:  # a peer may not know that the last entries were committed
+            claim = min(one.entry for one in self._replay.claims if one.id == by.id)
+            without_ledger |= {peer for peer, entries in second.entries.items() if entries < claim}
         present = running & (then - cut_off - without_ledger)
         witnesses = present.intersection(*(one.seen_by for one in latest.values()))
         return bool(witnesses)
