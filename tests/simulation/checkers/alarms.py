@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 from simulation.checkers.convergence import outlasts_the_faults
 from simulation.configuration import WITHOUT_QUORUM_AFTER_S
+from simulation.grouping import WATCHDOG
 from simulation.history import History
 from simulation.plans import PODS
 from simulation.replay import Closed, Opened, Replay, members
@@ -30,6 +31,8 @@ OF_RUNS: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
 HOST_TROUBLES: Final = ("slow lookups", "slow disk", "size limit")
 UNHEALTHY_S: Final = 10.0
 """A lasting outage may be detected this long after a peer trusts its clock again."""
+FIRES_AGAIN_S: Final = 70.0
+"""docs/guarantees.md: after a wrong clock has ended an alert, its resends can be ignored for a minute."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -50,6 +53,8 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         is_expected |= opened.name in PODS and any(
             since < opened.at < until for since, until in history.failures(opened.name)
         )
+        if opened.name == WATCHDOG and history.clock_set_at:
+            is_expected |= opened.at < history.clock_set_at + FIRES_AGAIN_S
         if opened.at > calm_at and not (
             is_expected or outlasts_the_faults(history, opened.service, opened.reason)
         ):
