@@ -232,13 +232,22 @@ class History:
 
     def is_forgotten(self, service: str, at: float) -> bool:
         """Not guaranteed: the sender of the last message lost its disk before the others queried it."""
-        about = (one for one in self.receipts if one.at <= at and service in dict(one.about))
-        last = max(about, key=lambda one: one.at, default=None)
-        if last is None or last.kind != "notice":
-            return False
-        return any(
+        last = self._last_if_unconfirmed(service, at)
+        return last is not None and any(
             0 <= one.since - last.at <= ASK_EVERY_S + self.slower_s for one in self.of("wiped", last.peer)
         )
+
+    def awaits_its_sender(self, service: str, at: float) -> bool:
+        """Whether the last message is unconfirmed, and its sender runs and still has no majority."""
+        last = self._last_if_unconfirmed(service, at)
+        if last is None or last.peer not in self.running(at):
+            return False
+        return any(one.since <= at <= one.until for one in self.of("no quorum", last.peer))
+
+    def _last_if_unconfirmed(self, service: str, at: float) -> Receipt | None:
+        about = (one for one in self.receipts if one.at <= at and service in dict(one.about))
+        last = max(about, key=lambda one: one.at, default=None)
+        return last if last and last.kind == "notice" else None
 
     def running(self, at: float) -> set[str]:
         """The peers that had a process then."""

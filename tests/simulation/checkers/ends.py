@@ -28,7 +28,8 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         for second in believed:
             latest = max(at for at in changed if at <= second.at)
             undelivered, since = (undelivered if latest == since else 0), latest
-            undelivered += bool(second.notifiers) and not second.reason
+            may_wait = second.reason or history.awaits_its_sender(name, second.at)
+            undelivered += bool(second.notifiers) and not may_wait
             if undelivered > ALLOWED_S + history.pause_s and not history.is_forgotten(name, second.at):
                 yield f"{name} is well since {since:.0f}, and at {second.at:.0f} users think it is down"
                 break
