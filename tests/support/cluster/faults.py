@@ -209,9 +209,14 @@ def slow_link(rig: Rig) -> None:
 def fill_disk(rig: Rig) -> None:
     """Fill the alerter's disk. It must report that, step down, and recover when space is freed."""
     alerter = rig.cluster.alerter()
+
+    def is_reported() -> bool:
+        # The peer may free some space and recover between the two requests, so they are repeated together.
+        is_ready = rig.cluster.is_true(alerter, "/readyz")
+        return not is_ready and "space" in rig.cluster.get(alerter, "/api/v1/cluster")["trouble"]
+
     with rig.broken("full disk", alerter):
-        _wait_while_full(rig, alerter, lambda: not rig.cluster.is_true(alerter, "/readyz"), "it is noticed")
-        assert "space" in rig.cluster.get(alerter, "/api/v1/cluster")["trouble"]
+        _wait_while_full(rig, alerter, is_reported, "it is reported")
         _wait_while_full(rig, alerter, lambda: rig.cluster.alerter() != alerter, "another alerter")
         rig.elapse(3.0)
         rig.disks[alerter].free()
