@@ -230,6 +230,14 @@ class History:
         """All spells of one kind of one peer."""
         return [spell for spell in self.spells if (spell.what, spell.who) == (what, who)]
 
+    def is_during(self, what: str, who: str, at: float) -> bool:
+        """Whether such a spell lasted at that time."""
+        return any(spell.since <= at <= spell.until for spell in self.of(what, who))
+
+    def started_with_wrong_clock(self, process: LifeSpan) -> bool:
+        """Whether the wall clock of its host was wrong when the process started."""
+        return self.is_during("clock", process.peer, process.born)
+
     def is_forgotten(self, service: str, at: float) -> bool:
         """Not guaranteed: the sender of the last message lost its disk before the others queried it."""
         last = self._last_if_unconfirmed(service, at)
@@ -238,11 +246,18 @@ class History:
         )
 
     def awaits_its_sender(self, service: str, at: float) -> bool:
-        """Whether the last message is unconfirmed, and its sender runs and still has no majority."""
+        """Whether the last message is unconfirmed, and its sender has no majority but answers over HTTP."""
         last = self._last_if_unconfirmed(service, at)
-        if last is None or last.peer not in self.running(at):
+        if last is None:
             return False
-        return any(one.since <= at <= one.until for one in self.of("no quorum", last.peer))
+        awake = {peer for peer in self.running(at) if not self.is_during("paused", peer, at)}
+        majority = {peer for peer in awake if not self.is_during("no quorum", peer, at)}
+        return last.peer in awake - majority and any(
+            not self._is_cut(last.peer, peer, at) for peer in majority
+        )
+
+    def _is_cut(self, peer: str, other: str, at: float) -> bool:
+        return self.is_during("cut", f"{peer} {other}", at) or self.is_during("cut", f"{other} {peer}", at)
 
     def _last_if_unconfirmed(self, service: str, at: float) -> Receipt | None:
         about = (one for one in self.receipts if one.at <= at and service in dict(one.about))

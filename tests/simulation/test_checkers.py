@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from simulation.channels import Receipt
-from simulation.history import Ack, History, Outage, Tenure
+from simulation.history import Ack, History, Outage, Spell, Tenure
 from simulation.ideal import IdealWorld, paced
 from simulation.outcome import CHECKERS, violations
 from simulation.plans import load, parse
@@ -320,3 +320,23 @@ def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
         (reply,) = (one for one in history.amended if one.is_reply and one.first_id in unconfirmed)
         repeated = [*history.amended, replace(reply, at=1.0)]
         assert who_objects(doctored(history, amended=repeated)) == {"amendments"}
+
+
+@pytest.mark.slow
+def test_ends_sees_a_recovery_that_waits_for_a_sender_that_does_not_answer() -> None:
+    with paced():
+        history = IdealWorld(load(SEEDS / "majority-returns-without-the-sender.txt")).run()
+        assert who_objects(history) == set()
+        for what, places in (("paused", ["b"]), ("cut", ["a b", "b c"])):
+            spells = [*history.spells, *(Spell(what=what, who=who, since=0.0) for who in places)]
+            assert "ends" in who_objects(doctored(history, spells=spells))
+
+
+@pytest.mark.slow
+def test_alarms_sees_an_alert_that_fires_again_although_every_peer_started_with_the_right_time() -> None:
+    with paced():
+        history = IdealWorld(load(SEEDS / "watchdog-ended-by-a-wrong-clock.txt")).run()
+        assert who_objects(history) == set()
+        spells = [replace(one, since=one.until) if one.what == "clock" else one for one in history.spells]
+        found = violations(doctored(history, spells=spells), Replay(history))
+        assert any("in perfect calm" in str(violation) for violation in found)

@@ -53,7 +53,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         is_expected |= opened.name in PODS and any(
             since < opened.at < until for since, until in history.failures(opened.name)
         )
-        if opened.name == WATCHDOG and history.clock_set_at:
+        if opened.name == WATCHDOG and any(map(history.started_with_wrong_clock, history.processes.values())):
             is_expected |= opened.at < history.clock_set_at + FIRES_AGAIN_S
         if opened.at > calm_at and not (
             is_expected or outlasts_the_faults(history, opened.service, opened.reason)

@@ -133,12 +133,11 @@ def _is_misread(history: History, pod: str, at: float) -> bool:
         command = one.entry.command
         if not (one.ok and one.at < at and isinstance(command, PutAlerts)):
             continue
-        born = history.processes[one.entry.boot].born
-        is_misled = any(spell.since <= born <= spell.until for spell in history.of("clock", one.entry.by))
+        process = history.processes[one.entry.boot]
         ended = {
             alert.labels["pod"] for alert in command.alerts.values() if alert.ends_wall <= alert.received_wall
         }
-        if is_misled and one.at < born + EARLY_S and pod in ended:
+        if history.started_with_wrong_clock(process) and one.at < process.born + EARLY_S and pod in ended:
             return True
     return False
 

@@ -148,9 +148,7 @@ class _Ends:
                 any(cut.since <= by.at and at <= cut.until for cut in history.of("cut", f"{sender} {peer}"))
                 for peer in running
             )
-        cut_off = {
-            peer for peer in then for one in history.of("no quorum", peer) if one.since <= by.at <= one.until
-        }
+        cut_off = {peer for peer in then if history.is_during("no quorum", peer, by.at)}
         latest = {
             one.name: one for one in self._replay.opened.values() if one.name in named and one.at <= by.at
         }

@@ -70,7 +70,7 @@ def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
 def _began_with_wrong_time(history: History, delivery: Delivery) -> bool:
     """Not guaranteed: a process that starts under a wrong clock believes it, until it is outvoted."""
     sender = history.processes[delivery.process]
-    if not any(one.since <= sender.born <= one.until for one in history.of("clock", sender.peer)):
+    if not history.started_with_wrong_clock(sender):
         return False
     since, until = delivery.posted_at - CLOCKS_KNOWN_S, delivery.posted_at
     peers = {one.peer for one in history.processes.values()}
@@ -151,10 +151,6 @@ def _covered(
 
 def _can_confirm(history: History, service: str, second: Second) -> bool:
     """Whether the peers are steady, and enough of them can look the service up."""
-    slow = {
-        peer
-        for peer in second.senders
-        if any(spell.since <= second.at <= spell.until for spell in history.of("slow lookups", peer))
-    }
+    slow = {peer for peer in second.senders if history.is_during("slow lookups", peer, second.at)}
     is_unresolved = service in NAMED and bool(slow) and len(second.senders) - len(slow) < second.needed
     return second.is_steady and not is_unresolved
