@@ -63,6 +63,25 @@ def _names(made: World, **query: str) -> list[str]:
     return sorted(one["labels"]["n"] for one in _get(made, "alerts", **query))
 
 
+@pytest.mark.parametrize(
+    ("times", "firing"),
+    [
+        ({"endsAt": rfc3339(NOW - 1)}, []),
+        ({"endsAt": "2001-01-01T00:00:00Z"}, []),
+        ({"startsAt": "0001-01-01T00:00:00Z", "endsAt": rfc3339(NOW - 60)}, []),
+        ({"startsAt": rfc3339(NOW - 90), "endsAt": rfc3339(NOW - 60)}, ["a"]),
+    ],
+)
+def test_a_past_end_resolves_unless_it_names_an_earlier_outage(
+    times: dict[str, str], firing: list[str]
+) -> None:
+    made = _world({"n": "a"})
+    assert _call(made, "POST", "v2/alerts", json=[{"labels": {"n": "a"}, **times}])[0] == 200
+    assert _names(made) == firing
+    assert _call(made, "POST", "v2/alerts", json=[{"labels": {"n": "a"}}])[0] == 200
+    assert _names(made) == ["a"]
+
+
 def test_listings() -> None:
     """An alert that notifies nobody is in a group too, or karma would not show it."""
     made = _world(

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import logging
 import secrets
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
 from aiohttp import web
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from watchtower.core.commands import PutAlerts
 from watchtower.core.formatting import clean, plural, shown_key
 from watchtower.core.ledger import prometheus as ledger
 from watchtower.core.ledger.prometheus_intake import ALERT_BYTES_MAX, LABELS_MAX, Reception
+from watchtower.core.quorum_loss.prometheus_buffer import overlaid
 from watchtower.core.records.prometheus import SHORT_MAX, Alert, merged
 from watchtower.core.rules.action_links import signing_keys
 from watchtower.core.verdicts.quorum import is_clock_off
@@ -81,10 +84,11 @@ class AlertmanagerApi(Resource):
             raise HttpError(409, "not accepted", "add `prometheus: {}` to the configuration to accept alerts")
         sent, invalid = dict[str, Alert](), []
         reception = Reception(self._snapshot().state, signing_keys(snap.settings) or [_OWN_KEY])
+        known = overlaid(snap.kept_alerts, snap.state, snap.now.wall)
         for one in posted:
             try:
                 subject, alert = _parse_alert(
-                    one, reception, snap.now.wall, snap.settings.prometheus.resolve_timeout_s
+                    one, reception, known, snap.now.wall, snap.settings.prometheus.resolve_timeout_s
                 )
                 sent[subject] = alert
             except BadBody as error:
@@ -134,7 +138,7 @@ async def _posted_alerts(request: web.Request) -> list[PostedAlert]:
 
 
 def _parse_alert(
-    posted: PostedAlert, reception: Reception, now_wall: float, timeout_s: float
+    posted: PostedAlert, reception: Reception, known: Mapping[str, Alert], now_wall: float, timeout_s: float
 ) -> tuple[str, Alert]:
     """The alert's subject and its stored form. Long text is truncated, not refused. Raises BadBody."""
     labels = {name: value for name, value in posted.labels.items() if value}
@@ -155,6 +159,10 @@ def _parse_alert(
     subject, alert = reception.stored(alert)
     if alert.size_bytes > ALERT_BYTES_MAX:
         raise BadBody(f"its labels are over the limit of {ALERT_BYTES_MAX} bytes")
+    if not starts_wall and subject in known:
+        # Scripts resolve an alert with any past time. The ledger would take an end before the start for a
+        # resend of an earlier resolution, but those come from Prometheus, which always sends `startsAt`.
+        alert = replace(alert, ends_wall=max(ends_wall, known[subject].starts_wall))
     return subject, alert
 
 
