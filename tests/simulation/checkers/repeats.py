@@ -17,6 +17,7 @@ from simulation.history import History
 from simulation.replay import Replay
 
 from watchtower.core.model import Level, NoticeKind, Outcome
+from watchtower.core.settings import CLUSTER_SUBJECT
 
 NOTICE: Final = "notice"
 LOST_ANSWERS: Final = ("hangs", "loses answers", "is away")
@@ -47,6 +48,8 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
         is_new = receipt.delivery_id not in sent and not receipt.is_marked
         sent.add(receipt.delivery_id)
         for service, kind in receipt.about:
+            if service == CLUSTER_SUBJECT:
+                continue  # the ledger's incidents of the cluster have other causes than a lost majority
             key = receipt.channel, service
             earlier = notified.pop(key, None)
             if (
