@@ -325,7 +325,7 @@ class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
     """How attempt `attempt` ended. `detail` is redacted; `retry_after_s` is what the provider asked for.
 
     `is_permanent`: the channel will reject every message until its configuration is fixed. `took_s`: the time
-    to `at_wall` from the claim, or from when a part of it was sent without a majority.
+    to `at_wall` from the beginning of the attempt, as `Attempt` defines it.
     """
 
     id: str

@@ -532,7 +532,8 @@ class Outcome(StrEnum):
 class Attempt(Struct, frozen=True, kw_only=True):
     """One attempt to send, as its sender settled it.
 
-    It began `took_s` before `at_wall`: with its claim, or when a part of it was sent without a majority.
+    It began `took_s` before `at_wall`: with its claim, or when a part of it was sent without a majority. If
+    it only confirmed an earlier delivery, it counts from the creation of the notification.
     """
 
     number: int

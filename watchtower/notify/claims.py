@@ -124,7 +124,10 @@ class Held(Struct):
     settle: Settle | None = None
     not_before_boot: float = 0.0
     first_wall: float = math.inf
-    """When a part of it was sent without a majority. An isolated peer may have sent a recovery since."""
+    """The earliest time at which it, or a part of it, was sent outside this claim.
+
+    An isolated peer may have sent a recovery since.
+    """
 
     @property
     def send_until_boot(self) -> float:
@@ -316,6 +319,8 @@ class Claims:
             if instead is None and is_in_the_way(state, item):
                 instead = Ending(outcome=Outcome.DEAD, detail=item.attempts[-1].detail)
             if instead is not None:
+                if instead.outcome is Outcome.ACCEPTED:  # an earlier attempt has delivered it
+                    held.first_wall = item.created_wall
                 self._settling(held, instead, now)
             elif channel is not None and item.arrival is Arrival.MAYBE and held.found is None:
                 yield from self._search(held, item, channel, now)

@@ -8,11 +8,13 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings
-from support.notify.claims_bench import ABSENT, ACCEPTED, BUSY, LOST, NOT_SENT, WRONG, Bench
+from support.notify.claims_bench import ABSENT, ACCEPTED, BUSY, LOST, NOT_SENT, PRESENT, WRONG, Bench
 
 from watchtower.core.commands import Answer, Assign, Claim, Coalesce, Settle
 from watchtower.core.model import TOO_LATE, Arrival, ChannelRow, NoticeKind, Outcome, Stage
+from watchtower.core.quorum_loss import retraction
 from watchtower.core.verdicts import selfcheck
+from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE
 from watchtower.notify.claims import BUDGET_S, HOLD_S, Claims, Orders, rival_wait_s
 from watchtower.notify.recorder import Ending
 
@@ -386,6 +388,28 @@ def test_proof_is_settled_as_accepted_without_sending() -> None:
     assert settle.outcome is Outcome.ACCEPTED
     rival.apply(settle)
     assert book.item(item).stage is Stage.DELIVERED
+
+
+@pytest.mark.parametrize(("how", "is_retracted"), [("proof", True), ("search", True), ("resend", False)])
+def test_a_takeover_follows_an_unconfirmed_recovery_only_if_it_sends(how: str, is_retracted: bool) -> None:
+    book = Book()
+    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
+    owner, rival = Bench(book, "a"), Bench(book, "b")
+    (item,) = book.opened()
+    late = owner.ended(owner.claimed(), ACCEPTED)
+    recovered_wall = {("web", "chat"): instant(owner.boot + 10).wall}
+    book.assign(item, "b")
+    rival.step()
+    rival.apply(*rival.step(17.0).claims)
+    if how == "proof":
+        owner.apply(late)
+        rival.apply(*rival.step().settles)
+    elif how == "search":
+        rival.apply(*rival.searched(rival.step(), PRESENT).settles)
+    else:
+        rival.apply(rival.ended(*rival.searched(rival.step()).sends, ACCEPTED))
+    assert book.item(item).stage is Stage.DELIVERED
+    assert bool(retraction.crossed(book.state, recovered_wall, set())) is is_retracted
 
 
 def test_accepted_is_proposed_until_it_is_delivered_or_proof() -> None:
