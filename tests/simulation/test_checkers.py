@@ -340,3 +340,15 @@ def test_alarms_sees_an_alert_that_fires_again_although_every_peer_started_with_
         spells = [replace(one, since=one.until) if one.what == "clock" else one for one in history.spells]
         found = violations(doctored(history, spells=spells), Replay(history))
         assert any("in perfect calm" in str(violation) for violation in found)
+
+
+@pytest.mark.slow
+def test_repeats_sees_a_second_alert_unless_a_recovery_has_crossed_the_first() -> None:
+    with paced():
+        history = IdealWorld(load(SEEDS / "recovery-crosses-an-unconfirmed-alert.txt")).run()
+        assert who_objects(history) == set()
+        receipts = [
+            replace(one, at=one.at - 2.0) if ("node5", "resolved") in one.about else one
+            for one in history.receipts
+        ]
+        assert "repeats" in who_objects(doctored(history, receipts=receipts))

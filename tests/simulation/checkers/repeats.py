@@ -22,6 +22,7 @@ from watchtower.core.settings import CLUSTER_SUBJECT
 NOTICE: Final = "notice"
 LOST_ANSWERS: Final = ("hangs", "loses answers", "is away")
 MEETING_S: Final = 1.5
+CROSSING_S: Final = 1.0
 TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk", "size limit")
 
 
@@ -68,11 +69,17 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _may_have_ended(history: History, service: str, earlier: Receipt, again: Receipt) -> bool:
-    """Whether a recovery in between got no answer. The peers must then assume that it has arrived."""
+    """Whether the peers must assume that a recovery has arrived in between.
+
+    Either it got no answer, or another peer sent it so shortly before the alert that the order is unknown.
+    """
+    unanswered = (one for one in history.swallowed if earlier.at < one.at < again.at)
+    crossed = (
+        one for one in history.receipts if one.peer != earlier.peer and 0 <= earlier.at - one.at < CROSSING_S
+    )
     return any(
-        lost.channel == again.channel and (service, NoticeKind.RESOLVED) in lost.about
-        for lost in history.swallowed
-        if earlier.at < lost.at < again.at
+        one.channel == again.channel and (service, NoticeKind.RESOLVED) in one.about
+        for one in (*unanswered, *crossed)
     )
 
 
