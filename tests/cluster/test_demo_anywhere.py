@@ -146,3 +146,23 @@ def test_a_chosen_port_that_is_taken_is_named(which: int, tmp_path: Path) -> Non
         pytest.raises(ClusterError, match=f"^port {ports[which]}: .* in use; choose another --port-base$"),
     ):
         Sandbox(tmp_path, ports[0])
+
+
+def test_the_start_survives_a_handover_just_after_the_cluster_was_ready(tmp_path: Path) -> None:
+    class HandingOver(Sandbox):
+        """The real gap lasts 20 ms, which is too short to hit."""
+
+        was_ready = False
+
+        def status(self) -> dict:
+            return super().status() | ({"alerter": ""} if self.was_ready else {})
+
+        def _is_ready(self) -> bool:
+            is_ready = super()._is_ready()
+            self.was_ready |= is_ready
+            return is_ready
+
+    with HandingOver(tmp_path, None) as sandbox:
+        sandbox.wait_until_ready()
+        assert sandbox.was_ready
+        assert sandbox.proxy.serving in sandbox.running

@@ -152,8 +152,9 @@ class Sandbox:
 
     def wait_until_ready(self) -> None:
         """Wait until all peers are active, one sends alerts, and all is up. Raises ClusterError."""
-        wait_for(lambda: self._exited_peer() or self._is_ready(), START_S)
-        if self._exited_peer() or not self._is_ready():
+        # A new cluster hands its first lease over at once, so a second check may find no alerter.
+        is_in_time = wait_for(lambda: self._exited_peer() or self._is_ready(), START_S)
+        if self._exited_peer() or not is_in_time:
             peer = self._exited_peer() or PEERS[0]
             tail = "\n".join(self._log(peer).read_text(errors="replace").splitlines()[-LOG_TAIL:])
             raise ClusterError(f"the demo's cluster did not start; the log of peer {peer}:\n{tail}")
@@ -281,8 +282,11 @@ def _explain_port_errors(port: int, option: str) -> Iterator[None]:
         raise ClusterError(f"port {port}: {error.strerror}; choose another {option}") from None
 
 
-def wait_for(condition: Callable[[], object], timeout_s: float) -> None:
-    """Return when `condition` holds or the time is up."""
+def wait_for(condition: Callable[[], object], timeout_s: float) -> bool:
+    """Return True as soon as `condition` holds, or False when the time is up."""
     deadline = time.monotonic() + timeout_s
-    while not condition() and time.monotonic() < deadline:
+    while not condition():
+        if time.monotonic() >= deadline:
+            return False
         time.sleep(CHECK_EVERY_S)
+    return True
