@@ -1,7 +1,6 @@
 """Queries the peers about the configuration in force, or notes that a command reads only a file.
 
-The peers send results, never the configuration text, so nothing that they send is expanded, probed or run
-here.
+Nothing that the peers send is expanded, probed or run here.
 """
 
 from __future__ import annotations
@@ -81,6 +80,10 @@ class InForce:
         if found is not None:
             self.note_source(". Use --config FILE to examine a file")
         return found
+
+    def read(self, path: str, kind: type[_T]) -> _T | None:
+        """GET any path of the API from the peer that sent the outline."""
+        return self._converted(lambda: self._ask(path, None), kind)
 
     def file_instead(self) -> Path:
         """The file to read if no peer has answered. Raises ConfigError if the user meant only the peers."""

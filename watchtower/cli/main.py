@@ -32,7 +32,7 @@ SECTIONS: Final = {
     "Setting up": {
         "demo": ("demo", "Run a sample cluster on this machine."),
         "init": ("init", "Write a first configuration file."),
-        "import": ("import_", "Convert the files of another monitor."),
+        "import": ("import_", "Convert the files of another monitor, or a Route 53 zone."),
         "bundle": ("install", "Pack the configuration file and its secrets for `install`."),
         "install": ("install", "Install and start the peer of this host, under systemd."),
         "run": ("run", "Run one peer in the foreground."),

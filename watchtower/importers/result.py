@@ -42,6 +42,8 @@ class Result:
 
     def __init__(self, source: str) -> None:
         self.source = source
+        self.summary = ""
+        """The start of the report, if it is not the numbers of monitors, channels and status pages."""
         self.services: dict[str, dict[str, Any]] = {}
         self.drafts: dict[str, dict[str, Any]] = {}
         """Services that are written as comments, because they need a file that is not here."""
@@ -111,7 +113,7 @@ class Result:
         pages = len(self.sections.get("status_pages", ()))
         channels = sum(not self.is_placeholder(key) for key in self.channels)
         counts = {"monitor": len(self.services), "channel": channels, "status page": pages}
-        lines = [", ".join(plural(number, noun) for noun, number in counts.items())]
+        lines = [self.summary or ", ".join(plural(number, noun) for noun, number in counts.items())]
         for heading, remarks in (("not converted", self.skipped), ("converted in part", self.lost)):
             if remarks:
                 lines[0] += f"; {heading}: {_counted(remarks)}"
