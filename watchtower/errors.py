@@ -10,6 +10,15 @@ class WatchtowerError(Exception):
 class ConfigError(WatchtowerError):
     """The configuration is invalid. The message gives each location and its fix."""
 
+    @property
+    def summary(self) -> str:
+        """The message without excerpts of the file."""
+        return str(self)
+
+
+class UnconfirmedError(ConfigError):
+    """No majority has confirmed a revision in time, so it is withdrawn."""
+
 
 class ClusterError(WatchtowerError):
     """The peer cannot run: a foreign data directory, a port in use, an incompatible library."""

@@ -1,6 +1,6 @@
 """The HTTP client of the command line, and the options that select the peers.
 
-Reads go to the first peer that answers. A write goes to one peer and is never retried at another, because
+Reads go to the first peer that answers. A write goes to one peer and is not retried here, because
 it may have been applied. Responses are untrusted: their size is limited, and redirects, which would carry
 the token, are not followed. urllib is used because it is fast to import.
 
@@ -333,13 +333,20 @@ class Peers:
         return self._send(self._request(self.urls[0] + path), BACKUP_BYTES_MAX, BACKUP_TIMEOUT_S)
 
     def post(
-        self, path: str, body: object = None, *, method: str = "POST", timeout_s: float = WRITE_TIMEOUT_S
+        self,
+        path: str,
+        body: object = None,
+        *,
+        method: str = "POST",
+        timeout_s: float = WRITE_TIMEOUT_S,
+        headers: dict[str, str] | None = None,
     ) -> Any:
         """Send `body` as JSON to the first peer only."""
         request = self._request(self.urls[0] + path)
         request.method = method
         request.data = b"" if body is None else json.dumps(body).encode()
-        request.add_header("Content-Type", "application/json")
+        for name, value in {"Content-Type": "application/json", **(headers or {})}.items():
+            request.add_header(name, value)
         return _json(self._send(request, RESPONSE_BYTES_MAX, timeout_s))
 
     def _prefer(self, url: str) -> None:

@@ -50,8 +50,11 @@ _LINE_MAX: Final = 2000
 _COLORS: Final = {"+": "green", "~": "yellow", "-": "red"}
 _NUMBER: Final = click.IntRange(min=1)
 
+dry_run_option = click.option(
+    "--dry-run", is_flag=True, help="Show and validate the changes, but apply nothing."
+)
 _change_options = combine(
-    click.option("--dry-run", is_flag=True, help="Show and validate the changes, but apply nothing."),
+    dry_run_option,
     yes_option,
     author_option,
     client_options,
@@ -75,10 +78,10 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     name = written if NAME.fullmatch(written or "") else None
     if file.is_file() and not PLACEHOLDER.search(text):
         client.fall_back_to(file, names_cluster=bool(name))
-    with _admin(client) as peers:
+    with admin_peers(client) as peers:
         # The peers would ignore the name, like every local key, and run staging's file in production.
         if name and (cluster := peers.get("/api/v1/cluster")["cluster"]) != name:
-            fail(_line(f"{file} is for cluster {name}, but these peers are cluster {cluster}"))
+            fail(safe_line(f"{file} is for cluster {name}, but these peers are cluster {cluster}"))
         is_joined = file.is_file() and normalized(file.read_text("utf-8")) != text
         _change(peers, {"text": text}, source=f"{file}{' with its includes' * is_joined}", **options)
 
@@ -123,7 +126,7 @@ def diff(*, client: Client, number: int | None, other: int | None, as_json: bool
 
     With OTHER, show what changes from NUMBER to OTHER. Secrets are masked. Needs an admin token.
     """
-    with _admin(client) as peers:
+    with admin_peers(client) as peers:
         if number is None:
             applied = (one for one in peers.get(REVISIONS)["revisions"] if one["stage"] == "applied")
             number = next((one["number"] for one in applied), 0)
@@ -134,10 +137,10 @@ def diff(*, client: Client, number: int | None, other: int | None, as_json: bool
     if as_json:
         print_json(doc)
         return
-    click.echo(_line(f"{doc['title']}:"))
-    _print_changes(doc["changes"] or ["No settings were changed."])
+    click.echo(safe_line(f"{doc['title']}:"))
+    print_changes(doc["changes"] or ["No settings were changed."])
     for warning in doc["warnings"]:
-        click.echo(f"Warning: {_line(warning)}", err=True)
+        click.echo(f"Warning: {safe_line(warning)}", err=True)
 
 
 @config.command
@@ -148,7 +151,7 @@ def show(*, client: Client, number: int | None, as_json: bool) -> None:
 
     Secrets are replaced by placeholders, and `apply` puts them back. Needs an admin token.
     """
-    with _admin(client) as peers:
+    with admin_peers(client) as peers:
         doc = peers.get(f"{CONFIG}?revision={number}" if number else CONFIG, timeout_s=TIMEOUT_S)
     if as_json:
         print_json(doc)
@@ -164,7 +167,7 @@ def show(*, client: Client, number: int | None, as_json: bool) -> None:
 @_change_options
 def rollback(*, client: Client, number: int | None, **options: Any) -> None:
     """Undo the latest change, or apply the text of revision NUMBER again."""
-    with _admin(client) as peers:
+    with admin_peers(client) as peers:
         _change(peers, {"rollback": number} if number else _undo_request(client), **options)
 
 
@@ -184,7 +187,7 @@ def _undo_request(client: Client) -> dict[str, Any]:
 @_change_options
 def use_files(*, client: Client, **options: Any) -> None:
     """Stop using revisions: every peer runs its local file again."""
-    with _admin(client) as peers:
+    with admin_peers(client) as peers:
         _change(peers, {"release": True}, **options)
 
 
@@ -196,7 +199,7 @@ config.add_command(
 
 
 @contextmanager
-def _admin(client: Client) -> Iterator[Peers]:
+def admin_peers(client: Client) -> Iterator[Peers]:
     """The peers, with an admin token. A request that fails exits with 1."""
     try:
         peers = client.peers("admin")
@@ -230,26 +233,27 @@ def _change(
             print_json({"plan": plan, "revision": None})
         _exit_if_refused(plan)
         unchanged = f"Nothing to change: this text is in force as revision {plan['base']}."
-        click.echo(_line(plan["summary"] if plan["is_needed"] else unchanged), err=as_json)
+        click.echo(safe_line(plan["summary"] if plan["is_needed"] else unchanged), err=as_json)
         return
-    confirm("Apply?", _line(plan["summary"]), yes=yes)
+    confirm("Apply?", safe_line(plan["summary"]), yes=yes)
     started = time.monotonic()
-    revision = _await_outcome(
+    revision = await_outcome(
         peers, _propose(peers, body | {"base": plan["base"], "author": author or user_name()})
     )
     if as_json:
         print_json({"plan": plan, "revision": revision})
     _exit_if_refused(revision)
-    for line in _outcome_lines(revision, time.monotonic() - started):
-        click.echo(_line(line), err=as_json)
+    for line in outcome_lines(revision, time.monotonic() - started):
+        click.echo(safe_line(line), err=as_json)
 
 
 def _exit_if_refused(doc: dict[str, Any]) -> None:
     if doc["refusal"]:
-        fail(_line(f"not applied: {doc['refusal']}"))
+        fail(safe_line(f"not applied: {doc['refusal']}"))
 
 
-def _print_changes(lines: list[str], *, err: bool = False) -> None:
+def print_changes(lines: list[str], *, err: bool = False) -> None:
+    """Print the lines of a plan in two columns."""
     changes = [_without_controls(line).partition("  ") for line in lines]
     width = max((len(entry) for entry, _, _ in changes), default=0)
     for entry, _, detail in changes:
@@ -257,7 +261,7 @@ def _print_changes(lines: list[str], *, err: bool = False) -> None:
 
 
 def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
-    _print_changes(plan["changes"], err=err)
+    print_changes(plan["changes"], err=err)
     # A peer of an earlier release sends none of these.
     lines = [*(line for one in plan.get("on_call", ()) for line in one["lines"]), *plan.get("rerouted", ())]
     if plan.get("notified"):
@@ -265,7 +269,7 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
     if lines:
         click.echo(_without_controls("\n".join(("", *lines, ""))), err=err)
     for warning in plan["warnings"]:
-        click.echo(f"Warning: {_line(_with_file_name(warning, source))}", err=True)
+        click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)
     if plan["error"]:
         click.echo(_without_controls(_with_file_name(plan["error"], source)), err=True)
 
@@ -284,7 +288,7 @@ def _propose(peers: Peers, body: dict[str, Any]) -> Any:
         fail(f"no answer: {error}. `watchtower config history` shows whether the change was applied")
 
 
-def _await_outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
+def await_outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
     """Wait until the revision is refused or running. Any peer can report that, so one may fail meanwhile."""
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline and revision["stage"] != "refused":
@@ -310,7 +314,8 @@ def _await_outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
     return revision
 
 
-def _outcome_lines(revision: dict[str, Any], took_s: float) -> Iterator[str]:
+def outcome_lines(revision: dict[str, Any], took_s: float) -> Iterator[str]:
+    """Where an applied revision runs, and who has missed it."""
     what = "local files in force" if revision["is_release"] else "in force"
     where = f" on {', '.join(revision['running_on'])}" if revision["running_on"] else ""
     yield f"{what}{where} after {took_s:.1f} s (revision {revision['number']}, by {revision['by']})"
@@ -335,7 +340,8 @@ def _row(revision: dict[str, Any], in_force: int) -> Row:
     )
 
 
-def _line(text: str) -> str:
+def safe_line(text: str) -> str:
+    """A text from a peer as one line for the terminal."""
     return clean(text, _LINE_MAX)
 
 

@@ -53,19 +53,24 @@ PRINTED_MAX: Final = 100
 
 
 class InvalidConfig(ConfigError):  # noqa: N818 - like InvalidValue
-    """The report of `problems` in `files`. `summary` is the first problem in one line."""
+    """The report of `problems` in `files`."""
 
     def __init__(self, files: list[Source], problems: list[Problem]) -> None:
         problems = _with_invisible(files, problems)
         super().__init__(report(files, problems))
         self.problems = sorted(problems, key=lambda problem: (problem.file, problem.line, problem.column))
         first, more = self.problems[0], len(problems) - 1
-        self.summary = (
+        self._summary = (
             f"{files[first.file].name}:{first.line}: " * bool(first.file)
             + f"{first.path}: {first.what}"
             + f" ({first.fix})" * bool(first.fix)
             + f"; and {more} more" * bool(more)
         )
+
+    @property
+    def summary(self) -> str:
+        """The first problem in one line."""
+        return self._summary
 
 
 def _with_invisible(files: list[Source], problems: list[Problem]) -> list[Problem]:

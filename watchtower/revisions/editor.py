@@ -30,7 +30,16 @@ from watchtower.core.records.revisions import (
     predecessor,
 )
 from watchtower.core.revisions import rerouting
-from watchtower.core.revisions.editing import ChangeBody, Difference, KindForm, Plan, ServiceKeys, TextProblem
+from watchtower.core.revisions.editing import (
+    ChangeBody,
+    Difference,
+    KindForm,
+    Plan,
+    ServiceDraft,
+    ServiceEntry,
+    ServiceKeys,
+    TextProblem,
+)
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
@@ -39,7 +48,7 @@ from watchtower.notify import cautions
 from watchtower.revisions.changes import Change, changes, ignored
 from watchtower.revisions.checks import DryRun, RevisionChecks
 from watchtower.revisions.proposals import Proposer
-from watchtower.revisions.service_edits import dependents, service_keys, with_service
+from watchtower.revisions.service_edits import dependents, service_entry, with_service
 from watchtower.revisions.service_forms import kind_forms
 from watchtower.revisions.texts import MissingTextError, RevisionTexts
 
@@ -150,9 +159,9 @@ class ConfigEditor:
             handovers=await to_thread(_handovers, snap, settings),
         )
 
-    async def service(self, name: str) -> ServiceKeys | None:
+    async def service(self, name: str) -> ServiceEntry | None:
         """The keys of a service in the current text; None if there is none."""
-        return await to_thread(service_keys, await self._text(), name, self._parse)
+        return await self._entry(await self._text(), name)
 
     async def forms(self) -> tuple[KindForm, ...]:
         """The keys of every kind of service."""
@@ -162,15 +171,29 @@ class ConfigEditor:
         """The services and components, paused or not, whose entries say that they need this one."""
         return await to_thread(dependents, await self._text(), name, self._parse)
 
-    async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
-        """The current text with these keys set, or for None without the service. It is not masked."""
-        return await to_thread(with_service, await self._text(), name, keys, self._parse)
+    async def with_service(self, name: str, keys: ServiceKeys | None) -> ServiceDraft:
+        """The current text with these keys set, or for None without the service."""
+        old = await self._text()
+        text = await to_thread(with_service, old, name, keys, self._parse)
+        try:
+            new = await to_thread(self._unmask, text, old)
+        except InvalidConfig:  # the plan and the proposal report where the placeholder is wrong
+            new = text
+        changed = await to_thread(self._changes, old, new)
+        return ServiceDraft(text, await self._entry(new, name), tuple(one.text for one in changed))
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""
         return await self._checks.try_service(
             await to_thread(self._unmask, text, await self._current()), name
         )
+
+    async def _entry(self, text: str, name: str) -> ServiceEntry | None:
+        settings = self._snapshot().settings
+        # A single peer needs no cluster secret.
+        secrets = settings.cluster.secrets[:1] or [one.token for one in settings.http.tokens]
+        secret = "".join(one.reveal() for one in secrets)
+        return await to_thread(service_entry, text, name, secret, self._parse)
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""

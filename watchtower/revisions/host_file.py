@@ -23,7 +23,6 @@ from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.config.access import load_rules
 from watchtower.config.document import TreeCache
 from watchtower.config.loader import Loader
-from watchtower.config.masking import InvalidConfig
 from watchtower.config.sources import Source
 from watchtower.core.formatting import clean
 from watchtower.core.keys import Fault, InvalidValue
@@ -208,7 +207,7 @@ def _unusable_channels(settings: Settings) -> Iterator[Fault]:
 
 def in_one_line(error: ConfigError) -> str:
     """The first problem of a report, short enough for the ledger."""
-    return clean(error.summary if isinstance(error, InvalidConfig) else str(error), LACKS_MAX)
+    return clean(error.summary, LACKS_MAX)
 
 
 def cannot_run(number: int, why: str) -> str:

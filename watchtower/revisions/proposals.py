@@ -20,7 +20,7 @@ from watchtower.core.records.revisions import (
     by_id,
 )
 from watchtower.core.status import Clock
-from watchtower.errors import ConfigError
+from watchtower.errors import ConfigError, UnconfirmedError
 from watchtower.revisions.texts import RETRY_S, RevisionTexts
 
 PROPOSE_FOR_S: Final = 10.0
@@ -61,7 +61,7 @@ class Proposer:
                     raise ConfigError(refusal)
                 if self._clock.now().boot > now.boot + PROPOSE_FOR_S:
                     self._withdrawn.append(command.id)  # the entry may still be committed
-                    raise ConfigError(
+                    raise UnconfirmedError(
                         "a majority of the peers has not confirmed the revision, so it is withdrawn. "
                         "Apply it again when there is a majority"
                     )

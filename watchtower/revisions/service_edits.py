@@ -6,6 +6,8 @@ The result is parsed again, and refused unless it has exactly the intended conte
 
 from __future__ import annotations
 
+import hmac
+import json
 import re
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -20,13 +22,13 @@ from watchtower.config.placeholders import mask, masked_values
 from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.syntax.events import NULLS, InvalidYaml
-from watchtower.core.revisions.editing import ServiceKeys
+from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
 from watchtower.errors import ConfigError
 
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")
 _COMMENT: Final = re.compile(r"(?<!\S)#.*")
 _COMMA: Final = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
-_REFUSAL: Final = "the form cannot change this service as it is written: edit the whole file"
+_REFUSAL: Final = "this service cannot be changed on its own as it is written: edit the whole file"
 
 
 @dataclass(slots=True)
@@ -47,13 +49,16 @@ class _Node:
             yield from child.leaves()
 
 
-def service_keys(text: str, name: str, parse: Parse = parse) -> ServiceKeys | None:
-    """The keys of a service, masked; None if there is no such service."""
+def service_entry(text: str, name: str, secret: str, parse: Parse = parse) -> ServiceEntry | None:
+    """A service, or None. Its ETag is keyed with `secret`, so that no password can be guessed from it."""
     tree = _tree(text, parse)
     section = tree.entries.get("services")
     if section is None or not isinstance(section.value, Table) or name not in section.value.entries:
         return None
-    return _long_form(masked_content(tree, section.value.entries[name].value))
+    node = section.value.entries[name].value
+    written = json.dumps(["etag", name, _long_form(as_content(node, empty=""))], sort_keys=True)
+    etag = hmac.new(secret.encode(), written.encode(), "sha256").hexdigest()[:16]
+    return ServiceEntry(name, _long_form(masked_content(tree, node)), etag)
 
 
 def masked_content(tree: Table, part: Tree) -> Any:
@@ -204,7 +209,7 @@ def _mapping_edits(text: str, node: _Node, wanted: dict[str, Any], changed: list
             yield at, comma.end(), comma["before"]
     elif added:
         at = _next_line(text, node.end)
-        yield at, at, _block(added, _indent(text, pairs[0][0]) if pairs else "")
+        yield at, at, as_yaml(added, _indent(text, pairs[0][0]) if pairs else "")
 
 
 def _removal(text: str, key: _Node, value: _Node, *, is_flow: bool) -> _Edit:
@@ -225,7 +230,7 @@ def _replacement(text: str, key: _Node, value: _Node, new: Any, *, is_flow: bool
     if isinstance(new, dict) and not value.content and not is_flow:
         below = _next_line(text, value.end)
         yield key.end, value.end, ":"
-        yield below, below, _block(new, indent + "  ")
+        yield below, below, as_yaml(new, indent + "  ")
     else:
         yield key.end, value.end, f": {_flow(new)}"
 
@@ -242,10 +247,15 @@ def _indent(text: str, key: _Node) -> str:
     return " " * (key.start - _line_start(text, key))
 
 
-def _block(mapping: dict[str, Any], indent: str) -> str:
+def as_yaml(mapping: dict[str, Any], indent: str = "") -> str:
+    """`mapping` as lines in block style."""
     return "".join(
         f"{indent}{_flow(key)}:"
-        + (f"\n{_block(value, indent + '  ')}" if value and isinstance(value, dict) else f" {_flow(value)}\n")
+        + (
+            f"\n{as_yaml(value, indent + '  ')}"
+            if value and isinstance(value, dict)
+            else f" {_flow(value)}\n"
+        )
         for key, value in mapping.items()
     )
 

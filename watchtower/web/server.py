@@ -45,6 +45,7 @@ from watchtower.web.api.prometheus.alerts import AlertmanagerApi
 from watchtower.web.api.prometheus.listings import AlertmanagerListings
 from watchtower.web.api.prometheus.silences import AlertmanagerSilences
 from watchtower.web.api.revisions import ConfigApi
+from watchtower.web.api.revisions_service import ServiceConfigApi
 from watchtower.web.api.risk import RiskApi
 from watchtower.web.api.route53 import Route53Checks
 from watchtower.web.api.service_health import HEALTH_PATH, HealthApi, unknown_health
@@ -177,6 +178,7 @@ class WebServer:
             posts,
             oncall,
             config,
+            ServiceConfigApi(snapshot, control, config, self._access),
             InForceApi(snapshot, control),
             ClusterApi(snapshot, control),
             DoctorApi(snapshot, control),

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import mask, unmask
-from watchtower.core.revisions.editing import ServiceKeys
+from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
 from watchtower.errors import ConfigError
-from watchtower.revisions.service_edits import service_keys, with_service
+from watchtower.revisions.service_edits import service_entry, with_service
 
 PAUSE: ServiceKeys = {"enabled": "false"}
 NEW: ServiceKeys = {"url": "tcp://h:1"}
@@ -49,6 +49,12 @@ CASES: list[tuple[str, ServiceKeys | None, str]] = [
 ]
 
 
+def _entry(text: str, secret: str = "") -> ServiceEntry:
+    entry = service_entry(text, "a", secret)
+    assert entry
+    return entry
+
+
 def _file(services: str) -> str:
     return f"# ours\nservices:{services}\n\n# web\nhttp:   {{ listen: ':1' }}\n"
 
@@ -70,7 +76,7 @@ def test_what_is_typed_stays_one_value(case: tuple[str, object, str], typed: str
     assert as_content(parsed(text))["services"]["a"]["title"] == typed
     masked = as_content(parsed(mask(text)))["services"]["a"]["warn"]
     assert as_content(parsed(text))["services"]["a"]["warn"] == [typed]
-    assert (service_keys(text, "a") or {})["warn"] == masked
+    assert _entry(text).keys["warn"] == masked
 
 
 @pytest.mark.parametrize(
@@ -80,7 +86,7 @@ def test_what_is_typed_stays_one_value(case: tuple[str, object, str], typed: str
 def test_the_keys_are_masked_as_in_the_whole_text(entry: str) -> None:
     """So their placeholders can be put back. A value is secret if any of its aliases is."""
     text = f"cluster: {{secret: &s hunter2}}\nservices:\n  a: {entry}\n"
-    keys = service_keys(text, "a")
+    keys = _entry(text).keys
     assert "hunter2" not in str(keys)
     masked = as_content(parsed(mask(text)))["services"]["a"]
     assert keys in (masked, {"url": masked})

@@ -19,7 +19,7 @@ def _routes() -> list[Route]:
 
 def test_every_path_is_documented_and_every_documented_path_exists() -> None:
     documented = set(
-        re.findall(r"^\| (GET|POST|PATCH|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE)
+        re.findall(r"^\| (GET|POST|PUT|PATCH|PATCH|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE)
     )
     served = {(route.method, route.path.replace(NAME, "{name}")) for route in _routes()}
     assert documented == served
@@ -58,7 +58,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/-/drain", "/-/undrain",
         "/api/v1/config", "/api/v1/config/check", "/api/v1/config/revisions",
         "/api/v1/config/revisions/{number}/diff", "/api/v1/config/audit", "/config/revisions/{number}",
-        "/config", "/config/file", "/config/service",
+        "/config", "/config/file", "/config/service", "/api/v1/config/services/{name}",
         "/api/v1/chaos/runs", "/api/v1/chaos/runs/{id}", "/api/v1/chaos/runs/{id}/restored",
         "/api/v1/chaos/runs/{id}/compare",
     }  # fmt: skip

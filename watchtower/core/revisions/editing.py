@@ -76,6 +76,22 @@ ServiceKeys = dict[str, Any]
 """Keys of a service, as written: texts, lists and mappings. In an edit, an empty text removes its key."""
 
 
+class ServiceEntry(Struct, frozen=True):
+    """A service as it is written, masked. `etag` changes with its keys, including secret ones."""
+
+    name: str
+    keys: ServiceKeys
+    etag: str
+
+
+class ServiceDraft(Struct, frozen=True):
+    """The whole `text` after an edit of one service, which is not masked, and the service in it."""
+
+    text: str
+    entry: ServiceEntry | None
+    changes: tuple[str, ...]
+
+
 class FormKey(Struct, frozen=True, kw_only=True):
     """A key of a service. A nested key is named like `auth.basic.user`."""
 
@@ -118,7 +134,7 @@ class Editor(Protocol):
     async def propose(self, change: ChangeBody, by: str) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
 
-    async def service(self, name: str) -> ServiceKeys | None:
+    async def service(self, name: str) -> ServiceEntry | None:
         """The keys of a service in the current text; None if there is none."""
 
     async def forms(self) -> tuple[KindForm, ...]:
@@ -127,8 +143,8 @@ class Editor(Protocol):
     async def dependents(self, name: str) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
 
-    async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
-        """The current text with these keys set, or for None without the service. It is not masked."""
+    async def with_service(self, name: str, keys: ServiceKeys | None) -> ServiceDraft:
+        """The current text with these keys set, or for None without the service."""
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""

@@ -39,6 +39,7 @@ _ERRORS: Final = {
     404: "The request names something that does not exist.",
     408: "The body did not arrive in time.",
     409: "The current state does not allow this.",
+    412: "The condition in `If-Match` or `If-None-Match` does not hold.",
     413: "The body is too large.",
     503: "This peer cannot do it now, or the outcome is unknown; `detail` says which.",
 }

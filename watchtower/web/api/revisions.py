@@ -99,7 +99,7 @@ class ConfigApi(Resource):
         """Who changed what, and when."""
         snap = self._snapshot()
         current = in_force(snap.state.revisions)
-        docs = tuple(_revision_doc(snap, one) for one in reversed(snap.state.revisions or ()))
+        docs = tuple(revision_doc(snap, one) for one in reversed(snap.state.revisions or ()))
         return RevisionList(current.number if current else 0, snap.revision.number, docs)
 
     @route(
@@ -119,7 +119,7 @@ class ConfigApi(Resource):
     async def get_revision(self, request: web.Request) -> RevisionDoc:
         """One revision, and which peers run it."""
         revision = self._revision(parse_number(request.match_info["number"], "number"))
-        return _revision_doc(self._snapshot(), revision)
+        return revision_doc(self._snapshot(), revision)
 
     @route("GET", REVISIONS + "/{number}/diff", Scope.ADMIN, query=(_SINCE,), errors=(409,))
     async def get_difference(self, request: web.Request) -> Difference:
@@ -132,16 +132,16 @@ class ConfigApi(Resource):
 
     async def plan(self, change: ChangeBody) -> Plan:
         """Check a change on every peer. Raises HttpError."""
-        await self._validate(change)
+        await self.validate(change)
         with self.editor() as editor:
             return await editor.plan(change)
 
     async def propose(self, request: web.Request, change: ChangeBody) -> RevisionDoc:
         """Begin a revision in the name of the caller. Raises HttpError."""
-        await self._validate(change)
+        await self.validate(change)
         with self.editor() as editor:
             revision = await editor.propose(change, author(request, change.author))
-        return _revision_doc(self._snapshot(), revision)
+        return revision_doc(self._snapshot(), revision)
 
     @contextmanager
     def editor(self) -> Iterator[Editor]:
@@ -153,7 +153,8 @@ class ConfigApi(Resource):
         except ConfigError as error:
             raise HttpError(409, "refused", str(error)) from None
 
-    async def _validate(self, change: ChangeBody) -> None:
+    async def validate(self, change: ChangeBody) -> None:
+        """Raises HttpError if the change is malformed or too large, or this peer cannot write."""
         if (change.text is not None) + (change.rollback is not None) + change.release != 1:
             raise BadBody("send exactly one of text, rollback and release")
         if change.text and len(change.text.encode()) > TEXT_BYTES_MAX:
@@ -183,7 +184,8 @@ class ConfigApi(Resource):
         return revision
 
 
-def _revision_doc(snap: Snapshot, revision: Revision) -> RevisionDoc:
+def revision_doc(snap: Snapshot, revision: Revision) -> RevisionDoc:
+    """A revision, with the peers that run it."""
     is_current = revision.number == base_of(snap.state.revisions)
     running = tuple(running_on(snap.state, revision)) if is_current else ()
     return RevisionDoc(

@@ -12,18 +12,17 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from watchtower.core.records.revisions import base_of
-from watchtower.core.revisions.editing import ChangeBody, KindForm, Plan, ServiceKeys
+from watchtower.core.revisions.editing import ChangeBody, KindForm, Plan
+from watchtower.core.revisions.service_keys import SWITCHES, still_needed
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.web.api.revisions import ESCAPED_BYTES_MAX, ConfigApi
+from watchtower.web.api.revisions_service import SERVICE_BYTES_MAX
 from watchtower.web.auth import Scope
-from watchtower.web.pages.service_form import ServiceForm, sent_texts, still_needed
+from watchtower.web.pages.service_form import ServiceForm, sent_texts
 from watchtower.web.pages.views import HTML, Templates, form_fields
 from watchtower.web.routes import BadBody, HttpError, NotFound, parse_number, route, whole_number
 
-_SERVICE_BYTES_MAX: Final = 1_048_576
-"""A request body of 64 KiB is sent twice, and escaped."""
-_SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
 _APPLYING: Final = ("save", "pause", "resume", "remove")
 _STALE: Final = (
     "Somebody else has changed the configuration meanwhile. Check that your changes do not undo theirs"
@@ -111,7 +110,7 @@ class ConfigPages:
             return self._templates.not_found(request, f"The service cannot be shown: {error}.")
         return self._service_page(request, form, {})()
 
-    @route("POST", "/config/service", Scope.ADMIN, HTML, bytes_max=_SERVICE_BYTES_MAX)
+    @route("POST", "/config/service", Scope.ADMIN, HTML, bytes_max=SERVICE_BYTES_MAX)
     async def save_service(self, request: web.Request) -> web.Response:
         """Try a service from every peer, or add, change, pause, resume or remove it."""
         sent, base = sent_texts((await request.post()).items()), self._base()
@@ -121,16 +120,16 @@ class ConfigPages:
             return page()
         try:
             name = _existing_name(request, exists=exists) or await self._new_name(sent)
-            keys = None if act in ("ask-remove", "remove") else form.changes() | _SWITCHES.get(act, {})
+            keys = None if act in ("ask-remove", "remove") else form.changes() | SWITCHES.get(act, {})
             with self._api.editor() as editor:
                 if keys is None and (dependents := await editor.dependents(name)):
                     return page(plan=Plan(base=base, refusal=still_needed(dependents)))
-                text = await editor.with_service(name, keys)
+                text = (await editor.with_service(name, keys)).text
                 change = ChangeBody(text=text, base=base)
                 plan = await self._api.plan(change)
                 if act == "try" and not plan.error:
                     if name in self._snapshot().settings.paused:  # a paused service can be tried too
-                        text = await editor.with_service(name, (keys or {}) | _SWITCHES["resume"])
+                        text = (await editor.with_service(name, (keys or {}) | SWITCHES["resume"])).text
                     return page(plan=plan, results=await editor.try_service(text, name))
             if act in _APPLYING and plan.is_needed and not plan.refusal:
                 # A script that posts the fields of an earlier release is redirected as it was then.
@@ -150,9 +149,10 @@ class ConfigPages:
         """The form, and whether the configuration has the service in `?name=`."""
         name = request.query.get("name", "")
         with self._api.editor() as editor:
-            written = await editor.service(name) if name else None
-            form = ServiceForm(await editor.forms(), self._snapshot().settings, name, written or {}, sent)
-        return form, written is not None
+            entry = await editor.service(name) if name else None
+            written = entry.keys if entry else {}
+            form = ServiceForm(await editor.forms(), self._snapshot().settings, name, written, sent)
+        return form, entry is not None
 
     async def _new_name(self, form: Mapping[str, str]) -> str:
         name = form.get("name", "").strip()

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from watchtower.core.formatting import joined, listed
 from watchtower.core.revisions.editing import FormKey, KindForm, ServiceKeys
+from watchtower.core.revisions.service_keys import DOCUMENTS
 from watchtower.core.settings import Settings
 from watchtower.web.routes import BadBody
 
@@ -21,9 +21,7 @@ BOXES_MAX: Final = 24
 """At most this many names are offered as check boxes. Any other name can be typed."""
 SUGGESTIONS_MAX: Final = 1_000
 NOBODY: Final = "[]"
-_NAMED_MAX: Final = 8
 _PICKED: Final = ("alert", "needs")
-_DOCUMENTS: Final = ("body", "query")
 _FEW_KEYS: Final = 3
 """A kind with more keys of its own has them under "More options"."""
 _PAIR: Final = re.compile(r"([^:=]+)[:=](.*)")
@@ -129,13 +127,13 @@ class ServiceForm:
         text, was = self._sent.get(key.name, ""), self._sent.get(f"was-{key.name}", "")
         if key.name in _PICKED:
             return set(_lines(text)) != set(_lines(was))
-        return text != was if key.name in _DOCUMENTS else _lines(text) != _lines(was)
+        return text != was if key.name in DOCUMENTS else _lines(text) != _lines(was)
 
     def _typed(self, key: FormKey) -> Any:
         text = self._sent[key.name]
         lines = _lines(text)
         if key.shape == "value":
-            return text if key.name in _DOCUMENTS else " ".join(lines)
+            return text if key.name in DOCUMENTS else " ".join(lines)
         if key.shape == "map":
             return _pairs(key.name, lines)
         if key.name == "alert" and NOBODY in lines:
@@ -160,7 +158,7 @@ class ServiceForm:
         if key.name == "alert" and value == []:
             return NOBODY
         if isinstance(value, str):
-            return value if key.name in _DOCUMENTS or len(value.splitlines()) <= 1 else None
+            return value if key.name in DOCUMENTS or len(value.splitlines()) <= 1 else None
         if isinstance(value, dict):
             texts = [one for one in value.values() if one]
             lines = [f"{name}{': ' if key.name == 'headers' else '='}{one}" for name, one in value.items()]
@@ -180,7 +178,7 @@ class ServiceForm:
             # The file may use different capitalization, or a variable.
             choices = [one for one in dict.fromkeys((*key.choices, was, text)) if one]
             return Field(key=key, widget="select", text=text, was=was, choices=choices)
-        widget = "document" if key.name in _DOCUMENTS else "line" if key.shape == "value" else "lines"
+        widget = "document" if key.name in DOCUMENTS else "line" if key.shape == "value" else "lines"
         return Field(key=key, widget=widget, text=text, was=was)
 
     def _boxes(self, key: FormKey, text: str, was: str) -> Field:
@@ -212,14 +210,6 @@ def sent_texts(fields: Iterable[tuple[str, object]]) -> dict[str, str]:
             lines = value.replace(",", " ").split() if name.startswith("more-") else [value]
             found.setdefault(name.removeprefix("more-"), []).extend(lines)
     return {name: "\n".join(lines).replace("\r\n", "\n") for name, lines in found.items()}
-
-
-def still_needed(dependents: Sequence[str]) -> str:
-    """Why a service cannot be removed."""
-    if len(dependents) == 1:
-        return f"{dependents[0]} needs it. Change that first, or pause it instead."
-    names = joined(dependents) if len(dependents) <= _NAMED_MAX else listed(dependents, _NAMED_MAX)
-    return f"{names} need it. Change them first, or pause it instead."
 
 
 def _with(section: Any, path: Sequence[str], value: Any) -> Any:

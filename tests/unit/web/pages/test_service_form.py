@@ -12,10 +12,11 @@ from support.web.world import http_service, settings
 from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import unmask
+from watchtower.core.revisions.service_keys import still_needed
 from watchtower.probes import kinds
-from watchtower.revisions.service_edits import dependents, service_keys, with_service
+from watchtower.revisions.service_edits import dependents, service_entry, with_service
 from watchtower.revisions.service_forms import kind_forms
-from watchtower.web.pages.service_form import Field, ServiceForm, sent_texts, still_needed
+from watchtower.web.pages.service_form import Field, ServiceForm, sent_texts
 from watchtower.web.routes import BadBody
 
 FILE = """\
@@ -43,7 +44,8 @@ BEFORE = as_content(parsed(FILE))["services"]
 
 def _form(folder: Path, name: str, sent: dict[str, str]) -> ServiceForm:
     loaded = load_text(folder, FILE, peer=None)
-    return ServiceForm(kind_forms(FILE), loaded, name, service_keys(FILE, name) or {}, sent)
+    entry = service_entry(FILE, name, "")
+    return ServiceForm(kind_forms(FILE), loaded, name, entry.keys if entry else {}, sent)
 
 
 def _fields(form: ServiceForm) -> dict[str, Field]:

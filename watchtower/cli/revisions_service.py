@@ -1,0 +1,256 @@
+"""`watchtower service`: change one service on all peers, and leave the rest of the configuration alone."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import click
+
+from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, author_option, client_options
+from watchtower.cli.command_groups import Group
+from watchtower.cli.options import Duration, combine
+from watchtower.cli.output import fail, print_json
+from watchtower.cli.revisions import (
+    CONFIG,
+    TIMEOUT_S,
+    admin_peers,
+    await_outcome,
+    dry_run_option,
+    outcome_lines,
+    print_changes,
+    safe_line,
+)
+from watchtower.config.document import as_content, parse
+from watchtower.core.formatting import duration
+from watchtower.core.keys import InvalidValue
+from watchtower.core.revisions.editing import ServiceKeys
+from watchtower.core.revisions.service_keys import DOCUMENTS
+from watchtower.core.values import read_name
+from watchtower.revisions.service_edits import as_yaml
+
+SERVICES: Final = CONFIG + "/services"
+REQUEST_TIMEOUT_S: Final = 300.0
+"""A peer may hold a request for two minutes before it begins the revision."""
+FAILING_FOR_S: Final = 10.0
+"""How long no peer may accept the change. This outlasts an election."""
+_RETRY_S: Final = 0.5
+_BUSY: Final = ("too busy", "not ready")
+_KEY: Final = re.compile(r"[\w-]+(?:\.[^.\s]+){0,5}")
+
+
+def _checked_name(_context: click.Context, _argument: click.Parameter, name: str) -> str:
+    try:
+        return read_name(name)
+    except InvalidValue as error:
+        raise click.BadParameter(error.fix) from None
+
+
+def _checked_etag(_context: click.Context, _option: click.Parameter, etag: str | None) -> str | None:
+    if etag is not None and not re.fullmatch(r'"?[0-9a-f]+"?', etag):
+        raise click.BadParameter("give the ETag that `watchtower service show` prints")
+    return etag and '"{}"'.format(etag.strip('"'))
+
+
+_name_argument = click.argument("name", callback=_checked_name)
+_key_options = combine(
+    click.argument("target", required=False),
+    click.option(
+        "--needs", multiple=True, metavar="NAME", help="What it depends on. Repeat it to name more."
+    ),
+    click.option("--alert", multiple=True, metavar="NAME", help="Who is notified. Repeat it to name more."),
+    click.option("--interval", metavar="DURATION", help="Time between probes."),
+    click.option(
+        "--set",
+        "pairs",
+        multiple=True,
+        metavar="KEY=VALUE",
+        help="Any key, such as labels.team=shop or 'expect=[status == 200]'. Can be repeated.",
+    ),
+)
+_change_options = combine(
+    click.option(
+        "--if-match",
+        metavar="ETAG",
+        callback=_checked_etag,
+        help="Refuse if the service no longer has this ETag.",
+    ),
+    dry_run_option,
+    click.option(
+        "--wait",
+        "wait_s",
+        type=Duration(1, 86_400),
+        default="30m",
+        show_default=True,
+        help="Give up after this long behind other changes.",
+    ),
+    author_option,
+    client_options,
+)
+
+
+@click.group(cls=Group)
+def service() -> None:
+    """Add or show one service.
+
+    Each change is a revision on all peers, and needs an admin token. Repeating a command changes nothing.
+    """
+
+
+@service.command
+@_name_argument
+@_key_options
+@click.option("--replace", is_flag=True, help="If the service exists, replace all of its keys.")
+@_change_options
+def add(
+    *,
+    target: str | None,
+    needs: Sequence[str],
+    alert: Sequence[str],
+    interval: str | None,
+    pairs: Sequence[str],
+    replace: bool,
+    **options: Any,
+) -> None:
+    """Add a service that probes the URL in TARGET.
+
+    For a kind without a URL, set its key instead: --set heartbeat=1d.
+    """
+    if target is None and not pairs:
+        raise click.UsageError("give the URL to probe after the name; --url is the address of a peer")
+    keys = _nested([*_given(target, needs, alert, interval, pairs)])
+    _change("PUT", keys, is_new=not replace, **options)
+
+
+@service.command
+@_name_argument
+@client_options
+def show(*, client: Client, name: str, as_json: bool) -> None:
+    """Print the keys of a service, with placeholders for secrets, and its ETag."""
+    with admin_peers(client) as peers:
+        doc = peers.get(f"{SERVICES}/{name}", timeout_s=TIMEOUT_S)
+    if as_json:
+        print_json(doc)
+    else:
+        click.echo(safe_line(f"# ETag: {doc['etag']}"))
+        click.echo(as_yaml({name: doc["keys"]}), nl=False)
+
+
+def _given(
+    target: str | None, needs: Sequence[str], alert: Sequence[str], interval: str | None, pairs: Sequence[str]
+) -> Iterator[tuple[str, Any]]:
+    """The keys on the command line. Errors do not quote a value, which may be a secret."""
+    yield from ((key, one) for key, one in (("url", target), ("interval", interval)) if one is not None)
+    for key, names in (("needs", needs), ("alert", alert)):
+        if names:
+            yield key, [one.strip() for one in ",".join(names).split(",")]
+    for pair in pairs:
+        key, equals, text = pair.partition("=")
+        if not equals or not _KEY.fullmatch(key):
+            raise click.UsageError("--set takes KEY=VALUE, such as labels.team=shop")
+        yield key, _value(key, text)
+
+
+def _value(key: str, text: str) -> Any:
+    if key in DOCUMENTS or not text.startswith(("[", "{", '"', "'")):
+        return text
+    tree, problems = parse(text)
+    if tree is None or problems:
+        raise click.UsageError(
+            f"{key}: a value that starts with {text[0]} must be YAML; put a text in quotes"
+        )
+    return as_content(tree)
+
+
+def _nested(given: Sequence[tuple[str, Any]]) -> ServiceKeys:
+    keys: ServiceKeys = {}
+    for key, value in given:
+        if not _KEY.fullmatch(key):
+            raise click.UsageError("write a key like timeout or labels.team")
+        if value == "":  # an unset shell variable must not remove a key
+            raise click.UsageError(f"{key} is empty")
+        *outer, last = key.split(".")
+        section: Any = keys
+        for name in outer:
+            section = section.setdefault(name, {}) if isinstance(section, dict) else None
+        if not isinstance(section, dict) or last in section:
+            raise click.UsageError(f"{key} is given twice; write a list like 'KEY=[a, b]'")
+        section[last] = value
+    return keys
+
+
+def _change(
+    method: str,
+    keys: ServiceKeys | None,
+    *,
+    client: Client,
+    name: str,
+    as_json: bool,
+    is_new: bool = False,
+    **options: Any,
+) -> None:
+    body = {"author": options["author"], "dry_run": options["dry_run"]} | ({"keys": keys} if keys else {})
+    headers = {"If-Match": options["if_match"]} if options["if_match"] else {}
+    headers |= {"If-None-Match": "*"} if is_new else {}
+    started = time.monotonic()
+    with admin_peers(client) as peers:
+        doc = _send(
+            peers, f"{SERVICES}/{name}", body, method=method, headers=headers, wait_s=options["wait_s"]
+        )
+        doc["revision"] = doc["revision"] and await_outcome(peers, doc["revision"])
+    if as_json:
+        print_json(doc)
+    print_changes(doc["changes"], err=as_json)
+    for warning in doc["warnings"]:
+        click.echo(f"Warning: {safe_line(warning)}", err=True)
+    if doc["revision"]:
+        lines = list(outcome_lines(doc["revision"], time.monotonic() - started))
+    elif doc["changes"]:
+        lines = ["Dry run: the change is valid, and was not applied."]
+    else:
+        lines = [f"Nothing to change: {name} {'already has these settings' if keys else 'does not exist'}."]
+    for line in lines:
+        click.echo(safe_line(line), err=as_json)
+
+
+def _send(
+    peers: Peers, path: str, body: object, *, method: str, headers: dict[str, str], wait_s: float
+) -> Any:
+    """Repeat an idempotent request until a peer decides on it. Exits with 1 on failure."""
+    deadline, failing_since, may_be_applied = time.monotonic() + wait_s, None, False
+    reason = f"other changes were ahead of it for {duration(wait_s)}"
+    while (left_s := deadline - time.monotonic()) > 0:
+        is_sent = False
+        try:
+            peers.find_quorum()
+            is_sent = True
+            return peers.post(
+                path, body, method=method, headers=headers, timeout_s=min(left_s, REQUEST_TIMEOUT_S)
+            )
+        except NoAnswerError as error:
+            code = _passing_code(error)
+            may_be_applied |= is_sent and code in ("", "not known")
+            failing_since = None if code in _BUSY else failing_since or time.monotonic()
+            if failing_since:
+                reason = str(error) if is_sent else f"no peer accepts changes now: {error}"
+                peers.urls.append(peers.urls.pop(0))
+        if failing_since and time.monotonic() > failing_since + FAILING_FOR_S:
+            break
+        time.sleep(_RETRY_S)
+    unknown = f"{reason}. The change may have been applied; it is safe to repeat the command"
+    return fail(unknown if may_be_applied else f"not applied: {reason}")
+
+
+def _passing_code(error: NoAnswerError) -> str:
+    """The peer's code for a failure that may pass, or "" if no peer has answered. Exits on any other."""
+    if not isinstance(error, RefusedError):
+        return ""
+    code = str(error.doc.get("error", ""))
+    if error.status in (502, 503, 504):
+        return code
+    # The text of the error is cut too short for the reasons of several peers.
+    reason = str(error.doc.get("detail", error) if error.status == 409 else error)
+    hint = ". Add --replace" * (code == "exists")
+    return fail(safe_line(f"not applied: {reason}{hint}"))

@@ -1,0 +1,31 @@
+"""What a request for one service means for its keys. The form, the API and the command share these rules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from watchtower.core.formatting import joined, listed
+from watchtower.core.revisions.editing import ServiceKeys
+
+SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
+DOCUMENTS: Final = ("body", "query")
+"""The keys whose text is taken exactly as it is typed."""
+_NAMED_MAX: Final = 8
+
+
+def replacing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
+    """The edit that leaves only `keys`. A pause stays, or the next run of a pipeline would end it."""
+    return _differing(written, {key: "" for key in written if key != "enabled"} | keys)
+
+
+def _differing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
+    return {key: one for key, one in keys.items() if one != written.get(key, "")}
+
+
+def still_needed(dependents: Sequence[str]) -> str:
+    """Why a service cannot be removed."""
+    if len(dependents) == 1:
+        return f"{dependents[0]} needs it. Change that first, or pause it instead."
+    names = joined(dependents) if len(dependents) <= _NAMED_MAX else listed(dependents, _NAMED_MAX)
+    return f"{names} need it. Change them first, or pause it instead."
