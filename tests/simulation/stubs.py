@@ -121,6 +121,7 @@ def _quorum_doc(snap: Snapshot) -> QuorumDoc:
         is_reserve=snap.is_reserve,
         alerts=snap.alerts,
         posted=snap.posted,
+        votes=snap.votes,
         sync_s=snap.cluster.sync_s,
         disk_error=snap.cluster.trouble,
     )

@@ -34,6 +34,7 @@ from watchtower.config.document import (
     section_hashes,
 )
 from watchtower.config.masking import InvalidConfig, mask_url
+from watchtower.config.placement import affects_placement, unknown_names
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
 from watchtower.config.services import ServiceReader, ServiceType, build_service, digest
@@ -179,6 +180,7 @@ class Loader:
         used = tuple(uses(read, self._path.parent)) if allowance else ()
         invalid: list[Fault] = []
         values = FILE.read(read, (), invalid)
+        invalid += unknown_names(values) if values else ()
         forbidden = self._forbidden(used, allowance)
         for fault in invalid + forbidden:
             faults.at(fault.path, fault.error, at_key=fault.at_key)
@@ -264,6 +266,10 @@ def _settings(
     """Build the Settings. An experiment that conflicts with them is left out, and reported in `faults`."""
     written, invalid = as_content(tree), list[Fault]()
     settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS))
+    placing = sorted((path_text(at), value) for at, value in expansion.values if affects_placement(at))
+    if placing and (settings.spread or settings.pinned):
+        # Hosts on which these variables differ would count the votes of peers that do not probe.
+        settings = replace(settings, config_hash=fingerprint({settings.config_hash: placing}))
     chaos = {
         name: with_variables(build_experiment(name, entry, settings, invalid), _action_variables(tree, name))
         for name, entry in values["chaos"].items()

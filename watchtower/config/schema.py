@@ -18,6 +18,7 @@ from watchtower.config.matchers import Match, matchers_of
 from watchtower.config.mentions import MENTION
 from watchtower.config.oncall import ROTATIONS
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
+from watchtower.config.placement import placed
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
 from watchtower.config.urls import as_webhook, parse_channel_url, with_credentials
@@ -52,6 +53,7 @@ from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     PEER_PREFIX,
+    PEERS_MAX,
     PROFILES,
     Alerting,
     BreakerSettings,
@@ -76,7 +78,6 @@ from watchtower.core.targets import Keys, PeerTarget
 from watchtower.core.values import HEADER_VALUE, line, one_of, read_header_name, read_name
 from watchtower.probes.kinds.heartbeat import read_times
 
-PEERS_MAX: Final = 9
 SERVICES_MAX: Final = 10_000
 MAY_BE_EMPTY: Final = (
     "notify",
@@ -471,7 +472,9 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
     needs = alerting_needs(parts, components)
     services = {
         name: replace(
-            values["dns"].applied_to(build_service(name, entry, defaults, cluster.voter_names)),
+            values["dns"].applied_to(
+                placed(build_service(name, entry, defaults, cluster.voter_names), entry, defaults, cluster)
+            ),
             needs=needs[name],
         )
         for name, entry in enabled.items()

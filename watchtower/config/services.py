@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from watchtower.config.conditions import parse_condition
 from watchtower.config.parts import PART_FIELDS, SERVICE_KEYS
+from watchtower.config.placement import PeersType
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import (
     SYNONYMS,
@@ -34,7 +35,7 @@ from watchtower.core.keys import (
 )
 from watchtower.core.settings import Confirm, Recover, Service
 from watchtower.core.targets import HeartbeatTarget, Keys, Target
-from watchtower.core.values import FLAG, any_case, one_of
+from watchtower.core.values import FLAG, any_case
 from watchtower.probes import kinds
 from watchtower.probes.kind import ProbeKind
 
@@ -52,7 +53,12 @@ _URL_DOC: Final = (
 )
 _CONFIRM: Final = Section(
     Confirm,
-    Key(one_of("all"), "which peers probe", name="peers", unset="`all`"),
+    Key(
+        PeersType(),
+        "which peers probe: a number of them, in different zones where possible, or the named ones",
+        name="peers",
+        unset="`all`",
+    ),
     build=dict,
     reserved=("quorum",),
 )
@@ -333,7 +339,7 @@ def build_service(name: str, values: Keys, defaults: Keys, voters: tuple[str, ..
         fields.pop(field, None)
     for field, struct in (("confirm", Confirm), ("recover", Recover)):
         merged = defaults.get(field, {}) | values.get(field, {})
-        merged.pop("peers", None)  # it has only one value
+        merged.pop("peers", None)  # see placement.py
         fields[field] = struct(**merged)
     service = Service(name=name, voters=voters, **fields)
     if kinds.get(service.kind).stores_answers:

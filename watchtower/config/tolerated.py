@@ -91,9 +91,13 @@ def uses_of_secrets(tree: Table, expansion: Expansion, secrets: Collection[str])
 
 def depends_on_peers(path: KeyPath) -> bool:
     """Whether a reference at `path` can become wrong by a change of `cluster.peers`."""
-    return path[:2] == ("watchdog", "peers") or (
-        path[0] in ("routes", "maintenance", "inhibitions")
-        and path[2:3] in (("match",), ("source",), ("target",))
+    return (
+        path[:2] == ("watchdog", "peers")
+        or path[-3:-1] == ("confirm", "peers")
+        or (
+            path[0] in ("routes", "maintenance", "inhibitions")
+            and path[2:3] in (("match",), ("source",), ("target",))
+        )
     )
 
 

@@ -70,6 +70,14 @@ class Gone(Struct, frozen=True, kw_only=True, tag="gone"):
     peer_session: int
 
 
+class Replace(Struct, frozen=True, kw_only=True, tag="replace"):
+    """The alerter sets `State.replaced` to `peers`, if it is still `seen`."""
+
+    epoch: int
+    seen: tuple[str, ...]
+    peers: tuple[str, ...]
+
+
 class Report(Struct, frozen=True, kw_only=True, tag="report"):
     """Update the proposer's PeerRow, in full or as a difference.
 
@@ -610,6 +618,7 @@ Command = (
     Found
     | Join
     | Gone
+    | Replace
     | Report
     | Activate
     | ClaimLease

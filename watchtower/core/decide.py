@@ -28,6 +28,7 @@ from watchtower.core.alerting.muting import expired_silences
 from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
 from watchtower.core.ledger import peers, prometheus
 from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
+from watchtower.core.placement import replacements
 from watchtower.core.records.prometheus import ALERT_PREFIX
 from watchtower.core.records.revisions import is_behind
 from watchtower.core.rollout import rollout
@@ -74,6 +75,7 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
         return tuple(_gate(context)), False
     stages = (
         _departures,  # end the sessions of peers that stopped reporting
+        replacements,  # give the services of absent peers to substitutes, and back
         _gate,  # raise the command version to what all members support
         rollout,  # accept, refuse or apply the pending revision
         _drills,  # start the fire drill that is due

@@ -52,7 +52,7 @@ DEFERRED: Final = "this message was deferred: "
 TOO_LATE: Final = "its time to send had run out"
 """The detail of an attempt for which the cluster was too slow. It does not count against the channel."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 13
+COMMAND_VERSION: Final = 14
 
 
 class Instant(Struct, frozen=True, kw_only=True):
@@ -869,6 +869,7 @@ class State(Struct, frozen=True, kw_only=True):
     `readings`: by `Target.aws_record`. `alerts`: from Prometheus, by subject.
     `groups`: when each group of a route was last flushed on a channel.
     `posts`, `runs`, `revisions`: of all status pages, all experiments and the configuration, oldest first.
+    `replaced`: the peers that have substitutes. If there are too few of those, the last keep their places.
     """
 
     entries: int = 0
@@ -904,6 +905,7 @@ class State(Struct, frozen=True, kw_only=True):
     runs: tuple[Run, ...] | UnsetType = UNSET
     revisions: tuple[Revision, ...] | UnsetType = UNSET
     groups: dict[str, float] | UnsetType = UNSET
+    replaced: tuple[str, ...] | UnsetType = UNSET
 
     def row(self, peer: str) -> PeerRow:
         """The row of `peer`; an empty one when it never joined."""

@@ -66,6 +66,7 @@ CLUSTER_SUBJECT: Final = "cluster"
 """Subject of incidents about the cluster itself; no service may carry this name."""
 CHANNEL_PREFIX: Final = "channel/"
 """Subjects of incidents about a channel that does not work."""
+PEERS_MAX: Final = 9
 DEFAULT_INTERVAL_S: Final = 30.0
 CONCURRENCY_MAX: Final = 10_000
 FLAP_SHARE: Final = percentage(0.01, 1)
@@ -91,7 +92,9 @@ class PeerSettings(Struct, frozen=True, kw_only=True):
         str,
         Key(BASE_URL, "address of the API and the pages, used by the other peers and by people", name="http"),
     ]
-    zone: Annotated[str, Key(line(), "location; a label of the service `peer/<peer>`")] = ""
+    zone: Annotated[
+        str, Key(line(), "location, for `confirm.peers`; a label of the service `peer/<peer>`")
+    ] = ""
     provider: Annotated[str, Key(line(), "hosting provider; a label of the service `peer/<peer>`")] = ""
     witness: Annotated[
         bool,
@@ -101,6 +104,13 @@ class PeerSettings(Struct, frozen=True, kw_only=True):
             "and sends alerts only while no other peer can; at least one peer must not be a witness",
         ),
     ] = False
+
+
+class Candidate(Struct, frozen=True, array_like=True, gc=False):
+    """A peer that can be chosen to probe a service."""
+
+    peer: str
+    zone: str
 
 
 class Timing(Struct, frozen=True, kw_only=True):
@@ -161,7 +171,7 @@ class WithoutQuorum(Struct, frozen=True, kw_only=True):
     ] = ""
 
 
-class ClusterSettings(Struct, frozen=True, kw_only=True):
+class ClusterSettings(Struct, frozen=True, kw_only=True, dict=True):
     """The peers, their shared secrets, and the `reference` targets by which they check their own network."""
 
     name: Annotated[
@@ -182,6 +192,11 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
     def voter_names(self) -> tuple[str, ...]:
         """Names of the peers that vote on services: all but the witnesses."""
         return tuple(peer.name for peer in self.peers if not peer.witness)
+
+    @cached_property
+    def candidates(self) -> tuple[Candidate, ...]:
+        """The peers of `voter_names`, with their zones. The rankings of all services share them."""
+        return tuple(Candidate(peer.name, peer.zone) for peer in self.peers if not peer.witness)
 
     @property
     def witness_names(self) -> frozenset[str]:
@@ -467,14 +482,17 @@ def _read_slo(text: str) -> Slo:
 
 
 class Service(Struct, frozen=True, kw_only=True):
-    """A monitored service. `voters` are the peers whose votes make its status.
+    """A monitored service. `voters` are the peers whose votes make its status, unless one is replaced.
 
+    With a number of `confirm.peers` it has a `ranking` (rules/placement.py); with names it `is_pinned`.
     `alert` names channels and escalations; None leaves that to the routes.
     """
 
     name: str
     target: Target
     voters: tuple[str, ...]
+    ranking: tuple[Candidate, ...] = ()
+    is_pinned: bool = False
     interval_s: Annotated[
         float, Key(duration(1, 86_400), "time between two probes by the same peer; the peers take turns")
     ] = DEFAULT_INTERVAL_S
@@ -543,12 +561,24 @@ class Service(Struct, frozen=True, kw_only=True):
         """The title, or else the name."""
         return self.title or self.name
 
+    @property
+    def is_placed(self) -> bool:
+        """True if `confirm.peers` chooses its peers."""
+        return self.is_pinned or bool(self.ranking)
+
+    def allows(self, peer: str) -> bool:
+        """True if `peer` is a voter or can become one."""
+        return peer in self.voters or any(one.peer == peer for one in self.ranking)
+
     def is_probed_like(self, other: Service | None) -> bool:
-        """Whether `other` differs at most in how it is shown and alerted, so that its results still count."""
+        """Whether `other` differs at most in how it is placed, shown and alerted: its results still count."""
         return other is self or (other is not None and _OF_PROBING(other) == _OF_PROBING(self))
 
 
-_OF_ALERTING: Final = (
+_BESIDE_PROBING: Final = (
+    "voters",
+    "ranking",
+    "is_pinned",
     "title",
     "group",
     "runbook",
@@ -559,7 +589,7 @@ _OF_ALERTING: Final = (
     "slo",
     "formerly",
 )
-_OF_PROBING: Final = attrgetter(*(name for name in Service.__struct_fields__ if name not in _OF_ALERTING))
+_OF_PROBING: Final = attrgetter(*(name for name in Service.__struct_fields__ if name not in _BESIDE_PROBING))
 
 
 class Flap(Struct, frozen=True, kw_only=True):
@@ -816,6 +846,11 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     history: HistorySettings = HistorySettings()
     file_hash: str = ""
     section_hashes: dict[str, str] = {}
+    substitutions: dict[str, str] = {}
+    """The services that `me` probes in addition to its own, each with the peer whose place it has.
+
+    Without a majority it also probes services in which it has no place (""). Only the probes get this field.
+    """
 
     def reported_hash(self, gate: int) -> str:
         """The hash that peers compare in command version `gate`: 0.1.0 knows that of the whole file alone."""
@@ -840,6 +875,16 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def graph(self) -> Graph:
         """The dependencies between the services."""
         return build_graph({name: one.needs for name, one in self.services.items() if one.needs})
+
+    @cached_property
+    def spread(self) -> tuple[Service, ...]:
+        """The services that some number of peers probes, but not all."""
+        return tuple(service for service in self.services.values() if service.ranking)
+
+    @cached_property
+    def pinned(self) -> tuple[Service, ...]:
+        """The services that name their peers."""
+        return tuple(service for service in self.services.values() if service.is_pinned)
 
     @cached_property
     def grouping_routes(self) -> dict[str, Route]:
@@ -901,11 +946,20 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
         return {name: channel for name, channel in self.channels.items() if not self.is_public(name)}
 
     def probed_by(self, peer: str) -> list[Service]:
-        """The services that `peer` votes on, except heartbeats."""
+        """The services that `peer` probes."""
+        more = self.substitutions if peer == self.me else {}
+        return [
+            service
+            for name, service in self.services.items()
+            if (peer in service.voters or name in more) and not isinstance(service.target, HeartbeatTarget)
+        ]
+
+    def allowed_for(self, peer: str) -> list[Service]:
+        """The services that `peer` probes, or may have to probe as a substitute."""
         return [
             service
             for service in self.services.values()
-            if peer in service.voters and not isinstance(service.target, HeartbeatTarget)
+            if service.allows(peer) and not isinstance(service.target, HeartbeatTarget)
         ]
 
     @property

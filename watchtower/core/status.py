@@ -275,6 +275,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     `up`: those of the requested services that are up.
     `unhealthy_reason`: why some of its probes are inconclusive. `down` has none of those.
     `probe_again`: what to probe early, to rule out its own network.
+    `seen_by`: for the services that this peer may not probe, the peer whose vote it has adopted.
     """
 
     down: Mapping[str, Vote] = {}
@@ -282,6 +283,14 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     unhealthy_reason: str = ""
     is_cut_off: bool = False
     probe_again: tuple[str, ...] = ()
+    seen_by: Mapping[str, str] = {}
+
+
+class PinnedVotes(Struct, frozen=True, kw_only=True):
+    """A peer's OwnVotes on the services that name it. It shares them while there is no majority."""
+
+    down: dict[str, Vote] = {}
+    up: tuple[str, ...] = ()
 
 
 class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
@@ -383,7 +392,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     """A message to send; `channels` are tried in order until one accepts it.
 
     - `alerts`: the new alert, or all alerts that it resolves. `subjects`: what it names.
-    - `seen`, `is_cut_off`: the evidence, as in OwnVotes.
+    - `seen`, `seen_by`, `is_cut_off`: the evidence, as in OwnVotes.
+    - `unprobed`: the services of whose named peers none can be reached.
     - `elsewhere`: the peers that have a majority.
     - `is_confirmed`: a majority agrees with the recovery.
     - `goes_on`: the subjects that still fail and pass to the ledger.
@@ -402,6 +412,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     subjects: tuple[str, ...]
     may_repeat: bool = False
     seen: Mapping[str, Vote] = {}
+    seen_by: Mapping[str, str] = {}
+    unprobed: tuple[str, ...] = ()
     is_cut_off: bool = False
     obstacles: Obstacles = Obstacles()
     elsewhere: tuple[str, ...] = ()
@@ -433,7 +445,7 @@ PADDING_BYTES: Final = 10_000
 class QuorumDoc(Struct, frozen=True, kw_only=True):
     """What other peers read in the answer of `/quorum`; `alerts` are sealed by peer/quorum_loss.py.
 
-    `posted` is sealed too. It is missing in releases that send no Prometheus alerts without a majority.
+    So are `votes` and `posted`, which is missing in releases that send no such alerts without a majority.
     """
 
     status: str
@@ -441,6 +453,7 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
     is_reserve: bool = field(default=False, name="reserve")
     alerts: str = ""
     posted: str | None = None
+    votes: str = ""
     sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
     disk_error: str = ""
     foreign_data: str = ""
@@ -462,6 +475,7 @@ class PeerState(Struct, frozen=True, kw_only=True):
     disk_error: str = ""
     loses_large_packets: bool = False
     kept: Mapping[str, PostedAlert] | None = None
+    votes: PinnedVotes = PinnedVotes()
     foreign_data: str = ""
 
 
@@ -603,9 +617,10 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False
-    """This field and the next five come from quorum_loss/. `alerts` and `posted` are sealed."""
+    """This field and the next six come from quorum_loss/. `alerts`, `posted` and `votes` are sealed."""
     is_reserve: bool = False
     is_notice_undelivered: bool = False
     alerts: str = ""
     posted: str = ""
+    votes: str = ""
     kept_alerts: Mapping[str, PostedAlert] = {}

@@ -92,3 +92,6 @@ ORIGINAL_LABELS_SINCE: Final = 13
 """Alerts keep their labels as sent and their latest annotations. Silences have Alertmanager's matchers."""
 GROUPS_SINCE: Final = 13
 """Notifications can wait for a group or be inhibited, and channels can decline recoveries."""
+
+PLACEMENT_SINCE: Final = 14
+"""The ledger lists the peers whose services are probed by substitutes."""

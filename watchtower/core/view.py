@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.changes import changed
-from watchtower.core.model import Incident, Instant, Level, State, Verdict
+from watchtower.core.model import Incident, Instant, Level, State, Verdict, distrusts_probes
 from watchtower.core.records.revisions import RevisionStage, is_behind, pending
 
 CLOCK_SAMPLES: Final = 3
@@ -58,6 +58,7 @@ class View(Struct, frozen=True, kw_only=True):
     - `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
     - `links`, `namesakes`, `has_quorum`: as in ClusterStatus.
     - `alone_boot`: when it last had no majority.
+    - `steady_boot`: for a replaced peer, since when it has reported without trouble.
     """
 
     me: str
@@ -88,6 +89,7 @@ class View(Struct, frozen=True, kw_only=True):
     namesakes: dict[str, str] = {}
     has_quorum: bool = True
     alone_boot: float = float("-inf")
+    steady_boot: dict[str, float] = {}
 
     @property
     def clock_offset_s(self) -> dict[str, float]:
@@ -108,7 +110,7 @@ def listen(view: View, state: State, now: Instant) -> View:
         if row.config_hash
         and (row.config_hash != state.config.hash or is_behind(state.revisions, row.revision))
     }
-    view = replace(view, differs_boot=differs)
+    view = replace(view, differs_boot=differs, steady_boot=_steady_since(view, state, now))
     if view.report_marks is None:
         return replace(view, report_marks=marks)
     reported, samples, joined = dict(view.reported_boot), dict(view.clock_samples_s), dict(view.joined_boot)
@@ -155,6 +157,16 @@ def listen(view: View, state: State, now: Instant) -> View:
         unsteady_boot=last_boot if is_new_loss else view.unsteady_boot,
         clock_samples_s=samples,
     )
+
+
+def _steady_since(view: View, state: State, now: Instant) -> dict[str, float]:
+    return {
+        peer: max(view.steady_boot.get(peer, now.boot), view.joined_boot.get(peer, 0.0))
+        for peer in state.replaced or ()
+        if (row := state.row(peer)).boot_id
+        and not (row.leaving_until_wall or distrusts_probes(row.unhealthy_reason))
+        and now.boot - view.reported_boot.get(peer, float("-inf")) <= STILL_S
+    }
 
 
 def _with_start_times(view: View, state: State, now: Instant) -> View:

@@ -137,7 +137,7 @@ class PeerExaminer:
 def _named_services(settings: Settings) -> Iterator[Service]:
     """The services whose host names this peer resolves itself, up to NAMES_MAX names."""
     hosts = set[str]()
-    for service in settings.probed_by(settings.me):
+    for service in settings.allowed_for(settings.me):
         host = service.target.hostname()
         if needs_resolver(host) and not service.target.is_resolved_elsewhere():
             hosts.add(host)

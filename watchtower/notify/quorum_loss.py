@@ -126,7 +126,15 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
         meanwhile = "No service alert is sent without a majority (`cluster.without_quorum.policy: hold`)."
     where = f" on peer {me}" if others else ""
     unhealthy = [f"Peer {me} is unhealthy: {why}."] if (why := outgoing.obstacles.unhealthy_reason) else []
-    notes = (*(one.sentence for one in further), *unhealthy, meanwhile, f"What to do: {cause.advice}")
+    names = _listed([name_of(one, settings) for one in outgoing.unprobed])
+    unprobed = [f"No peer that may probe {names} can be reached."] if names and not others else []
+    notes = (
+        *(one.sentence for one in further),
+        *unhealthy,
+        meanwhile,
+        *unprobed,
+        f"What to do: {cause.advice}",
+    )
     return Message(
         state=NOTICE.upper(),
         tone=Tone.WARNING,
@@ -214,9 +222,12 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
     cause = short_reason(first.text) if first else ""
     parts = [f"[DOWN] {name_of(names[0], settings)}", f"({cause})" if cause else "", _and_more(count)]
     groups = _listing(
-        f"Down as seen by peer {me}", names, [_line(one, outgoing, settings) for one in names], settings
+        f"Down as seen by {_seen_by(outgoing, settings)}",
+        names,
+        [_line(one, outgoing, settings) for one in names],
+        settings,
     )
-    summary = f"Seen by peer {me} alone: there is no majority that could confirm it."
+    summary = f"Seen by {_seen_by(outgoing, settings)} alone: there is no majority that could confirm it."
     if outgoing.is_cut_off:
         summary = f"No probe from peer {me} gets a response: either its network or every service is down."
     since_wall = min((vote.since_wall for vote in outgoing.seen.values()), default=0.0)
@@ -238,12 +249,14 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
     return Message(
         state="DOWN",
         tone=Tone.FAILURE,
-        subject=subject_line([*parts, _unconfirmed(settings)], settings),
+        subject=subject_line([*parts, _unconfirmed(names[0], settings)], settings),
         summary=clean(summary, LINE_MAX),
         outline=outline,
         facts=since,
         groups=outline.groups,
-        evidence=(_evidence(first, settings),) if first and count == 1 else (),
+        evidence=(_evidence(first, outgoing.seen_by.get(names[0], me), settings),)
+        if first and count == 1
+        else (),
         members=_members(names, NoticeKind.FIRING, Level.DOWN, settings),
         links=links(names[0], settings) if count == 1 else overview(settings),
         level=Level.DOWN.value,
@@ -265,10 +278,10 @@ def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
         summary = "A majority of the peers is connected again: alerts are confirmed again."
         outline = Outline(headline="Monitoring has a majority again", text="Alerts are confirmed again.")
     elif names:
-        score = "" if outgoing.is_confirmed else _unconfirmed(settings)
+        score = "" if outgoing.is_confirmed else _unconfirmed(names[0], settings)
         more = _and_more(len(names)) if score else _and_more(len(names)).removesuffix(",")
         subject = subject_line([f"[RECOVERED] {shown[0]}", more, score], settings)
-        who = "a majority of the peers" if outgoing.is_confirmed else f"peer {settings.me} alone"
+        who = "a majority of the peers" if outgoing.is_confirmed else f"{_seen_by(outgoing, settings)} alone"
         outline = Outline(
             headline=f"{_listed(shown)} {'are' if len(names) > 1 else 'is'} up again",
             address=address_of(names[0], settings) if len(ended) == 1 else "",
@@ -307,7 +320,7 @@ def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
 def _missed(outgoing: Outgoing, settings: Settings) -> Message:
     """Outages that ended while their alert waited for the channel."""
     names, much = outgoing.subjects, plural(len(outgoing.subjects), "outage")
-    shown, posted = names_of(outgoing, settings), outgoing.posted
+    shown, posted, who = names_of(outgoing, settings), outgoing.posted, _seen_by(outgoing, settings)
     lines = [
         f"{shown[name]} {level_word(name, Level.DOWN)} {period(*outgoing.periods[name], settings)}"
         + ", and is failing again now" * (name in outgoing.seen)
@@ -317,8 +330,8 @@ def _missed(outgoing: Outgoing, settings: Settings) -> Message:
     return Message(
         state="MISSED",
         tone=Tone.INFO,
-        subject=subject_line([f"[MISSED] {headline},", _unconfirmed(settings)], settings),
-        summary=f"All of these have ended. Seen by peer {settings.me} alone: there was no majority.",
+        subject=subject_line([f"[MISSED] {headline},", _unconfirmed(names[0], settings)], settings),
+        summary=f"All of these have ended. Seen by {who} alone: there was no majority.",
         groups=_listing("Outages", names, lines, settings),
         members=tuple(
             _with_posted(name, posted.get(name.service))
@@ -336,9 +349,10 @@ def _with_posted(member: Member, alert: Alert | None) -> Member:
     return replace(member, labels=shown_labels(alert), state="RESOLVED" if alert.is_resolved else "EXPIRED")
 
 
-def _unconfirmed(settings: Settings) -> str:
+def _unconfirmed(name: str, settings: Settings) -> str:
     """The text that replaces the `3/3 peers` of a confirmed alert."""
-    return f"1/{len(settings.cluster.voter_names)} peers, unconfirmed"
+    voters = settings.services[name].voters if name in settings.services else settings.cluster.voter_names
+    return f"1/{len(voters)} peers, unconfirmed"
 
 
 def _and_more(count: int) -> str:
@@ -361,10 +375,16 @@ def _line(name: str, outgoing: Outgoing, settings: Settings) -> str:
     return f"{name_of(name, settings)}: {vote.text}" if vote and vote.text else name_of(name, settings)
 
 
-def _evidence(vote: Vote, settings: Settings) -> PeerEvidence:
-    zone = settings.cluster.peer(settings.me).zone
+def _seen_by(outgoing: Outgoing, settings: Settings) -> str:
+    """Whose probes the message relies on: `peer a`, or `peer a or c` if that differs between services."""
+    peers = {outgoing.seen_by.get(name, settings.me) for name in outgoing.subjects}
+    return f"peer {' or '.join(sorted(peers))}"
+
+
+def _evidence(vote: Vote, peer: str, settings: Settings) -> PeerEvidence:
+    zone = next((one.zone for one in settings.cluster.peers if one.name == peer), "")
     return PeerEvidence(
-        peer=settings.me,
+        peer=peer,
         zone=clean(zone, NAME_MAX),
         opinion=vote.opinion.value,
         text=clean(vote.text, LINE_MAX),

@@ -26,6 +26,12 @@ def log_changes(before: State, after: State, me: str) -> None:
         for name, row in after.peers.items():
             for line in _peer_lines(before.row(name), row):
                 log.info("peer %s %s", name, line)
+    was_replaced, is_replaced = set(before.replaced or ()), set(after.replaced or ())
+    for name in sorted(was_replaced ^ is_replaced):
+        what = (
+            "is replaced: other peers probe its services" if name in is_replaced else "is no longer replaced"
+        )
+        log.info("peer %s %s", name, what)
     _log_revisions(before, after)
     lease = after.lease
     if (lease.epoch, lease.released) != (before.lease.epoch, before.lease.released):

@@ -77,6 +77,7 @@ class Peer:
             dispatcher=parts.dispatcher,
             vantage=parts.vantage,
             probe_now=parts.scheduler.probe_now,
+            cover=self._reloader.cover,
             others=parts.others,
             file=parts.alert_file,
         )
@@ -90,6 +91,8 @@ class Peer:
             log_changes(self._applied, state, self._me)
         if state.readings is not self._applied.readings:
             self._reloader.follow_layouts(state)
+        if (state.replaced, state.members) != (self._applied.replaced, self._applied.members):
+            self._reloader.follow_placement(state)
         is_renewal = state.lease is not self._applied.lease and is_as_before(self._applied, state)
         self._applied = state
         self._local.view = listen(self._local.view, state, now)
@@ -101,6 +104,8 @@ class Peer:
         if suspects:
             parts.scheduler.probe_now(suspects)
             self._dependencies.suspected(self._local.settings, suspects, self._local.results, now)
+        if elsewhere := parts.vantage.changed_elsewhere():
+            self._dependencies.changed(self._local.settings, elsewhere, self._local.results, now)
         if unproven := parts.vantage.unproven(now):
             parts.scheduler.probe_now(unproven)
         self._shutdown.on_applied()
@@ -112,6 +117,8 @@ class Peer:
 
     def on_result(self, result: Result, age_s: float = 0.0) -> None:
         """Pass the result of a probe that ended `age_s` ago to the votes and the history."""
+        if not self._parts.vantage.probes(result.service):
+            return  # it was on its way when the service went back to another peer
         now = self._clock.now()
         ended = Instant(wall=now.wall - age_s, boot=now.boot - age_s)
         # Restamp with the steady clock: a worker reads the system clock.
@@ -215,6 +222,7 @@ class Peer:
             is_notice_undelivered=self._notices.is_notice_undelivered,
             alerts=self._notices.sealed,
             posted=self._notices.sealed_posted,
+            votes=self._notices.sealed_votes,
             kept_alerts=self._notices.kept_alerts,
         )
 

@@ -47,6 +47,7 @@ from watchtower.core.status import (
     Outgoing,
     OwnVotes,
     PeerState,
+    PinnedVotes,
     QuorumDoc,
     Recovery,
     UnconfirmedAlert,
@@ -89,7 +90,7 @@ _STATUS: Final = {200: "pass", 503: "fail"}
 
 
 class QuorumLossNotices:
-    """Drives QuorumLoss for one peer. `sealed` and `sealed_posted` are its alerts for `/quorum`."""
+    """Drives QuorumLoss for one peer. The `sealed` attributes are its alerts and votes for `/quorum`."""
 
     def __init__(
         self,
@@ -102,6 +103,7 @@ class QuorumLossNotices:
         dispatcher: Dispatcher,
         vantage: Vantage,
         probe_now: Callable[[tuple[str, ...]], None],
+        cover: Callable[[bool], None],
         others: OtherPeers,
         file: AlertFile,
     ) -> None:
@@ -113,6 +115,7 @@ class QuorumLossNotices:
         self._dispatcher = dispatcher
         self._vantage = vantage
         self._probe_now = probe_now
+        self._cover = cover
         self._others = others
         self._file = file
         self._loss = QuorumLossSender(settings().me, new_id)
@@ -126,7 +129,7 @@ class QuorumLossNotices:
         self._quorum_boot = self._next_step_boot = -math.inf
         self._critical: set[str] | None = None
         """The critical outages at the latest step; None if there was a majority."""
-        self.sealed = self.sealed_posted = ""
+        self.sealed = self.sealed_posted = self.sealed_votes = ""
 
     @property
     def can_notify(self) -> bool:
@@ -184,6 +187,7 @@ class QuorumLossNotices:
             self._probe_now(own.probe_again)
         context = Context(self._cluster.state, self._settings(), self._view(), now)
         messages = loss.step(context, status, own)
+        self._cover(loss.covers_all)
         for outgoing in messages:
             group.create_task(self._send(outgoing, group))
         if not messages and self._content() != self._saved:
@@ -238,6 +242,8 @@ class QuorumLossNotices:
             self.sealed = self._seal.encrypt(tuple(one for one in alerts if not one.has_posted))
             posted = Posted(alerts=tuple(one for one in alerts if one.has_posted), kept=kept_now)
             self.sealed_posted = self._seal.encrypt_posted(posted)
+        if self._answer.votes != before.votes:
+            self.sealed_votes = self._seal.encrypt_votes(self._answer.votes)
         self._dispatcher.on_notified(self._loss.notified)
 
     async def _ask(self, group: asyncio.TaskGroup) -> None:
@@ -288,6 +294,7 @@ class QuorumLossNotices:
             is_reserve=doc.is_reserve,
             alerts=(*self._seal.decrypt(doc.alerts), *posted.alerts),
             kept=None if doc.posted is None else posted.kept,
+            votes=self._seal.decrypt_votes(doc.votes),
             sync_s=doc.sync_s,
             disk_error=clean(doc.disk_error),
             foreign_data=clean(doc.foreign_data),
@@ -441,6 +448,22 @@ class Seal:
             return msgspec.json.decode(zlib.decompress(self.unseal(text.encode())), type=Posted)
         except (*_BAD_JSON, zlib.error):
             return Posted()
+
+    def encrypt_votes(self, votes: PinnedVotes) -> str:
+        """Return a token, or "" if empty. At the size limit, the kinds of failure replace their texts."""
+        if not (votes.down or votes.up):
+            return ""
+        if len(packed := zlib.compress(msgspec.json.encode(votes), 1)) > SHARED_BYTES_MAX:
+            bare = {name: replace(vote, text=vote.kind, latency_ms=0.0) for name, vote in votes.down.items()}
+            packed = zlib.compress(msgspec.json.encode(replace(votes, down=bare)), 1)
+        return self.seal(packed).decode()
+
+    def decrypt_votes(self, text: str) -> PinnedVotes:
+        """Return the votes in such a token; none if it is not from a peer of this cluster."""
+        try:
+            return msgspec.json.decode(zlib.decompress(self.unseal(text.encode())), type=PinnedVotes)
+        except (*_BAD_JSON, zlib.error):
+            return PinnedVotes()
 
 
 class OtherPeers:

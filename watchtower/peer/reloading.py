@@ -1,4 +1,7 @@
-"""Switches the components of a running peer to other settings, after a reload or a revision."""
+"""Switches the components of a running peer to other settings, after a reload or a revision.
+
+The probes also follow the ledger: the peers that are replaced, and the records that were read from AWS.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,9 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from watchtower.core.formatting import plural
 from watchtower.core.model import State
+from watchtower.core.rules import placement
 from watchtower.core.settings import (
     Settings,
     reload_refusal,
@@ -36,7 +41,8 @@ class Reloader:
         self._local = local
         self._tasks = tasks
         self._on_change = on_change
-        self._started = self._probed = local.settings
+        self._started = self._placed = self._probed = local.settings
+        self._covers_all = False
 
     async def reload(self) -> str:
         """Read the configuration again. Returns "", or the reason why the old one stays in use."""
@@ -73,10 +79,39 @@ class Reloader:
 
     def follow_layouts(self, state: State) -> None:
         """Give the probes the sides that were read from AWS. Votes are kept: the services are the same."""
-        probed = route53.with_layouts(self._local.settings, state)
+        probed = route53.with_layouts(self._placed, state)
         if probed.services != self._probed.services:
             self._probed = probed
             self._parts.scheduler.reload(probed)
+
+    def follow_placement(self, state: State) -> None:
+        """Start or stop probing the services of other peers."""
+        substitutions = self._substitutions(state)
+        if substitutions != self._placed.substitutions:
+            log.info("probing %s in place of other peers", plural(len(substitutions), "service"))
+            self._place(substitutions, state)
+
+    def cover(self, covers_all: bool) -> None:  # noqa: FBT001 - a value, not a mode
+        """Set whether this peer probes every service that it may, as it must without a majority."""
+        if covers_all is not self._covers_all:
+            self._covers_all = covers_all
+            self.follow_placement(self._parts.cluster.state)
+
+    def _substitutions(self, state: State) -> dict[str, str]:
+        settings = self._local.settings
+        allowed = settings.allowed_for(settings.me) if self._covers_all else ()
+        covered = {service.name: "" for service in allowed if settings.me not in service.voters}
+        return covered | placement.substitutions(state, settings)
+
+    def _place(self, substitutions: dict[str, str], state: State) -> None:
+        parts, local = self._parts, self._local
+        self._placed = (
+            replace(local.settings, substitutions=substitutions) if substitutions else local.settings
+        )
+        parts.vantage.reload(self._placed, parts.clock.now())
+        self._probed = route53.with_layouts(self._placed, state)
+        parts.scheduler.reload(self._probed)
+        local.results = {name: one for name, one in local.results.items() if parts.vantage.probes(name)}
 
     def _reconfigure(self, settings: Settings) -> None:
         state, known = self._parts.cluster.state, self._local.settings.services
@@ -85,14 +120,9 @@ class Reloader:
             kinds |= self._local.view.kinds_before  # the previous configuration was never in force
         self._local.view = replace(self._local.view, kinds_before=kinds)
         self._local.settings, self.error = settings, ""
-        self._local.results = {
-            name: r for name, r in self._local.results.items() if name in settings.services
-        }
         parts = self._parts
         parts.cluster.reload(settings)
-        parts.vantage.reload(settings, parts.clock.now())
-        self._probed = route53.with_layouts(settings, state)
-        parts.scheduler.reload(self._probed)
+        self._place(self._substitutions(state), state)
         parts.reference.reload(settings)
         with self._tasks.contained("the history"):
             parts.history.reload(settings)

@@ -35,6 +35,8 @@ class Others:
         self._backlogged: set[str] = set()
         self.suspects = PacedQueue(priorities, per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
         """Services on which a new vote of another peer contradicts our latest result."""
+        self.elsewhere: dict[str, bool] = {}
+        """Whether services that this peer does not probe have begun to fail, or else to recover."""
 
     def follow(self, state: State) -> list[str]:
         """Record a new state, and return the services that it may affect."""
@@ -64,7 +66,12 @@ class Others:
         return names
 
     def _note_vote(self, name: str, old: Vote | None, new: Vote | None) -> None:
-        if name not in self._tracks or not _is_trouble(new):
+        if name not in self._tracks:
+            was_failing, is_failing = (vote is not None and sees_trouble(vote) for vote in (old, new))
+            if was_failing is not is_failing:
+                self.elsewhere[name] = is_failing
+            return
+        if not _is_trouble(new):
             return
         is_failing = sees_trouble(new)
         is_known = _is_trouble(old) and sees_trouble(old) is is_failing

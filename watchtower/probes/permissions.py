@@ -26,7 +26,7 @@ _WARNINGS_MAX: Final = 20
 def check_permissions(settings: Settings) -> None:
     """Raise ConfigError when this process cannot probe some of its services at all."""
     refused: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for service in settings.probed_by(settings.me):
+    for service in settings.allowed_for(settings.me):
         if reason := service.target.unsupported():
             refused[reason].append(f"services.{service.name}")
     for (what, fix), names in refused.items():
@@ -39,7 +39,7 @@ def unreadable_files(settings: Settings) -> list[str]:
     unusable = cache(_unusable)  # a TLS context is costly, and services share their files
     found += [
         f"services.{service.name}.{key}: {reason}; its results will be unknown."
-        for service in settings.probed_by(settings.me)
+        for service in settings.allowed_for(settings.me)
         if isinstance(service.target, Trusting)
         for key, reason in unusable(service.target.ca, service.target.cert, service.target.key)
     ]
@@ -85,7 +85,7 @@ def missing_programs(settings: Settings) -> list[str]:
     """A warning for each program that this process cannot run."""
     found = [
         f"services.{service.name}: {reason}; its results will be unknown."
-        for service in settings.probed_by(settings.me)
+        for service in settings.allowed_for(settings.me)
         if (reason := service.target.missing_program())
     ]
     more = len(found) - _WARNINGS_MAX

@@ -56,6 +56,7 @@ class Schedule:
         """Apply new settings and return the removed or changed services. The others keep their phase."""
         names = settings.cluster.peer_names
         self._me, self._share = settings.me, names.index(settings.me) / len(names)
+        self._substitutions = settings.substitutions
         old, self._services = self._services, {s.name: s for s in settings.probed_by(settings.me)}
         obsolete = {
             name for name, service in old.items() if not service.is_probed_like(self._services.get(name))
@@ -104,13 +105,21 @@ class Schedule:
     def _next_regular(self, service: Service, now_boot: float) -> float:
         """The time of the next regular probe, with deterministic jitter."""
         interval_s = service.interval_s
-        phase_s = (_fraction(service.name, "") + self._share) % 1.0 * interval_s - self._wall_minus_boot
+        phase_s = (
+            _fraction(service.name, "") + self._turn(service)
+        ) % 1.0 * interval_s - self._wall_minus_boot
         cycle = int((now_boot - phase_s) // interval_s) + 1
         at_boot = phase_s + self._jittered(service, cycle) * interval_s
         # A time this close may be the cycle that just ran early because of its jitter.
         if at_boot <= now_boot + 0.3 * interval_s:
             at_boot = phase_s + self._jittered(service, cycle + 1) * interval_s
         return at_boot
+
+    def _turn(self, service: Service) -> float:
+        """This peer's offset as a share of the interval. A substitute takes the turn of the absent peer."""
+        peer = self._substitutions.get(service.name, self._me)
+        is_among_few = service.is_placed and peer in service.voters
+        return service.voters.index(peer) / len(service.voters) if is_among_few else self._share
 
     def _jittered(self, service: Service, cycle: int) -> float:
         return cycle + (_fraction(service.name, f"{self._me} {cycle}") - 0.5) * min(

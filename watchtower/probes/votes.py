@@ -5,6 +5,7 @@ applied state and proposes the difference, so lost, late and repeated reports ar
 exceptions only: failing, suspect and unknown services, and explicit up votes for services that other peers
 see failing. A peer whose configuration is not the one in force lists every vote and defaults to unknown,
 because it cannot vote up for services that it does not know. Steady DNS answers are explicit up votes too.
+So are those of a substitute: its default would count before it has probed the service.
 
 Only touched services are compared: whatever a vote depends on must touch its service when it changes.
 """
@@ -102,13 +103,14 @@ class Vantage:
         self._default, self._has_findings = Opinion.UP, False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
-        compared = (
-            name for name, one in self._tracks.items() if getattr(one.service.target, "compare", False)
-        )
-        self._compared = dict.fromkeys(
-            sorted(compared)[:COMPARED_MAX] if len(settings.cluster.peers) > 1 else ()
-        )
-        self._touched = self._notable | self._compared
+        compared = (name for name, one in settings.services.items() if getattr(one.target, "compare", False))
+        first = sorted(compared)[:COMPARED_MAX] if len(settings.cluster.peers) > 1 else ()
+        self._compared = {name: None for name in first if name in self._tracks}
+        self._touched = self._notable | self._compared | dict.fromkeys(settings.substitutions)
+
+    def probes(self, service: str) -> bool:
+        """Whether this peer probes the service at present."""
+        return service in self._tracks
 
     def take(self, result: Result, now: Instant) -> Recheck | None:
         """Record a result and return the recheck that it calls for, if any."""
@@ -268,6 +270,11 @@ class Vantage:
         self._follow(state)
         return tuple(self._others.suspects.due(now.boot)) if self._others.suspects else ()
 
+    def changed_elsewhere(self) -> dict[str, bool]:
+        """Services that only other peers probe, and that have begun to fail (True) or to recover since."""
+        changes, self._others.elsewhere = self._others.elsewhere, {}
+        return changes
+
     def unproven(self, now: Instant) -> tuple[str, ...]:
         """Services to probe now because they failed during an outage of our network or resolver."""
         if self._voided and not self.lookups.fault:
@@ -307,12 +314,13 @@ class Vantage:
         votes = {name: self._vote(self._tracks[name], now) for name in self._touched}
         self._touched = {}
         for name, vote in votes.items():
-            track = self._tracks[name]
-            (self._pending.add if vote.kind is ResultKind.PENDING else self._pending.discard)(name)
+            track, is_own = self._tracks[name], name not in self._settings.substitutions
+            (self._pending.add if is_own and vote.kind is ResultKind.PENDING else self._pending.discard)(name)
             if vote.suspect and vote.opinion is not track.opinion:
                 heapq.heappush(self._unchecked, (track.failing_since_boot, name))
             if not is_plainly_up(vote):
-                self._exceptions[name] = None
+                if is_own:
+                    self._exceptions[name] = None
                 continue
             self._exceptions.pop(name, None)
             if track.is_plain:
@@ -323,7 +331,8 @@ class Vantage:
         """The opinion on every service that our row does not list."""
         row, config_hash = state.row(self._settings.me), self._settings.reported_hash(state.gate)
         is_in_force = state.config.hash in ("", config_hash)
-        if self._health.trouble.is_stalled or len(self._pending) * 2 > len(self._tracks) or not is_in_force:
+        own = len(self._tracks) - len(self._settings.substitutions)
+        if self._health.trouble.is_stalled or len(self._pending) * 2 > own or not is_in_force:
             return Opinion.UNKNOWN
         if row.default is Opinion.UP and row.config_hash == config_hash:
             return Opinion.UP
@@ -345,7 +354,8 @@ class Vantage:
         self._listed, self._default, self._has_findings = listed, default, has_findings
         for name in names:
             desired = self._desired(name, now, votes.get(name))
-            self._unreported.compare(name, listed.get(name), desired, default, state)
+            unlisted = Opinion.UNKNOWN if name in self._settings.substitutions else default
+            self._unreported.compare(name, listed.get(name), desired, unlisted, state)
 
     def _changes(self, now: Instant, *, is_full: bool) -> dict[str, Vote | None]:
         """The votes of the next report. None withdraws one."""
@@ -362,6 +372,9 @@ class Vantage:
         track = self._tracks.get(name)
         if track is None:
             return None
+        if (absent := self._settings.substitutions.get(name)) is not None:
+            vote = vote or self._vote(track, now)
+            return vote if absent and vote.kind is not ResultKind.PENDING else None
         if self._default is Opinion.UP and name not in self._exceptions:
             if self._others.is_in_trouble(name):
                 return track.latest_good()

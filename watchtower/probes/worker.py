@@ -139,7 +139,9 @@ class Worker:
                 self._scheduler.probe_now(names, in_s)
 
     def _reset(self, settings: Settings) -> None:
-        """Discard the results of the previous settings."""
+        """Discard the results of the previous configuration, if it was another."""
+        if settings.config_hash == self._config_hash:
+            return
         self._config_hash = settings.config_hash
         self._results.clear()
         self._unanswered.clear()

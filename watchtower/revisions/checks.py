@@ -162,7 +162,7 @@ class RevisionChecks:
         if not request.service:
             grants = tuple(new_grants(self._settings().http, new.http))
             return DryRun(grants=grants, restart=waits_for_start(self._started, new))
-        service = next((one for one in new.probed_by(self._me) if one.name == request.service), None)
+        service = next((one for one in new.allowed_for(self._me) if one.name == request.service), None)
         if service is None:
             return DryRun("it does not probe this service")
         from watchtower.probes.once import probe_once  # noqa: PLC0415 - a peer with workers saves this memory

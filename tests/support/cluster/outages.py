@@ -61,6 +61,8 @@ class Server:
     def __init__(self, host: str) -> None:
         self.host, self.port = host, free_port()
         self.failing: dict[str, int] = {}
+        self.requests: list[tuple[str, str]] = []
+        """The peer, by its User-Agent, and the service of each request."""
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
@@ -86,7 +88,9 @@ class Server:
         with contextlib.suppress(OSError, EOFError, IndexError):
             async with asyncio.timeout(5):
                 head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
-                status = self.failing.get(head.split()[1].strip("/"), 200)
+                service = head.split()[1].strip("/")
+                self.requests.append((head.partition("(peer=")[2].partition(")")[0], service))
+                status = self.failing.get(service, 200)
                 if status:
                     writer.write(
                         f"HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".encode()

@@ -85,6 +85,7 @@ _told: dict[str, Any] = {
 commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(c.Found, cluster=texts, members=st.lists(names, max_size=3).map(tuple), at_wall=walls),
     st.builds(c.Join, boot_id=ids, version=texts, command_version=small, at_wall=walls),
+    st.builds(c.Replace, epoch=small, seen=st.just(()), peers=st.tuples(names)),
     st.builds(c.Gone, epoch=small, peer=names, peer_session=small),
     st.builds(
         c.Report, seq=small, full=st.booleans(), config_hash=hashes, at_wall=walls, default=opinions,

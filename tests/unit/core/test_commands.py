@@ -69,6 +69,7 @@ SAMPLES: list[Command] = [
     c.Found(cluster="x", members=("a", "b"), at_wall=WALL),
     c.Join(boot_id="b1", version="1", command_version=1, at_wall=WALL),
     c.Gone(epoch=1, peer="b", peer_session=2),
+    c.Replace(epoch=1, seen=(), peers=("b",)),
     c.Report(
         seq=3,
         full=False,

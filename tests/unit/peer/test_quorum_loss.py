@@ -54,6 +54,7 @@ def notices_of_b(clock, file, *, own=OwnVotes, leader="", ask_patiently=None) ->
         dispatcher=Mock(),
         vantage=Mock(own_votes=lambda *_: own()),
         probe_now=Mock(),
+        cover=lambda _: None,
         others=Mock(
             ask=AsyncMock(return_value={}),
             ask_patiently=ask_patiently or AsyncMock(return_value=None),

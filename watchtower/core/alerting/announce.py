@@ -39,6 +39,7 @@ from watchtower.core.model import (
     Opinion,
     finding_of,
 )
+from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import wanted_fault
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
 from watchtower.core.verdicts import evaluate, quorum
@@ -344,13 +345,13 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     peer that never saw the failure has seen no recovery: it may be on the other side of a broken link.
     """
     view = context.view
-    held = view.held_verdicts.get(incident.service)
-    if held is None or held.verdict.level is not None or not held.verdict.counts.get(Opinion.UP):
+    held, service = view.held_verdicts.get(incident.service), context.settings.services.get(incident.service)
+    if not (held and service) or held.verdict.level is not None or not held.verdict.counts.get(Opinion.UP):
         return False
     reporting = (
         peer for peer, boot in view.reported_boot.items() if context.now.boot - boot <= quorum.FRESH_S
     )
-    opinions = {peer: context.state.row(peer).vote(incident.service).opinion for peer in reporting}
+    opinions = {peer: placement.vote(context.state, peer, service).opinion for peer in reporting}
     failing = {Opinion.DOWN, Opinion.DEGRADED}
     now_seen = {opinions.get(vote.peer) for vote in incident.evidence if vote.opinion in failing}
     return Opinion.UP in now_seen and failing.isdisjoint(opinions.values())

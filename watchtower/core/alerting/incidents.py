@@ -14,13 +14,15 @@ from msgspec.structs import replace
 from watchtower.core.alerting import announce, groups, routing
 from watchtower.core.alerting.context import Context, agreed_finding, notice, notifications_of, open_incidents
 from watchtower.core.commands import Close, Command, Draft, Open, Shift
-from watchtower.core.ledger import incidents, outbox, peers
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Incident, Instant, Level, Notice, NoticeKind, finding_of
+from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import is_catching_up
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.versions import GROUPS_SINCE
 from watchtower.core.view import HeldVerdict
 
@@ -62,6 +64,8 @@ def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[C
     move = incidents.move(incident.level if incident else None, held.level)
     if incident is not None and _has_other_finding(context, incident, held):
         yield _shift(context, incident, held)  # announce.py sends the notification
+    elif incident is not None and _is_confirmed_now(incident, held):
+        yield _shift(context, incident, held)
     if move is None or not _is_stable(subject, held, context.now):
         return
     if incident is None:
@@ -84,6 +88,12 @@ def _has_other_finding(context: Context, incident: Incident, held: HeldVerdict) 
     """True if the status is the same, but the finding has changed."""
     finding = agreed_finding(context, incident.service)
     return bool(finding) and held.verdict.level is incident.level and finding != finding_of(incident.evidence)
+
+
+def _is_confirmed_now(incident: Incident, held: HeldVerdict) -> bool:
+    """True if a named peer has returned, and agrees with the unconfirmed status. That needs no message."""
+    is_same = held.verdict.level is incident.level and bool(held.verdict.counts)
+    return is_same and is_unconfirmed(incident.reason) and not is_unconfirmed(held.verdict.reason)
 
 
 def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Iterator[Command]:
@@ -118,9 +128,7 @@ def _lacks_votes(context: Context, incident: Incident, held: HeldVerdict) -> boo
     service = context.settings.services.get(incident.service)
     if service is None:
         return False
-    return quorum.could_be(
-        incident.level, held.verdict.counts, len(peers.voters(context.state, service.voters))
-    )
+    return quorum.could_be(incident.level, held.verdict.counts, len(placement.voters(context.state, service)))
 
 
 def _open(context: Context, subject: str, held: HeldVerdict) -> Open:

@@ -16,6 +16,7 @@ from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.evaluate import probed_within_s
+from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.verdicts.quorum import is_current
 
 OUTAGE_KEPT_S: Final = 600.0
@@ -44,7 +45,9 @@ class ServiceHealth:
         """The status of a service and its reason."""
         snap = self.snap
         service, incident = snap.settings.services[name], snap.state.open_incident(name)
-        is_confirmed = incident is not None and incident.level is Level.DOWN
+        is_confirmed = (
+            incident is not None and incident.level is Level.DOWN and not is_unconfirmed(incident.reason)
+        )
         level, reason = (None, self.why_unknown) if self.why_unknown else _verdict(snap, service)
         # After a rename, the old name's incident ends before the new name has a status.
         if level is None and any(former in self._unrecovered for former in service.formerly):
@@ -76,6 +79,8 @@ def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
         return None, "no status yet"
     verdict, config = held.verdict, snap.state.config
     if verdict.level is Level.PARTIAL and not verdict.counts.get(Opinion.UP):
+        return None, verdict.reason
+    if verdict.level is Level.DOWN and is_unconfirmed(verdict.reason):
         return None, verdict.reason
     # Peers report only what is not up, so they seem to vote up for a service that they do not know.
     if verdict.level is Level.UP and not isinstance(service.target, HeartbeatTarget):

@@ -26,7 +26,12 @@ from watchtower.core.model import (
 )
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.settings import ClusterSettings
-from watchtower.core.versions import CHAOS_HASHES_SINCE, LATE_PINGS_SINCE, MISDATED_PINGS_SINCE
+from watchtower.core.versions import (
+    CHAOS_HASHES_SINCE,
+    LATE_PINGS_SINCE,
+    MISDATED_PINGS_SINCE,
+    PLACEMENT_SINCE,
+)
 from watchtower.core.view import STILL_S
 
 Applied = tuple[State, Answer]
@@ -124,6 +129,15 @@ def gone(state: State, command: c.Gone) -> Applied:
         default=Opinion.UNKNOWN, votes={}, checkpoint=None, paths={},
     )  # fmt: skip
     return _with_row(state, command.peer, void), DONE
+
+
+def set_replaced(state: State, command: c.Replace) -> Applied:
+    """Change which peers have substitutes. That changes voters, so it voids pending transitions."""
+    if state.gate < PLACEMENT_SINCE:
+        return state, refuse(f"command version {PLACEMENT_SINCE} is not in force")
+    if command.seen != (state.replaced or ()) or command.seen == command.peers:
+        return state, refuse("other peers are replaced by now")
+    return replace(state, replaced=command.peers, rev_base=state.rev_base + 1), DONE
 
 
 def leaving(state: State, entry: Entry, command: c.Leaving) -> Applied:
@@ -259,11 +273,6 @@ def resize_refusal(state: State, command: c.Resize) -> str:
         return "members change one at a time: add one, or remove one"
     behind = [name for name in sorted(old & new) if state.row(name).members_gen != state.members_gen]
     return f"not confirmed the current members yet: {', '.join(behind)}" if behind else ""
-
-
-def voters(state: State, named: tuple[str, ...]) -> tuple[str, ...]:
-    """The `named` peers that are members. Dead or unhealthy ones count, so the majority never shrinks."""
-    return tuple(name for name in named if name in state.members) or named
 
 
 def version_of_all(state: State) -> int:

@@ -305,6 +305,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Found: peers.found,
     c.Join: peers.join,
     c.Gone: _by_alerter(peers.gone),
+    c.Replace: _by_alerter(peers.set_replaced),
     c.Leaving: peers.leaving,
     c.Resize: peers.resize,
     c.Gate: _by_alerter(peers.gate),

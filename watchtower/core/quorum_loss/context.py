@@ -22,6 +22,7 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
+from watchtower.core.quorum_loss.placement import unprobed
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
@@ -183,6 +184,8 @@ class StepContext(Struct, frozen=True, kw_only=True):
                 )
                 for subject in subjects
             ),
+            seen_by={name: peer for name, peer in self.own.seen_by.items() if name in subjects},
+            unprobed=unprobed(self.context, self.turns) if message.content is Content.NO_MAJORITY else (),
             group=key,
             rest=tuple(self.incident(subject) for subject in rest if subject not in subjects),
             obstacles=self.turns.obstacles(self.status, self.own, self.boot),
@@ -243,5 +246,8 @@ class StepContext(Struct, frozen=True, kw_only=True):
         return (
             all(item.service in self.own.up and self.is_resolved(item.service) for item in items)
             and any(self.wants_recovery(item.service, item.channel) for item in items)
-            and all(self.incidents.has_seen_failing(incident, state, me) for incident in opened)
+            and all(
+                self.incidents.has_seen_failing(incident, state, self.own.seen_by.get(incident.service, me))
+                for incident in opened
+            )
         )

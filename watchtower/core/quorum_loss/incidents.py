@@ -84,11 +84,13 @@ class LocalIncidents:
     def has_seen_failing(self, incident: Incident, state: State, me: str) -> bool:
         """True if this peer has seen the failure itself.
 
-        Otherwise its successful probes prove no recovery.
+        Otherwise its successful probes prove no recovery, unless it was not among the voters and all of them
+        saw the failure.
         """
-        votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
-        votes += (vote for vote in incident.evidence if vote.peer == me)
-        is_voted = any(vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in votes)
+        voters = {vote.peer for vote in incident.evidence}
+        counted = [vote.peer for vote in incident.evidence if vote.opinion is not Opinion.UNKNOWN]
+        is_undisputed = bool(counted) and all(_has_voted(incident, state, peer) for peer in counted)
+        is_voted = _has_voted(incident, state, me) or (me not in voters and is_undisputed)
         return is_voted or is_posted(incident.service) or incident.service in self._seen_down
 
     def advance(self, context: Context, own: OwnVotes) -> None:
@@ -192,6 +194,13 @@ class LocalIncidents:
             since_boot = before.since_boot if before and before.level is level else boot - 2 * DEBOUNCE_S
             held[name] = HeldVerdict(verdict=verdict, level=level, since_boot=since_boot, held_boot=boot)
         return held
+
+
+def _has_voted(incident: Incident, state: State, peer: str) -> bool:
+    """True if the ledger shows that `peer` has seen the failure."""
+    votes: list[Vote | Evidence] = [state.row(peer).vote(incident.service)]
+    votes += (vote for vote in incident.evidence if vote.peer == peer)
+    return any(vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in votes)
 
 
 def _applied(state: State, commands: Iterable[Command]) -> State:

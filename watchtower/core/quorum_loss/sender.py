@@ -29,7 +29,7 @@ from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, Instant, NoticeKind, Severity, State
-from watchtower.core.quorum_loss import pending, retraction, unconfirmed
+from watchtower.core.quorum_loss import pending, placement, retraction, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext, with_posted
 from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
@@ -49,6 +49,7 @@ from watchtower.core.status import (
     Outgoing,
     OwnVotes,
     PeerState,
+    PinnedVotes,
     Recovery,
     UnconfirmedAlert,
     Unsent,
@@ -106,6 +107,9 @@ class QuorumLossSender:
         self._recoveries = SentRecoveries(recoveries)
         self._unsent = MissedOutages(unsent)
         self._missed_alerts = MissedAlerts()
+        self._shared = PinnedVotes()
+        self.covers_all = False
+        """Whether this peer must probe every service that it may."""
 
     @property
     def alerts(self) -> tuple[UnconfirmedAlert, ...]:
@@ -189,7 +193,7 @@ class QuorumLossSender:
 
     def answer(self) -> PeerState:
         """This peer's answer to the others."""
-        return replace(self._turns.answer(), alerts=self.alerts, kept=self.posted.kept)
+        return replace(self._turns.answer(), alerts=self.alerts, kept=self.posted.kept, votes=self._shared)
 
     def asks(self, now: Instant) -> bool:
         """Begin a round of polling if one is due. If this returns True, `on_answers` must follow."""
@@ -237,7 +241,11 @@ class QuorumLossSender:
         self._recoveries.follow_clock(context.now)
         self._turns.observe(context, status, own, self._alerts)
         if self._turns.is_back(context.now.boot):
-            self._incidents = LocalIncidents()
+            self._incidents, self._shared, self.covers_all = LocalIncidents(), PinnedVotes(), False
+        else:
+            self.covers_all |= status.had_quorum and placement.must_cover(context, self._turns)
+            self._shared = placement.to_share(own, context.settings)
+            own = placement.with_adopted(own, context, self._turns)
         self._state = context.state
         self._note_crossed(context.now.boot)
         self._note_outdated(context)
@@ -596,7 +604,9 @@ class QuorumLossSender:
             message = replace(
                 unconfirmed.message_about(step.context, missing.content, (alert,), alert.subjects),
                 seen=step.seen(alert.subjects),
-                is_cut_off=step.own.is_cut_off and not missing.has_posted,
+                is_cut_off=step.own.is_cut_off
+                and not missing.has_posted
+                and step.own.seen_by.keys().isdisjoint(alert.subjects),
                 elsewhere=step.elsewhere,
                 is_again=missing.is_again,
                 is_apart=missing.is_apart,

@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.formatting import coarse_duration, plural, utc
+from watchtower.core.formatting import coarse_duration, joined, listed, plural, utc
 from watchtower.core.ledger import peers
 from watchtower.core.ledger.peers import BLIND_GAP_S
 from watchtower.core.model import (
@@ -29,6 +29,7 @@ from watchtower.core.model import (
     Opinion,
     PeerRow,
     ResultKind,
+    Severity,
     State,
     Verdict,
     Vote,
@@ -39,12 +40,14 @@ from watchtower.core.model import (
     zero_if_future,
 )
 from watchtower.core.records.revisions import base_of, is_behind
+from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import outage_verdicts
 from watchtower.core.rules.schedules import first_due, first_due_since
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
 from watchtower.core.verdicts.chaos import experiment_verdicts
+from watchtower.core.verdicts.placement import by_the_rest, is_unprobed, missing_peers
 from watchtower.core.verdicts.prometheus import alert_verdict
 from watchtower.core.verdicts.selfcheck import channel_verdicts, drill_verdicts
 from watchtower.core.view import STILL_S, HeldVerdict, View
@@ -69,6 +72,8 @@ CRASH_LOOP_STARTS: Final = 4
 STARTS_WITHIN_S: Final = 300.0
 """CRASH_LOOP_STARTS starts within this time are a crash loop, however short each absence is."""
 HOLD_LAST_S: Final = 120.0
+HOLD_UNPROBED_S: Final = 10.0
+"""Replaces HOLD_LAST_S when none of a service's named peers is left."""
 UNKNOWN_ALERT_AFTER_S: Final = 300.0
 _DEADLINE_WITHIN_S: Final = 10 * 366 * 86_400
 """A job that runs on the 29th of February can pause for eight years."""
@@ -80,11 +85,15 @@ FUTURE_MAX_S: Final = 10.0
 
 
 class Voters(Struct, frozen=True):
-    """The `eligible` peers, `others` that only run another config, and unfinished job `runs` by service."""
+    """The `eligible` peers, `others` that only run another config, and unfinished job `runs` by service.
+
+    `missing` are the peers that a service with named peers does not wait for.
+    """
 
     eligible: tuple[str, ...]
     others: tuple[str, ...]
     runs: dict[str, list[Heartbeat]]
+    missing: tuple[str, ...]
 
 
 def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
@@ -108,6 +117,7 @@ def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Vot
         tuple(name for name in names if quorum.ineligible(state, name, view, now) is None),
         tuple(name for name in names if quorum.runs_another_file(state, name, view, now)),
         unfinished_runs(state.heartbeats),
+        missing_peers(state, view, now) if settings.pinned else (),
     )
 
 
@@ -140,8 +150,8 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     if isinstance(service.target, HeartbeatTarget):
         return ()
     seen: list[Evidence] = []
-    for peer in peers.voters(state, service.voters):
-        vote, reason = vote_of(state, peer, service.name, quorum.ineligible(state, peer, view, now))
+    for peer in placement.voters(state, service):
+        vote, reason = vote_of(state, peer, service, quorum.ineligible(state, peer, view, now))
         if reason:
             text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
             seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text))
@@ -159,14 +169,13 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     return tuple(seen)
 
 
-def vote_of(state: State, peer: str, service: str, ineligible: str | None) -> tuple[Vote, str]:
+def vote_of(state: State, peer: str, service: Service, ineligible: str | None) -> tuple[Vote, str]:
     """The vote of `peer` on `service`, and why it is not counted ("" if it is).
 
     Explicit votes of a peer that is `ineligible` only by its config are counted.
     """
-    row = state.row(peer)
-    is_named = ineligible == quorum.Ineligible.CONFIG and service in row.votes
-    return row.vote(service), "" if is_named else str(ineligible or "")
+    is_named = ineligible == quorum.Ineligible.CONFIG and service.name in state.row(peer).votes
+    return placement.vote(state, peer, service), "" if is_named else str(ineligible or "")
 
 
 def service_verdict(service: Service, voting: Voters, state: State, view: View, now: Instant) -> Verdict:
@@ -176,9 +185,10 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
         if reason := peers.ping_refusal(state, service.name):
             return Verdict(level=None, reason=reason)
         return _job_verdict(service.name, target, voting, state, view=view, now=now)
-    voters = peers.voters(state, service.voters)
+    voters = placement.voters(state, service)
     rows = {peer: state.row(peer) for peer in voters}
-    votes = [rows[peer].vote(service.name) for peer in voters if peer in voting.eligible]
+    counted = {peer: placement.vote(state, peer, service) for peer in voters if peer in voting.eligible}
+    votes = list(counted.values())
     others = [rows[peer].votes.get(service.name) for peer in voters if peer in voting.others]
     incident = state.open_incident(service.name)
     # An ineligible peer, for example with a wrong clock, may still see the failure.
@@ -200,12 +210,17 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     verdict = judge(votes)
     # If the peers with the config in force agree, votes based on another config are ignored.
     if any(others) and verdict.level in (None, Level.PARTIAL):
-        verdict = judge([*votes, *(vote for vote in others if vote)])
+        votes += filter(None, others)
+        verdict = judge(votes)
+    if service.is_pinned and voting.missing:
+        # An unhealthy peer still votes on what its trouble cannot explain.
+        voted = {peer for peer, vote in counted.items() if vote.opinion is not Opinion.UNKNOWN}
+        missing = [peer for peer in voters if peer in voting.missing and peer not in voted]
+        verdict = by_the_rest(verdict, votes, len(voters), missing, incident)
     if verdict.level is Level.PARTIAL and not view.has_quorum:
         # Without a majority votes expire one by one; the last of a majority is not a minority.
         verdict = Verdict(level=None, reason=verdict.reason)
     if verdict.level is Level.UP and service.kind == "dns":
-        counted = {peer: rows[peer].vote(service.name) for peer in voters if peer in voting.eligible}
         return _with_answers(verdict, counted)
     if isinstance(target, PeerTarget):
         return judge_peer(target.peer, verdict, state, view, now)
@@ -222,12 +237,12 @@ def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, n
     level, incident = held.verdict.level, state.open_incident(service.name)
     if level in (Level.DOWN, Level.DEGRADED) or (incident and level is incident.level is Level.PARTIAL):
         return math.inf
-    voters = peers.voters(state, service.voters)
-    votes = [state.row(peer).vote(service.name) for peer in voters if peer in voting.eligible]
+    voters = placement.voters(state, service)
+    votes = [placement.vote(state, peer, service) for peer in voters if peer in voting.eligible]
     ups = sum(vote.opinion is Opinion.UP for vote in votes)
     others = [state.row(peer).votes.get(service.name) for peer in voting.others]
     is_fading = level is None and held.level is not Level.UNKNOWN
-    ends_s = [held.held_boot + HOLD_LAST_S - now.boot if is_fading else math.inf]
+    ends_s = [held.held_boot + _hold_s(held.verdict) - now.boot if is_fading else math.inf]
     if any(vote and vote.opinion in _FAILING for vote in (*votes, *others)):
         # Votes under another configuration may change the minority, so assume the earliest possible time.
         minority_wall = 0.0 if any(others) else _minority_wall(state, service.name, votes, len(voters), now)
@@ -351,9 +366,13 @@ def remember(old: HeldVerdict | None, verdict: Verdict, now: Instant) -> HeldVer
         is_same = old is not None and old.level is verdict.level
         since_boot = old.since_boot if old is not None and is_same else now.boot
         return HeldVerdict(verdict=verdict, level=verdict.level, since_boot=since_boot, held_boot=now.boot)
-    if old is None or (old.level is not Level.UNKNOWN and now.boot - old.held_boot >= HOLD_LAST_S):
+    if old is None or (old.level is not Level.UNKNOWN and now.boot - old.held_boot >= _hold_s(verdict)):
         return HeldVerdict(verdict=verdict, level=Level.UNKNOWN, since_boot=now.boot, held_boot=now.boot)
     return HeldVerdict(verdict=verdict, level=old.level, since_boot=old.since_boot, held_boot=old.held_boot)
+
+
+def _hold_s(verdict: Verdict) -> float:
+    return HOLD_UNPROBED_S if is_unprobed(verdict) else HOLD_LAST_S
 
 
 # Heartbeats
@@ -637,6 +656,24 @@ def _cluster_verdict(
     if len(unhealthy) > len(voters) // 2 and len(voters) > 1:
         reason = f"{len(unhealthy)} of {len(voters)} peers are unhealthy"
         return Verdict(level=Level.DOWN, reason=f"{reason}: {problem}", since_wall=now.wall)
+    if blind := _cannot_judge(state, settings, held_verdicts, view, now, problem=problem * is_alone):
+        return blind
+    if unhealthy and is_alone:  # a single peer has no incident of its own
+        reason = f"peer {unhealthy[0]} is unhealthy: {problem}"
+        return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
+    return Verdict(level=Level.UP, reason="the cluster can monitor every service")
+
+
+def _cannot_judge(
+    state: State,
+    settings: Settings,
+    held_verdicts: dict[str, HeldVerdict],
+    view: View,
+    now: Instant,
+    *,
+    problem: str,
+) -> Verdict | None:
+    """The status of the cluster if services stay unknown. `problem` is the cause, if that is known."""
     no_level = Level.UNKNOWN  # looked up once: this loop is over all subjects
     unknown = [
         name
@@ -645,19 +682,45 @@ def _cluster_verdict(
         and now.boot - held.since_boot > UNKNOWN_ALERT_AFTER_S
         and name in settings.services
         and not _is_expected_unknown(settings.services[name], state)
+        and not is_unprobed(held.verdict)
     ]
-    if unknown:
-        why = problem if problem and is_alone else held_verdicts[unknown[0]].verdict.reason
-        reason = f"{_CANNOT_JUDGE}{plural(len(unknown), 'service')}: {why}"
+    unprobed = _unprobed(state, settings, held_verdicts, view, now)
+    if unknown or unprobed:
+        why = _unprobed_reason(unprobed) if unprobed else held_verdicts[unknown[0]].verdict.reason
+        reason = f"{_CANNOT_JUDGE}{plural(len(unknown) + len(unprobed), 'service')}: {problem or why}"
         watched = sum(not isinstance(one.target, PeerTarget) for one in settings.services.values())
         readings = (route53.reading_of(state, settings.services[name]) for name in unknown)
         blind = sum(not (reading and reading.error) for reading in readings)  # trouble with AWS only warns
-        level = Level.DOWN if 2 * blind > watched else Level.DEGRADED
-        return Verdict(level=level, reason=reason, since_wall=now.wall - UNKNOWN_ALERT_AFTER_S)
-    if unhealthy and is_alone:  # a single peer has no incident of its own
-        reason = f"peer {unhealthy[0]} is unhealthy: {problem}"
-        return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
-    return Verdict(level=Level.UP, reason="the cluster can monitor every service")
+        # What has taken a site's peers down may well have taken its services too.
+        is_critical = any(service.severity is Severity.CRITICAL for service in unprobed)
+        level = Level.DOWN if is_critical or 2 * blind > watched else Level.DEGRADED
+        for_s = UNKNOWN_ALERT_AFTER_S if unknown else HOLD_UNPROBED_S
+        return Verdict(level=level, reason=reason, since_wall=now.wall - for_s)
+    if state.service(CLUSTER_SUBJECT).open and any(
+        held_verdicts[service.name].level is no_level for service in settings.pinned
+    ):
+        return Verdict(level=None, reason="waiting for votes on services with named peers")
+    return None
+
+
+def _unprobed(
+    state: State, settings: Settings, held_verdicts: dict[str, HeldVerdict], view: View, now: Instant
+) -> list[Service]:
+    """The services of whose named peers none is left, or expected back from a planned stop."""
+    expected = {peer for peer, row in state.peers.items() if _is_in_planned_stop(peer, row, view, now)}
+    return [
+        service
+        for service in settings.pinned
+        if (held := held_verdicts[service.name]).level is Level.UNKNOWN
+        and is_unprobed(held.verdict)
+        and expected.isdisjoint(service.voters)
+    ]
+
+
+def _unprobed_reason(services: list[Service]) -> str:
+    names = [service.name for service in sorted(services, key=lambda service: service.severity.rank)]
+    missing = sorted({peer for service in services for peer in service.voters})
+    return f"nobody probes {listed(names, 3)} without {joined(missing)}"
 
 
 def unknown_count(reason: str) -> int:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from watchtower.core.changes import changed, written
 from watchtower.core.model import Instant, Opinion, State
+from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.deadlines import Deadlines
@@ -41,7 +42,9 @@ class Observer:
         shared = (
             voters.eligible,
             voters.others,
+            voters.missing,
             state.members,
+            state.replaced,
             rows,
             view.has_quorum,
             self._deadlines.setbacks,
@@ -83,7 +86,12 @@ class Observer:
             is_plain = _NOT_FAILING.issuperset(opinions) and not (any(opinions) and service.kind == "dns")
             key: object = name
             if is_by_votes and is_plain and not state.service(name).open:
-                key = (service.voters, old and (old.level, old.since_boot, old.held_boot), *opinions)
+                peers = (
+                    service.voters,
+                    service.is_pinned,
+                    service.ranking and placement.voters(state, service),
+                )
+                key = (peers, old and (old.level, old.since_boot, old.held_boot), *opinions)
             if key not in known:
                 held = evaluate.remember(
                     old, evaluate.service_verdict(service, voters, state, view, now), now

@@ -70,7 +70,7 @@ def judge(
         # A peer whose latest probe has failed has seen no recovery.
         clearly_up = sum(vote.opinion is Opinion.UP and not vote.suspect for vote in votes)
         level = Level.UP if clearly_up >= opened_by else None
-    return Verdict(level=level, reason=_reason(level, counts, n), since_wall=since_wall, counts=counts)
+    return Verdict(level=level, reason=reason_for(level, counts, n), since_wall=since_wall, counts=counts)
 
 
 def counts_from_wall(vote: Vote, recovered_wall: float, probed_within_s: float) -> float:
@@ -91,7 +91,8 @@ def _level(counts: dict[Opinion, int], q: int, *, is_old: bool) -> Level | None:
     return None
 
 
-def _reason(level: Level | None, counts: dict[Opinion, int], n: int) -> str:
+def reason_for(level: Level | None, counts: dict[Opinion, int], n: int) -> str:
+    """The votes that make `level`, as text."""
     down, degraded, up = counts[Opinion.DOWN], counts[Opinion.DEGRADED], counts[Opinion.UP]
     if level is Level.DOWN:
         return f"{down} of {n} peers see it down"

@@ -21,6 +21,7 @@ from watchtower.core.dependencies import causes, risk
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
 from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
+from watchtower.core.rules import placement
 from watchtower.core.rules.aliases import Aliases
 from watchtower.core.rules.schedules import first_due
 from watchtower.core.schema.graph import Graph
@@ -366,7 +367,8 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     state, services, reasons = snap.state, snap.settings.services, ineligibility(snap)
     # Everything that `_service_doc` reads must be in `context` or in `inputs`.
     defaults = [(peer, row.default, row.unhealthy_reason) for peer, row in state.peers.items()]
-    context = (services, reasons, defaults, snap.cluster.is_quorum_lost, round(snap.now.wall - snap.now.boot))
+    peers = (reasons, defaults, state.members, state.replaced)
+    context = (services, peers, snap.cluster.is_quorum_lost, round(snap.now.wall - snap.now.boot))
     rows = list(map(state.services.get, services))
     inputs = zip(
         map(_SHOWN_OF_VERDICT, map(snap.view.held_verdicts.get, services, repeat(NO_VERDICT))),
@@ -455,6 +457,7 @@ def _service_doc(
     row = snap.state.service(service.name)
     # A heartbeat is not probed, so it has no votes.
     voters = () if isinstance(service.target, HeartbeatTarget) else service.voters
+    voters = placement.voters(snap.state, service) if service.ranking else voters
     # The last votes count for some seconds more, but their peers may be dead.
     is_lost = snap.cluster.is_quorum_lost
     return ServiceDoc(
@@ -468,7 +471,7 @@ def _service_doc(
         reason=NO_QUORUM if is_lost else held.verdict.reason,
         undecided=is_lost or held.verdict.level is None,
         since=to_datetime(_since_wall(snap, service.name, held)),
-        votes=[_vote_doc(snap, peer, service.name, reasons.get(peer, "config")) for peer in voters],
+        votes=[_vote_doc(snap, peer, service, reasons.get(peer, "config")) for peer in voters],
         incident=row.incident if row.open else None,
     )
 
@@ -485,7 +488,7 @@ def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
     return round(held.verdict.since_wall or snap.now.wall - seen_here_s)
 
 
-def _vote_doc(snap: Snapshot, peer: str, service: str, reason: str) -> VoteDoc:
+def _vote_doc(snap: Snapshot, peer: str, service: Service, reason: str) -> VoteDoc:
     vote, reason = vote_of(snap.state, peer, service, reason)
     return VoteDoc(
         peer=peer,

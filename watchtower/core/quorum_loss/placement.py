@@ -1,0 +1,64 @@
+"""Who probes what without a majority, when the log cannot name substitutes.
+
+There is still one sender, so that its rules for dependencies, groups and repeats see all outages. It probes
+every service that it may. For a service that names other peers, it adopts the vote of one of them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context
+from watchtower.core.quorum_loss.turns import LOST_S, SenderTurns
+from watchtower.core.settings import Settings
+from watchtower.core.status import OwnVotes, PinnedVotes
+
+COVERING_PEERS: Final = 2
+"""The sender and its successor. If overload has stopped the log, the other peers should not add to it."""
+LEAD_S: Final = 25.0
+"""Probing begins this long before alerts are due, because first probes are spread over up to 20 s."""
+
+
+def must_cover(context: Context, turns: SenderTurns) -> bool:
+    """True if this peer may soon be the sender, and so needs its own result for every service."""
+    cluster, me = context.settings.cluster, context.settings.me
+    policy = cluster.without_quorum
+    if turns.has_quorum or policy.policy != "alert" or turns.without_s < max(LOST_S, policy.after_s - LEAD_S):
+        return False
+    is_early = turns.without_s < policy.after_s  # the others may not have said yet whether they can notify
+    ahead = sum(
+        peer < me and peer in cluster.voter_names and (is_early or reply.answer.can_notify)
+        for peer, reply in turns.others.present(context.now.boot).items()
+    )
+    return ahead < COVERING_PEERS and not turns.elsewhere(context)
+
+
+def to_share(own: OwnVotes, settings: Settings) -> PinnedVotes:
+    """The votes that another sender cannot get by probing."""
+    names = [service.name for service in settings.pinned]
+    down = {name: own.down[name] for name in names if name in own.down}
+    return PinnedVotes(down=down, up=tuple(name for name in names if name in own.up))
+
+
+def with_adopted(own: OwnVotes, context: Context, turns: SenderTurns) -> OwnVotes:
+    """Add a vote on each service that this peer may not probe: that of the first named peer that has one."""
+    services, me = context.settings.services, context.settings.me
+    down, up, seen_by = {}, set(), dict[str, str]()
+    for peer, reply in sorted(turns.others.present(context.now.boot).items()):
+        votes = reply.answer.votes
+        for name in (*votes.down, *votes.up):
+            if name in services and name not in seen_by and not services[name].allows(me):
+                seen_by[name] = peer
+                if name in votes.down:
+                    down[name] = votes.down[name]
+                else:
+                    up.add(name)
+    return replace(own, down={**own.down, **down}, up=own.up | up, seen_by=seen_by) if seen_by else own
+
+
+def unprobed(context: Context, turns: SenderTurns) -> tuple[str, ...]:
+    """The services of whose named peers none is this one or answers it."""
+    present = {context.settings.me, *turns.others.present(context.now.boot)}
+    return tuple(service.name for service in context.settings.pinned if present.isdisjoint(service.voters))
