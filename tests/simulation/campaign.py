@@ -16,7 +16,7 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import combinations
 
 from msgspec import Struct
-from simulation import outcome, plans, together
+from simulation import outcome, placement, plans, together
 from simulation.outcome import Outcome
 
 CHUNK = 4
@@ -66,12 +66,19 @@ class Campaign(Struct, kw_only=True):
 
 
 def run(
-    level: str, peers: int, seeds: Sequence[int], jobs: int, *, has_all_features: bool = False
+    level: str,
+    peers: int,
+    seeds: Sequence[int],
+    jobs: int,
+    *,
+    has_all_features: bool = False,
+    is_placed: bool = False,
 ) -> Campaign:
     """Run the plan of every seed, in `jobs` processes."""
     name = f"{'ideal log' if level == 'ideal' else 'real Raft'}, {peers} peers"
-    name += ", all features" * has_all_features
+    name += ", all features" * has_all_features + ", placed" * is_placed
     drawn = [(together if has_all_features else plans).draw_plan(seed, peers, level) for seed in seeds]
+    drawn = list(map(placement.placed_plan, drawn)) if is_placed else drawn
     began = time.monotonic()
     if jobs == 1:
         outcomes = _collected(map(outcome.run, drawn))

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
-from simulation import campaign, outcome, plans, recording, shrink, together
+from simulation import campaign, outcome, placement, plans, recording, shrink, together
 from simulation.campaign import Campaign
 from simulation.coverage import Coverage
 from simulation.plans import Plan
@@ -25,6 +25,7 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--peers", type=int, default=3, choices=(3, 5))
     parser.add_argument("--ideal", type=int, default=0, help="so many seeds on an ideal log")
     parser.add_argument("--together", action="store_true", help="plans in which all features meet")
+    parser.add_argument("--placed", action="store_true", help="five peers, of which three probe a service")
     parser.add_argument("--base", type=int, default=0, help="the first seed")
     parser.add_argument("--fresh", action="store_true", help="begin at a seed that nobody has chosen")
     parser.add_argument("--full", action="store_true", help="all of it, with the coverage floors")
@@ -35,6 +36,8 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--record", type=Path, metavar="FOLDER", help="write down all that leaves the peers")
     parser.add_argument("--jobs", type=int, default=campaign.cores())
     arguments = parser.parse_args()
+    if arguments.placed:
+        arguments.peers = placement.PEERS
     if arguments.fresh:
         arguments.base = secrets.randbelow(FRESH_BELOW)
         _say([f"the first seed is {arguments.base}; the same again: --base {arguments.base}"])
@@ -52,6 +55,7 @@ def _plan(arguments: argparse.Namespace) -> Plan:
     else:
         drawing = together if arguments.together else plans
         plan = drawing.draw_plan(arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
+        plan = placement.placed_plan(plan) if arguments.placed else plan
     return replace(plan, without=(*plan.without, *arguments.without))
 
 
@@ -85,7 +89,9 @@ def _campaigns(arguments: argparse.Namespace) -> Iterator[Campaign]:
     """Run the campaigns, and print each result as soon as it is known."""
     base, run = (
         arguments.base,
-        partial(campaign.run, jobs=arguments.jobs, has_all_features=arguments.together),
+        partial(
+            campaign.run, jobs=arguments.jobs, has_all_features=arguments.together, is_placed=arguments.placed
+        ),
     )
     if arguments.full or (arguments.seeds and arguments.peers == 3):
         count = FULL["three"] if arguments.full else arguments.seeds
@@ -95,7 +101,7 @@ def _campaigns(arguments: argparse.Namespace) -> Iterator[Campaign]:
         yield _printed(run("raft", 5, range(base, base + count)))
     if arguments.full or arguments.ideal:
         count = FULL["ideal"] if arguments.full else arguments.ideal
-        yield _printed(run("ideal", 3, range(base, base + count)))
+        yield _printed(run("ideal", arguments.peers, range(base, base + count)))
 
 
 def _printed(one: Campaign) -> Campaign:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec.structs import replace
-from simulation import grouping
+from simulation import grouping, placement
 from simulation.plans import NODES, Shape, names
 from support.core.builders import NEVER_FLAPS
 
@@ -106,10 +106,10 @@ def channels(shape: Shape) -> tuple[str, ...]:
 
 def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:
     """What `me` reads from its file."""
-    plain = _plain(me, peers, version, shape)
-    if shape.has_groups:
-        return grouping.with_groups(_with_all_features(plain))
-    return _with_all_features(plain) if shape.features else plain
+    found = _plain(me, peers, version, shape)
+    found = _with_all_features(found) if shape.features else found
+    found = grouping.with_groups(found) if shape.has_groups else found
+    return placement.with_placement(found, shape) if shape.placed else found
 
 
 def _with_all_features(plain: Settings) -> Settings:

@@ -63,6 +63,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `heartbeat`: the probed service that the fault `config` turns into a heartbeat.
     - `features`: `all` adds dependencies, pagers, an escalation, a rotation and Prometheus; `groups` also
       adds the features of grouping.py.
+    - `placed`: how many peers probe each service (placement.py), or 0 for all.
     """
 
     witness: str = ""
@@ -74,6 +75,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     repeat: int = 0
     heartbeat: str = ""
     features: str = ""
+    placed: int = 0
 
     @property
     def has_groups(self) -> bool:

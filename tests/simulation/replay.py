@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import msgspec
 from msgspec import Struct
+from simulation import configuration, placement
 from simulation.history import Applied, History
+from simulation.plans import names
 
 from watchtower.core import commands as c
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
+from watchtower.core.rules.placement import voters as placed_voters
 
 
 class Opened(Struct, frozen=True, kw_only=True):
@@ -86,6 +89,9 @@ class Replay:
     def __init__(self, history: History) -> None:
         self.state = State()
         self._witness = history.shape.witness
+        peers, version = names(placement.PEERS), configuration.VERSIONS[-1]
+        services = configuration.settings("a", peers, version, history.shape).services
+        self._placed = {name: one for name, one in services.items() if one.is_placed}
         self.gaps: list[int] = []
         self.opened: dict[int, Opened] = {}
         self.closed: dict[int, Closed] = {}
@@ -160,7 +166,7 @@ class Replay:
 
     def _open(self, before: State, command: c.Open, applied: Applied) -> None:
         number = self.state.service(command.service).incident
-        voters = self._voters(before)
+        voters = self._voters(before, command.service)
         alert = self.state.incidents[number].alert
         self.opened[number] = Opened(
             number=number,
@@ -170,30 +176,46 @@ class Replay:
             reason=command.reason,
             at=applied.at,
             by=applied.entry.by,
-            votes=votes_on(before, command.service, voters),
-            majority=len(voters) // 2 + 1,
+            votes=votes_on(before, command.service, self._probing(before, command.service)),
+            majority=self._needed(before, command),
             seen_by=frozenset(
                 peer for peer in voters if before.row(peer).vote(command.service).opinion is Opinion.DOWN
             ),
         )
 
     def _close(self, before: State, command: c.Close, applied: Applied) -> None:
-        voters = self._voters(before)
         self.closed[command.incident] = Closed(
             number=command.incident,
             service=command.service,
             reason=command.reason,
             at=applied.at,
-            votes=votes_on(before, command.service, voters),
-            majority=len(voters) // 2 + 1,
+            votes=votes_on(before, command.service, self._probing(before, command.service)),
+            majority=self._needed(before, command),
             opened_by=sum(
                 one.opinion in (Opinion.DOWN, Opinion.DEGRADED)
                 for one in before.incidents[command.incident].evidence
             ),
         )
 
-    def _voters(self, state: State) -> list[str]:
-        """The peers that vote on services at that point: all members except the witness."""
+    def _needed(self, state: State, command: c.Transition) -> int:
+        """A majority of the voters, or all named peers that an unconfirmed status does not call missing."""
+        voters = self._voters(state, command.service)
+        _, is_unconfirmed, missing = command.reason.partition("unconfirmed without ")
+        if is_unconfirmed and command.service in placement.PINNED:
+            return max(1, len(set(voters) - set(missing.replace(",", "").split())))
+        return len(voters) // 2 + 1
+
+    def _probing(self, state: State, service: str) -> list[str]:
+        """The voters, without substitutes that have not reported a probe."""
+        usual = self._placed[service].voters if service in self._placed else state.members
+        return [
+            one for one in self._voters(state, service) if one in usual or service in state.row(one).votes
+        ]
+
+    def _voters(self, state: State, service: str) -> list[str]:
+        """The peers that vote on a service at that point: unless it is placed, all but the witness."""
+        if service in self._placed:
+            return list(placed_voters(state, self._placed[service]))
         return [name for name in state.members if name != self._witness]
 
     def _claim(self, command: c.Claim, applied: Applied) -> None:

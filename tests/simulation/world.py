@@ -13,7 +13,7 @@ from random import Random
 from typing import Final
 
 from msgspec.structs import replace
-from simulation import configuration, signs
+from simulation import configuration, placement, signs
 from simulation.channels import SimChannel
 from simulation.clocks import WALL_S, HostClock
 from simulation.history import History, Outage, Second, cell
@@ -381,7 +381,9 @@ class World:
 
     def _outage(self, service: str) -> Outage:
         """What is known of a service that fails now, and could be done about it."""
-        watchers = self._watchers()
+        watchers = [
+            one for one in self._watchers() if placement.may_probe(one.name, service, self.plan.shape)
+        ]
         notifiers = tuple(
             process.name for process in watchers if self._reaches(process, configuration.listeners(service))
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from simulation import audience, configuration
+from simulation import audience, configuration, placement
 from simulation.audience import Promise
 from simulation.history import History
 from simulation.plans import PODS
@@ -64,7 +64,10 @@ def _watched(history: History, promises: dict[str, Promise]) -> Iterator[tuple[P
         process = history.processes[notice.process]
         if "MONITORING IS BLIND" not in notice.subject or _is_lost(history, process.peer, notice.at):
             continue
-        for promise in (one for one in promises.values() if one.is_probed):
+        allowed = (
+            one for one in promises.values() if placement.may_probe(process.peer, one.service, history.shape)
+        )
+        for promise in (one for one in allowed if one.is_probed):
             for since, until in history.failures(promise.service):
                 seconds = [one for one in history.seconds if notice.at < one.at < until + WATCHED_S]
                 is_alone = all(one.senders == (process.peer,) and not one.has_majority for one in seconds)

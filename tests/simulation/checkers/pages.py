@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from simulation import audience, configuration
+from simulation import audience, configuration, placement
 from simulation.audience import Promise
 from simulation.grouping import NO_ENDS, SWITCH
 from simulation.history import History, Second
@@ -87,7 +87,7 @@ class _Ends:
                 continue
             if self._is_lost(name, channels, second.at):
                 continue
-            counts = bool(second.watchers) and second.accepting.issuperset(channels)
+            counts = self._is_watched(name, second) and second.accepting.issuperset(channels)
             counts &= (promise.is_probed or second.has_majority) and not self._may_be_muted(promise, second)
             more_s = [promise.found_s + promise.held_s, self._suppress_s * (promise.cause in second.failing)]
             if promise.source in second.failing:
@@ -99,6 +99,9 @@ class _Ends:
             ):
                 more_s.append(60.0)
             yield f"{name} is down, and {' or '.join(channels)} does not show it", counts, tuple(more_s)
+
+    def _is_watched(self, service: str, second: Second) -> bool:
+        return any(placement.may_probe(peer, service, self._history.shape) for peer in second.senders)
 
     def _may_be_muted(self, promise: Promise, second: Second) -> bool:
         history, cause = self._history, promise.cause if promise.cause in second.failing else ""
@@ -124,6 +127,7 @@ class _Ends:
                 if self._is_unreturned(by, second.at) or self._may_wait(channel, named):
                     continue
                 counts = channel in second.accepting and second.watchers >= second.needed
+                counts &= all(self._is_watched(name, second) for name in named)
                 counts &= second.has_majority or (named <= probed and self._is_known(named, by, second))
                 what = f"all is well, and {channel} still shows {by.subject!r} of {by.at:.0f}"
                 held_s = max((one.held_s for one in self._promises if one.service in named), default=0.0)
