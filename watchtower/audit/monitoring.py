@@ -39,6 +39,7 @@ _VENDORS: Final = {
 def monitoring(settings: Settings, now_wall: float) -> Outcomes:
     """Check whether one failure can leave everybody without alerts."""
     yield from _peers(settings.cluster)
+    yield from _pinned(settings)
     yield from _channels(settings, now_wall)
 
 
@@ -65,6 +66,25 @@ def _peers(cluster: ClusterSettings) -> Outcomes:
         yield Gap(SELF, f"peers without a zone: {', '.join(unplaced)}", "add `zone:` to each peer", _TOPIC)
     else:
         yield Passed(SELF, f"peers in {', '.join(sorted({peer.zone for peer in peers}))}", _TOPIC)
+
+
+def _pinned(settings: Settings) -> Outcomes:
+    """Named peers are never replaced, so what they share can leave a service without any probe."""
+    for service in settings.pinned:
+        peers = [settings.cluster.peer(name) for name in service.voters]
+        for key, places in (
+            ("peer", {peer.name for peer in peers}),
+            ("zone", {peer.zone for peer in peers}),
+            ("provider", {peer.provider for peer in peers}),
+        ):
+            # What all peers share is a finding about the cluster.
+            is_general = key != "peer" and {getattr(peer, key) for peer in settings.cluster.peers} == places
+            if len(places) == 1 and "" not in places and not is_general:
+                summary = f"{service.name} is probed from one {key} only ({places.pop()})"
+                fix = f"let another {key} reach it, and extend its `confirm.peers`"
+                found = _finding(f"probed-from-one-{key}", summary, fix, f"peers {', '.join(service.voters)}")
+                yield replace(found, subject=service.name)
+                break
 
 
 def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) -> Outcomes:

@@ -178,6 +178,7 @@ def _service_document(service: Service, settings: Settings) -> dict[str, Any]:
     return {
         "name": service.name,
         "kind": service.kind,
+        "peers": [] if isinstance(service.target, HeartbeatTarget) else list(service.voters),
         "detection_s": round(hanging_s, 1),
         "refusal_s": round(refusing_s, 1),
         "alert": list(audience.at_once),
@@ -190,7 +191,7 @@ def _service_document(service: Service, settings: Settings) -> dict[str, Any]:
 
 def _detection_s(service: Service, settings: Settings) -> tuple[float, float]:
     """The longest time until a failure is detected: if the service hangs, and if it refuses connections."""
-    voters, peers = service.voters, settings.cluster.peer_names
+    voters, peers = service.voters, service.voters if service.is_placed else settings.cluster.peer_names
     return estimate.detection_s(service, voters, peers), estimate.refusal_s(service, voters, peers)
 
 
@@ -239,6 +240,12 @@ def _print_services(settings: Settings, loads: list[estimate.Load]) -> None:
         click.echo(f"... and {len(services) - SERVICES_SHOWN_MAX} more")
     columns = ("peer", "probes/s", "by type", "CPU, % of a core", "sockets at most", "processes at most")
     print_table("Load, estimated", columns, map(_load_row, loads))
+    if settings.spread:
+        alone = estimate.load_without_majority(settings)
+        click.echo(
+            f"Peers take over the probes of absent ones. Without a majority, one peer may have to start "
+            f"{_rate(alone.probes_per_s)} probes a second, which takes {alone.cpu_percent:.1f} % of a core."
+        )
     if settings.paused:
         click.echo(f"Paused by `enabled: false`: {', '.join(settings.paused[:PAUSED_SHOWN_MAX])}.")
 
@@ -248,6 +255,8 @@ def _service_row(service: Service, settings: Settings) -> Row:
     every = f"every {duration_text(service.interval_s)}"
     if isinstance(target, HeartbeatTarget):
         every = schedule_text(target)
+    elif service.is_placed:
+        every += f" by {', '.join(service.voters)}{' only' * service.is_pinned}"
     return [
         service.name,
         service.kind,
@@ -312,7 +321,8 @@ async def _run_tests(settings: Settings, me: str, *, connect: bool, send: bool) 
         trials = Trials(settings, me)
         if me in settings.cluster.peer_names:
             await trials.listen()
-        await trials.run(settings.services.values())
+        others = {one.name for one in settings.pinned if me and not one.allows(me)}
+        await trials.run([one for one in settings.services.values() if one.name not in others])
         outcomes += trials.done
     for name, channel in settings.channels.items():
         outcomes.append(Tried(f"channel {name}", True, f"{channel.schema}:// is usable"))

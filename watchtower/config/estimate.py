@@ -67,12 +67,19 @@ class Load(Struct, frozen=True, kw_only=True):
 
 def loads(settings: Settings) -> list[Load]:
     """The load of every peer, by name."""
+    return [_load(name, settings.probed_by(name), settings) for name in settings.cluster.peer_names]
+
+
+def load_without_majority(settings: Settings) -> Load:
+    """The load of the peer that is allowed to probe the most services, when it probes all of them."""
+    peer = max(
+        settings.cluster.voter_names, key=lambda name: sum(name in one.voters for one in settings.pinned)
+    )
+    return _load(peer, settings.allowed_for(peer), settings)
+
+
+def _load(peer: str, services: list[Service], settings: Settings) -> Load:
     bound = math.floor(settings.probe.concurrency * EXTRA_SHARE)
-    return [_load(name, settings, bound) for name in settings.cluster.peer_names]
-
-
-def _load(peer: str, settings: Settings, bound: int) -> Load:
-    services = settings.probed_by(peer)
     per_s: dict[str, float] = defaultdict(float)
     worst: dict[ProbeKind, float] = defaultdict(float)
     cpu_ms_per_s = 0.0
@@ -129,7 +136,7 @@ def _cpu_warnings(load: Load) -> list[str]:
     text = (
         f"{load.peer} would start {load.probes_per_s:.0f} probes a second, which takes "
         f"{load.cpu_percent:.0f} % of a core; above {BUDGET_PERCENT:.0f} % probes start late. Make "
-        f"`interval` {longer:g} times as long, or divide the services among several clusters."
+        f"`interval` {longer:g} times as long, or divide the services among more peers (`confirm.peers`)."
     )
     return [text]
 
@@ -170,7 +177,8 @@ def crowded(settings: Settings) -> list[str]:
     for service in settings.services.values():
         endpoint = service.target.endpoint()
         if endpoint is not None and service.voters:
-            per_s[endpoint] += 1 / service.interval_s
+            share = len(service.voters) / len(service.ranking or service.voters)
+            per_s[endpoint] += share / service.interval_s
             count[endpoint] += 1
     if not per_s:
         return []

@@ -55,7 +55,7 @@ _CONFIRM: Final = Section(
     Confirm,
     Key(
         PeersType(),
-        "which peers probe: a number of them, in different zones where possible, or the named ones",
+        "[which peers probe](placement.md): any so many, or the named ones",
         name="peers",
         unset="`all`",
     ),

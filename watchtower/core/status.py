@@ -242,7 +242,8 @@ class Latencies(Struct, frozen=True, kw_only=True):
     """The latency of one service from every peer that probes it.
 
     `peers`: the median of each step from `from_wall` on, None without a successful probe. `totals`: the whole
-    time by peer; `merged`: all their probes together. `missing`: the peers that did not answer.
+    time by peer; `merged`: all their probes together. `missing`: the peers that did not answer. `latest`: the
+    last result of each voter, for a service that not all peers probe.
     """
 
     from_wall: float = 0.0
@@ -251,6 +252,7 @@ class Latencies(Struct, frozen=True, kw_only=True):
     totals: Mapping[str, Figures] = {}
     merged: Figures = Figures(from_wall=0.0, to_wall=0.0)
     missing: tuple[str, ...] = ()
+    latest: Mapping[str, Result] = {}
 
 
 class LatencyReader:

@@ -26,7 +26,8 @@ from watchtower.core.commands import ForArchive
 from watchtower.core.history.archive import Archive, Change, changed_records
 from watchtower.core.history.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Second, SpanRow, Spans
 from watchtower.core.history.uptime import WINDOW_MAX_S, Uptime
-from watchtower.core.model import State
+from watchtower.core.model import Result, State
+from watchtower.core.rules import placement
 from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import Latencies, LatencyReader, Snapshot
 from watchtower.errors import HistoryError
@@ -105,6 +106,7 @@ class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
     rollups: Annotated[list[Rollup], Meta(max_length=POINTS_MAX)] = []
     incident_cursor: Cursor = Cursor()
     incidents: list[Change] = []
+    latest: Result | None = None
 
 
 class SharedHistory(LatencyReader):
@@ -324,7 +326,7 @@ class SharedHistory(LatencyReader):
         except (ValueError, RecursionError):
             return b""
         if question.series is not None:
-            reply = Reply(question.nonce, rollups=await self._own_series(question.series))
+            reply = await self._own_series(question.series, question.nonce)
         else:
             reply = self._changes(question)
         return self._cipher.seal(msgspec.json.encode(reply))
@@ -371,9 +373,17 @@ class SharedHistory(LatencyReader):
         snap = self._snapshot()
         known = snap.settings.services.get(service)
         voters = known.voters if known is not None and known.kind != "heartbeat" else ()
+        asked = voters
+        if known is not None and known.ranking:  # any peer may have been a substitute in this window
+            voters, asked = placement.voters(snap.state, known), snap.settings.cluster.voter_names
         series, now_wall = _series(service, snap.now.wall, window_s), snap.now.wall
-        answers = await asyncio.gather(*(self._series_of(name, series, snap) for name in voters))
-        found = {name: rollups for name, rollups in zip(voters, answers, strict=True) if rollups}
+        answers = await asyncio.gather(*(self._series_of(name, series, snap) for name in asked))
+        replies = {name: reply for name, reply in zip(asked, answers, strict=True) if reply and reply.rollups}
+        found = {
+            name: reply.rollups
+            for name, reply in replies.items()
+            if name in voters or any(one.n for one in reply.rollups)
+        }
         totals = {name: merged(rollups) for name, rollups in found.items()}
         return Latencies(
             from_wall=series.start,
@@ -384,9 +394,10 @@ class SharedHistory(LatencyReader):
             totals={name: figures(total, series.start, now_wall) for name, total in totals.items()},
             merged=figures(merged(totals.values()), series.start, now_wall),
             missing=tuple(name for name in voters if name not in found),
+            latest={name: one.latest for name, one in replies.items() if one.latest and name in voters},
         )
 
-    async def _series_of(self, name: str, series: Series, snap: Snapshot) -> list[Rollup]:
+    async def _series_of(self, name: str, series: Series, snap: Snapshot) -> Reply | None:
         """The series of one peer, or nothing if it does not answer. A peer without a link is not asked."""
         if name == snap.settings.me:
             with suppress(HistoryError):
@@ -394,14 +405,18 @@ class SharedHistory(LatencyReader):
         elif snap.cluster.links.get(name):
             reply = await self._ask(snap.settings.cluster.peer(name), Question(_nonce(), series=series))
             if reply and len(reply.rollups) == series.count and all(map(_is_plausible, reply.rollups)):
-                return reply.rollups
-        return []
+                return reply
+        return None
 
-    async def _own_series(self, series: Series) -> list[Rollup]:
+    async def _own_series(self, series: Series, nonce: str = "") -> Reply:
         if self._history is None:
-            return []
+            return Reply(nonce)
         end = series.start + series.count * series.step_s
-        return await self._history.series(series.service, range(series.start, end, series.step_s))
+        rollups = await self._history.series(series.service, range(series.start, end, series.step_s))
+        snap = self._snapshot()
+        service = snap.settings.services.get(series.service)
+        latest = snap.results.get(service.name) if service and service.is_placed else None
+        return Reply(nonce, rollups=rollups, latest=latest)
 
 
 def without_history(snap: Snapshot) -> Snapshot:

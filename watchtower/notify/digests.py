@@ -216,7 +216,7 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
     are_listed = any(row.root == subject for row in rest)
     remarks = (wording.NOBODY * (kind is NoticeKind.ESCALATION), lead.risk and f"It is {lead.risk}.")
     return Outline(
-        headline=f"{wording.opening(subject, lead.full)} {phrase}{more}",
+        headline=f"{wording.opening(subject, lead.full)} {phrase}{wording.unconfirmed(notice)}{more}",
         address=lead.address,
         text=" ".join(filter(None, remarks)),
         facts=(
@@ -449,7 +449,8 @@ def _line(row: _Row) -> str:
     cause = wording.headline_cause(notice.evidence, _cause(row).removesuffix(report)) + report
     level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
     line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
-    line += f" ({cause})" * bool(cause) + ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)
+    line += f" ({cause})" * bool(cause) + wording.unconfirmed(notice)
+    line += ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)
     return f"{line}: {row.risk}" if row.risk else line
 
 

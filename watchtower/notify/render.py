@@ -37,7 +37,6 @@ from watchtower.core.records.audit import NOT_CHECKED, SentAudit
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
 from watchtower.core.verdicts import chaos
-from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.notify import alertmanager, digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
@@ -389,7 +388,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
     if subject.startswith(TEST_OUTAGE):  # `state` stays, so that pagers and webhooks treat it as an outage
         start = start.replace("DOWN]", "TEST]", 1)
     start += f" ({cause})" if cause else ""
-    unconfirmed = ", unconfirmed" * (bool(notice.evidence) and is_unconfirmed(notice.reason))
+    unconfirmed = wording.unconfirmed(notice)
     parts = [start, wording.score(notice.evidence) + unconfirmed]
     if risk := wording.risk_phrase(subject, notice, it.state, it.settings):
         parts, remark = [f"{start}: {risk}"], f"{remark} It is {risk}.".lstrip()

@@ -36,6 +36,7 @@ from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.schema.prometheus import alert_links, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.verdicts.evaluate import LAST_REPORTED
+from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.message import (
     LINE_MAX,
@@ -198,6 +199,11 @@ def score(evidence: tuple[Evidence, ...]) -> str:
     """The share of peers that see a failure, such as `2/3 peers`."""
     failing = sum(item.opinion in _FAILING for item in evidence)
     return f"{failing}/{len(evidence)} peers" if evidence else ""
+
+
+def unconfirmed(notice: Notice) -> str:
+    """The mark of a status for which too few of the named peers were left, or ""."""
+    return ", unconfirmed" * (bool(notice.evidence) and is_unconfirmed(notice.reason))
 
 
 def votes(evidence: tuple[Evidence, ...]) -> str:

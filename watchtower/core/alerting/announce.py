@@ -232,11 +232,11 @@ def _has_changed(context: Context, incident: Incident, item: Notification) -> bo
 
 
 def _has_grown(context: Context, incident: Incident, item: Notification) -> bool:
-    """True if the cluster's incident is about more than twice as many unknown services as in `item`."""
+    """True if the cluster's incident is about notably more unknown services than in `item`."""
     verdict = context.view.held_verdicts[incident.service].verdict
     if incident.service != CLUSTER_SUBJECT or verdict.level is not incident.level:
         return False
-    return evaluate.unknown_count(verdict.reason) > 2 * evaluate.unknown_count(item.notice.reason)
+    return evaluate.has_more_unknown(verdict.reason, item.notice.reason)
 
 
 def channels_to_update(context: Context, incident: Incident, items: list[Notification]) -> tuple[str, ...]:

@@ -10,11 +10,13 @@ The hash is part of the protocol: peers that ranked differently would count vote
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from watchtower.core.model import Opinion, ResultKind, State, Vote
 from watchtower.core.settings import Candidate, Service, Settings
+from watchtower.core.targets import HeartbeatTarget
 
 _NOT_PROBED: Final = Vote(opinion=Opinion.UNKNOWN, kind=ResultKind.PENDING)
 
@@ -68,3 +70,13 @@ def substitutions(state: State, settings: Settings) -> dict[str, str]:
             substitutes = (peer for peer in now if peer not in service.voters)
             found[service.name] = dict(zip(substitutes, absent, strict=False))[settings.me]
     return found
+
+
+def services_by_peer(state: State, settings: Settings) -> Counter[str]:
+    """How many of the file's services each peer votes on at present."""
+    return settings.cached(_count_services, State(members=state.members, replaced=state.replaced))
+
+
+def _count_services(settings: Settings, state: State) -> Counter[str]:
+    probed = (one for one in settings.watched if not isinstance(one.target, HeartbeatTarget))
+    return Counter(peer for service in probed for peer in voters(state, service))

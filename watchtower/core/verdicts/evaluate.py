@@ -80,6 +80,7 @@ _DEADLINE_WITHIN_S: Final = 10 * 366 * 86_400
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
 _CANNOT_JUDGE: Final = "cannot judge "
 """Earlier releases parse this prefix too. With other words, one of them would repeat the alert."""
+_NOBODY_PROBES: Final = "nobody probes "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 FUTURE_MAX_S: Final = 10.0
 
@@ -720,13 +721,18 @@ def _unprobed(
 def _unprobed_reason(services: list[Service]) -> str:
     names = [service.name for service in sorted(services, key=lambda service: service.severity.rank)]
     missing = sorted({peer for service in services for peer in service.voters})
-    return f"nobody probes {listed(names, 3)} without {joined(missing)}"
+    return f"{_NOBODY_PROBES}{listed(names, 3)} without {joined(missing)}"
 
 
 def unknown_count(reason: str) -> int:
     """The number of services with unknown status, parsed from the reason of the cluster's status."""
     count = reason.removeprefix(_CANNOT_JUDGE).partition(" ")[0]
     return int(count) if reason.startswith(_CANNOT_JUDGE) and count.isdecimal() else 0
+
+
+def has_more_unknown(reason: str, earlier: str) -> bool:
+    """True if the count has more than doubled, or has grown while services lack all their named peers."""
+    return unknown_count(reason) > (1 if _NOBODY_PROBES in reason else 2) * unknown_count(earlier)
 
 
 def _is_expected_unknown(service: Service, state: State) -> bool:

@@ -16,6 +16,7 @@ from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import to_datetime
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import COMMAND_VERSION, State
+from watchtower.core.rules import placement
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, ineligible
@@ -67,8 +68,13 @@ class LeaseDoc(Struct, frozen=True, kw_only=True):
 
 
 class PeerDetail(PeerDoc, frozen=True, kw_only=True):
-    """A peer with its fast-changing fields. `clock_offset_s` is its wall clock minus ours."""
+    """A peer with its fast-changing fields. `clock_offset_s` is its wall clock minus ours.
 
+    It votes on `services` services. While it is `replaced`, substitutes have the places that they can take.
+    """
+
+    services: int
+    replaced: bool
     clock_offset_s: float | None
     joined_at: datetime | None
     reported_at: datetime | None
@@ -364,6 +370,8 @@ def _peer_detail(snap: Snapshot, doc: PeerDoc) -> PeerDetail:
     offset = 0.0 if doc.is_me else snap.view.clock_offset_s.get(doc.name)
     return PeerDetail(
         **asdict(doc),
+        services=placement.services_by_peer(snap.state, snap.settings)[doc.name],
+        replaced=doc.name in (snap.state.replaced or ()),
         clock_offset_s=offset,
         joined_at=to_datetime(row.joined_wall),
         reported_at=to_datetime(row.reported_wall),

@@ -289,13 +289,14 @@ class ServicesApi(Resource):
 
         Such probes may exceed `probe.concurrency` by a quarter.
         """
-        settings, name = self._snapshot().settings, request.match_info["name"]
-        if name not in settings.services:
+        snap, name = self._snapshot(), request.match_info["name"]
+        settings = snap.settings
+        if (service := settings.services.get(name)) is None:
             raise NotFound(_UNKNOWN)
-        if all(service.name != name for service in settings.probed_by(settings.me)):
-            raise HttpError(
-                409, "not looked at", f"peer {settings.me} does not probe {name}: try another peer"
-            )
+        voters = placement.voters(snap.state, service)
+        if isinstance(service.target, HeartbeatTarget) or settings.me not in (*service.voters, *voters):
+            others = " or ".join(voters) if service.is_placed else "another peer"
+            raise HttpError(409, "not looked at", f"peer {settings.me} does not probe {name}: try {others}")
         self._control.probe_now((name,))
         return ProbeStarted(name, settings.me)
 
@@ -411,7 +412,7 @@ def service_detail(snap: Snapshot, name: str) -> ServiceDetail | None:
         next_beat_due_at=to_datetime(_next_due_wall(service.target, heartbeat)),
         running_since=to_datetime(heartbeat.started_wall) if heartbeat else None,
         last_words=heartbeat.text if heartbeat else "",
-        result=_result_doc(result) if result else None,
+        result=result_doc(result) if result else None,
         route53=_reading_doc(reading) if (reading := reading_of(snap.state, service)) else None,
         at_risk_from=risk.single_points_of(snap.state, snap.settings, name),
     )
@@ -502,7 +503,8 @@ def _vote_doc(snap: Snapshot, peer: str, service: Service, reason: str) -> VoteD
     )
 
 
-def _result_doc(result: Result) -> ResultDoc:
+def result_doc(result: Result) -> ResultDoc:
+    """A probe result as the API and the pages show it."""
     return ResultDoc(
         opinion=result.opinion,
         kind=result.kind,

@@ -19,6 +19,7 @@ from watchtower.core.model import (
     Stage,
 )
 from watchtower.core.records.chaos import Restored, Run, RunOutcome, conclusive_runs
+from watchtower.core.rules import placement
 from watchtower.core.status import Snapshot, WorkerStats
 from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.route53 import reading_of
@@ -348,6 +349,24 @@ RAFT: Final[list[Family[Snapshot]]] = [
         lambda snap: ((labels(peer=peer, reason=why), not why) for peer, why in ineligibility(snap).items()),
         labels="peer, reason",
         note="Reasons: not joined, leaving, silent (not reporting), config, clock; empty if the value is 1.",
+    ),
+    Family(
+        "watchtower_peer_services",
+        "Services on which that peer votes, including those for which it is a substitute.",
+        lambda snap: (
+            (labels(peer=peer), placement.services_by_peer(snap.state, snap.settings)[peer])
+            for peer in snap.settings.cluster.peer_names
+        ),
+        labels="peer",
+    ),
+    Family(
+        "watchtower_peer_replaced",
+        "1 while substitutes probe the services of that peer.",
+        lambda snap: (
+            (labels(peer=peer), peer in (snap.state.replaced or ()))
+            for peer in snap.settings.cluster.peer_names
+        ),
+        labels="peer",
     ),
     Family(
         "watchtower_peer_clock_offset_seconds",

@@ -8,6 +8,7 @@ from typing import Final
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core.alerting import routing
 from watchtower.core.dependencies import risk
@@ -21,7 +22,7 @@ from watchtower.core.status import Snapshot
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.evaluate import ping_deadline_wall
 from watchtower.web.api.incidents import incident_docs, incident_page, service_names
-from watchtower.web.api.services import service_detail
+from watchtower.web.api.services import result_doc, service_detail
 from watchtower.web.auth import Scope
 from watchtower.web.pages import trends
 from watchtower.web.pages.overview import root_causes
@@ -60,6 +61,10 @@ class ServicePage:
         bar_window = chosen or trends.fitting_window(snap.uptime, [name])
         window = chosen or min(bar_window, WINDOWS["24h"], key=lambda one: one.length_s)
         latencies = await snap.latency.by_peer(name, window.length_s)
+        prober = snap.settings.me
+        if detail.result is None and latencies.latest:
+            prober, result = max(latencies.latest.items(), key=lambda pair: pair[1].at_wall)
+            detail = replace(detail, result=result_doc(result))
         outages = snap.uptime.outages(name, window.length_s, OUTAGES_MAX)
         self._templates.cache.refresh()
         status = self._templates.cache.doc
@@ -69,6 +74,7 @@ class ServicePage:
             request,
             service=detail,
             configured=configured,
+            prober=prober,
             roots=root_causes(status.services, by_number, snap.settings.graph),
             by_name={one.name: one for one in status.services},
             by_number=by_number,

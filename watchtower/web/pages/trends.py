@@ -15,6 +15,7 @@ from watchtower.core.formatting import duration, span, utc
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.history.uptime import WINDOW_MAX_S, Outage, Period, Status, Uptime
 from watchtower.core.model import Incident
+from watchtower.core.rules import placement
 from watchtower.core.rules.schedules import zone
 from watchtower.core.status import Latencies, Snapshot
 from watchtower.web import charts
@@ -46,8 +47,12 @@ WINDOWS: Final = {
 
 
 class Trend(Struct, frozen=True, kw_only=True):
-    """The history that is shown next to a service in a list."""
+    """The history that is shown next to a service in a list.
 
+    `elsewhere` names its peers if this one is not among them, and so has no latency to show.
+    """
+
+    elsewhere: tuple[str, ...]
     bar: Markup
     uptime: str
     line: Markup
@@ -71,8 +76,10 @@ def fitting_window(uptime: Uptime, names: Iterable[str]) -> Window:
 
 def trend(snap: Snapshot, name: str, window: Window) -> Trend:
     """The bar and uptime by the cluster's statuses, and the latency of this peer's latest probes."""
-    line = snap.latency.line(name)
+    line, service = snap.latency.line(name), snap.settings.services.get(name)
+    voters = placement.voters(snap.state, service) if service and service.is_placed else ()
     return Trend(
+        elsewhere=() if snap.settings.me in voters else voters,
         bar=uptime_bar(snap.uptime, name, window),
         uptime=snap.uptime.window(name, window.length_s).percent,
         line=charts.sparkline(line, "Latency of the latest probes") if line else Markup(),
