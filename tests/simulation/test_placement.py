@@ -85,7 +85,7 @@ def test_the_last_named_peer_ends_a_confirmed_outage() -> None:
 @pytest.mark.parametrize("fault", ["switch-off", "split"])
 def test_losing_all_named_peers_is_an_alert(fault) -> None:
     _, replay = run(f"20 {fault} c d for 50")
-    (opened,) = (one for one in replay.opened.values() if not one.service.startswith("peer/"))
+    (opened,) = (one for one in replay.opened.values() if one.at < 90 and "peer/" not in one.service)
     assert (opened.service, opened.level) == ("cluster", "down")
     assert opened.reason == "cannot judge 1 service: nobody probes api without c and d"
     assert opened.at < 55

@@ -94,4 +94,4 @@ GROUPS_SINCE: Final = 13
 """Notifications can wait for a group or be inhibited, and channels can decline recoveries."""
 
 PLACEMENT_SINCE: Final = 14
-"""The ledger lists the peers whose services are probed by substitutes."""
+"""The ledger lists the peers that have substitutes. An incident can change in its reason alone."""

@@ -23,7 +23,7 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.verdicts.placement import is_unconfirmed
-from watchtower.core.versions import GROUPS_SINCE
+from watchtower.core.versions import GROUPS_SINCE, PLACEMENT_SINCE
 from watchtower.core.view import HeldVerdict
 
 DEBOUNCE_S: Final = 0.5
@@ -64,7 +64,7 @@ def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[C
     move = incidents.move(incident.level if incident else None, held.level)
     if incident is not None and _has_other_finding(context, incident, held):
         yield _shift(context, incident, held)  # announce.py sends the notification
-    elif incident is not None and _is_confirmed_now(incident, held):
+    elif incident is not None and context.state.gate >= PLACEMENT_SINCE and _is_confirmed_now(incident, held):
         yield _shift(context, incident, held)
     if move is None or not _is_stable(subject, held, context.now):
         return

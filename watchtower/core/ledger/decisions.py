@@ -11,7 +11,7 @@ from watchtower.core.ledger import groups, incidents, outbox, pruning
 from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, epoch_refusal, refuse
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, State, finding_of
-from watchtower.core.versions import BATCHES_SINCE
+from watchtower.core.versions import BATCHES_SINCE, PLACEMENT_SINCE
 
 
 def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
@@ -78,6 +78,7 @@ def transition(transaction: Transaction, command: c.Open | c.Shift | c.Close) ->
         incidents.closed(transaction, incident, command)
     else:
         is_same = finding_of(incident.evidence) == finding_of(command.evidence)
+        is_same &= incident.reason == command.reason or transaction.state.gate < PLACEMENT_SINCE
         if is_same and (incident.level, incident.is_flapping) == (command.level, command.is_flapping):
             return "the incident has that level already"
         incidents.shifted(transaction, incident, command)
