@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import combinations
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from support.cluster.outages import Server
@@ -104,6 +105,8 @@ def test_named_peers_are_never_replaced(tmp_path: Path) -> None:
         server.failing = {"intranet": 503}
         alerts = wait_for(lambda: subjects(sink, "intranet"), 30, "the alert")
         assert alerts == ["[DOWN] intranet (HTTP 503) 1/2 peers, unconfirmed - test"]
+        with urlopen(f"http://127.0.0.1:{cluster.http['a']}/services/intranet") as page:
+            assert "Latest probe from peer d" in page.read().decode()
         server.failing = {}
         wait_for(lambda: said(sink, "resolved"), 30, "the recovery")
 

@@ -10,7 +10,7 @@ from simulation.process import Process
 
 from watchtower.core.commands import PutAlerts
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint, merged
-from watchtower.core.verdicts.quorum import is_clock_off
+from watchtower.core.view import is_clock_off
 
 if TYPE_CHECKING:
     from simulation.world import World

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from itertools import combinations
 
 import pytest
@@ -9,15 +10,16 @@ from simulation import configuration, outcome, placement, plans, together
 from simulation.history import History
 from simulation.ideal import IdealWorld, paced
 from simulation.replay import Replay
+from simulation.world import World
 
 pytestmark = pytest.mark.slow
 
 
-def run(faults: str, placed: int = 3, lasts: int = 90) -> tuple[History, Replay]:
+def run(faults: str, placed: int = 3, lasts: int = 90, *, is_ideal: bool = True) -> tuple[History, Replay]:
     """A minority's failing vote would be alerted only after the run."""
-    plan = plans.parse(f"seed 1\npeers 5\nlevel ideal\nplaced {placed}\npartial 300\nlasts {lasts}\n{faults}")
-    with paced():
-        history = IdealWorld(plan).run()
+    plan = plans.parse(f"seed 1\npeers 5\nplaced {placed}\npartial 300\nlasts {lasts}\n{faults}")
+    with paced() if is_ideal else nullcontext():
+        history = (IdealWorld if is_ideal else World)(plan).run()
     replay = Replay(history)
     assert outcome.violations(history, replay) == []
     return history, replay
@@ -50,6 +52,13 @@ def test_substitutes_confirm_an_outage_and_hand_it_back(lost) -> None:
 
 def test_substitutes_that_have_not_probed_yet_end_no_outage() -> None:
     history, _ = run(f"10 fail web hangs for 90\n30 switch-off {' '.join(peers_of_web()[:2])} for 20")
+    assert kinds(history, "web") == ["firing"]
+
+
+def test_a_substitute_that_is_not_affected_ends_no_outage() -> None:
+    affected = peers_of_web()[:2]
+    spared = "".join(f"9 spared {peer} web for 90\n" for peer in plans.names(5) if peer not in affected)
+    history, _ = run(f"{spared}10 fail web refuses for 90\n25 switch-off {affected[0]} for 20")
     assert kinds(history, "web") == ["firing"]
 
 
@@ -104,6 +113,15 @@ def test_without_a_majority_one_sender_reports_what_either_peer_may_probe() -> N
     assert kinds(history, "api") == ["firing", "resolved"]
     assert {history.processes[one.process].peer for one in messages} == {"a"}
     assert all("peer d alone" in one.text for one in messages)
+
+
+def test_without_a_majority_a_named_peer_that_is_not_affected_ends_no_outage() -> None:
+    history, _ = run(
+        "20 loses-large for 90 much 1\n45 sick c api for 60\n65 switch-off c for 40",
+        lasts=100,
+        is_ideal=False,
+    )
+    assert kinds(history, "api") == ["firing"]
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,7 @@ from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Level, NoticeKind, Opinion, Stage, State
 from watchtower.core.settings import CLUSTER_SUBJECT, LAN, PEER_PREFIX
-from watchtower.core.verdicts.quorum import is_clock_off
+from watchtower.core.view import is_clock_off
 from watchtower.probes.health import STEP_REMEMBERED_S
 
 RESTART_S: Final = 1.0

@@ -38,7 +38,12 @@ from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum, selfcheck
 from watchtower.core.verdicts.evaluate import is_given_up
 from watchtower.core.versions import BATCHES_SINCE
-from watchtower.core.view import HeldVerdict, View, last_unclaimed_boot
+from watchtower.core.view import (
+    HeldVerdict,
+    View,
+    is_clock_off,
+    last_unclaimed_boot,
+)
 
 COMMANDS_MAX: Final = 800
 """The limit of commands per stage and pass, so that no stage crowds out another.
@@ -167,7 +172,7 @@ def _possible_alerters(context: Context, config_hash: str) -> list[str]:
         and _hash_of(context, name) == config_hash
         and not row.leaving_until_wall
         and quorum.silent_s(name, view, context.now) <= quorum.FRESH_S
-        and not quorum.is_clock_off(name, view)
+        and not is_clock_off(name, view)
     ]
 
 
@@ -284,7 +289,7 @@ def lease_refusal(
     This is a preference; the safety of the lease does not depend on it. If no other peer can take over, one
     that is unhealthy or runs another config is better than none.
     """
-    if quorum.is_clock_off(view.me, view):
+    if is_clock_off(view.me, view):
         return "its clock is off"
     context = Context(state, settings, view, now)
     if not _can_decide(context):

@@ -15,7 +15,7 @@ from watchtower.core.ledger import peers
 from watchtower.core.model import distrusts_probes
 from watchtower.core.verdicts import quorum
 from watchtower.core.versions import PLACEMENT_SINCE
-from watchtower.core.view import REPORT_EVERY_S
+from watchtower.core.view import REPORT_EVERY_S, is_clock_off
 
 STEADY_S: Final = 30.0
 """A peer gets its places back after this long without trouble. Its first probes take up to 20 s to start."""
@@ -66,6 +66,6 @@ def _is_unfit(context: Context, peer: str) -> bool:
     view, now = context.view, context.now
     return (
         distrusts_probes(context.state.row(peer).unhealthy_reason)
-        or quorum.is_clock_off(peer, view)
+        or is_clock_off(peer, view)
         or now.boot - view.differs_boot.get(peer, now.boot) > OTHER_CONFIG_S
     )

@@ -6,6 +6,7 @@ a new report arrives, which makes statuses stricter, never looser.
 
 from __future__ import annotations
 
+from statistics import median
 from typing import Final
 
 from msgspec import Struct
@@ -16,6 +17,7 @@ from watchtower.core.model import Incident, Instant, Level, State, Verdict, dist
 from watchtower.core.records.revisions import RevisionStage, is_behind, pending
 
 CLOCK_SAMPLES: Final = 3
+CLOCK_OFFSET_MAX_S: Final = 5.0
 STARTS_KEPT: Final = 10
 JUST_NOW_S: Final = 30.0
 REPORT_EVERY_S: Final = 5.0
@@ -165,6 +167,7 @@ def _steady_since(view: View, state: State, now: Instant) -> dict[str, float]:
         for peer in state.replaced or ()
         if (row := state.row(peer)).boot_id
         and not (row.leaving_until_wall or distrusts_probes(row.unhealthy_reason))
+        and not (peer in view.differs_boot or is_clock_off(peer, view))
         and now.boot - view.reported_boot.get(peer, float("-inf")) <= STILL_S
     }
 
@@ -207,3 +210,16 @@ def last_unclaimed_boot(view: View, state: State, now: Instant) -> float:
     """The latest moment from which the lease stayed free for longer than a live peer needs to claim it."""
     since_boot = now.boot - UNCLAIMED_SHARE * state.lease.length_ms / 1000
     return since_boot if since_boot >= view.free_boot else view.unclaimed_boot
+
+
+def is_clock_off(peer: str, view: View) -> bool:
+    """True if the peer's wall clock cannot be trusted."""
+    return abs(clock_error_s(peer, view)) > CLOCK_OFFSET_MAX_S
+
+
+def clock_error_s(peer: str, view: View) -> float:
+    """How far the peer's wall clock is from the median of all peers; 0.0 while too few are known."""
+    offsets = {**view.clock_offset_s, view.me: 0.0}
+    if peer not in offsets or len(offsets) < 3:
+        return 0.0
+    return offsets[peer] - median(offsets.values())

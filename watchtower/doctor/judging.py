@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, Why
 from watchtower.core.formatting import clean, joined, listed, plural, rounded_duration, span
 from watchtower.core.status import SLOW_SYNC_S
-from watchtower.core.verdicts.quorum import CLOCK_OFFSET_MAX_S
+from watchtower.core.view import CLOCK_OFFSET_MAX_S
 from watchtower.doctor import network_rules
 from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, with_verb
 

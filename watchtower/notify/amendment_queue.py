@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
 from watchtower.core.model import ChannelRow, Instant, NoticeKind, Opinion, Outcome, Stage, State, is_paused
+from watchtower.core.rules import placement
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Notified, Outgoing
 from watchtower.notify import amendments
@@ -94,7 +95,7 @@ class AmendmentQueue:
         self._state = state
         if before is None or before.lease != state.lease:
             self._renewed_boot = now.boot
-            self._end_confirmed(state, now, notified)
+            self._end_confirmed(state, settings, now, notified)
         was_mine = self._mine if before and before.lease.epoch == state.lease.epoch else frozenset()
         if not (
             before and before.notifications is state.notifications and before.incidents is state.incidents
@@ -180,7 +181,9 @@ class AmendmentQueue:
             self._unconfirmed.append(_Unconfirmed(outgoing, channel, opened, set(outgoing.subjects)))
             del self._unconfirmed[:-QUEUED_MAX]
 
-    def _end_confirmed(self, state: State, now: Instant, notified: Notified | None) -> None:
+    def _end_confirmed(
+        self, state: State, settings: Settings, now: Instant, notified: Notified | None
+    ) -> None:
         """Resolve the alerts that the ledger shows as up, once it has had time to learn this peer's votes."""
         for alert in tuple(self._unconfirmed):
             alert.back_boot = min(alert.back_boot, now.boot)
@@ -190,9 +193,17 @@ class AmendmentQueue:
                 name
                 for name in alert.failing
                 if (name, alert.channel) not in notified and not state.service(name).open
-                if state.row(self._me).vote(name).opinion is Opinion.UP
+                if self._is_seen_up(state, settings, name)
             }
             self._end(alert, up | {CLUSTER_SUBJECT}, now, is_confirmed=True)
+
+    def _is_seen_up(self, state: State, settings: Settings, name: str) -> bool:
+        """True if this peer votes up, or else all voters with an opinion do, if it is not one of them."""
+        service = settings.services.get(name)
+        if service is None or not service.is_placed or self._me in service.voters:
+            return state.row(self._me).vote(name).opinion is Opinion.UP
+        opinions = {placement.vote(state, peer, service).opinion for peer in placement.voters(state, service)}
+        return opinions - {Opinion.UNKNOWN} == {Opinion.UP}
 
     def _end(self, alert: _Unconfirmed, subjects: set[str], now: Instant, *, is_confirmed: bool) -> None:
         alert.failing -= subjects

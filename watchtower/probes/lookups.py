@@ -56,6 +56,7 @@ class Lookups:
         self._relapses = 0
         self._faulty_boot = self._working_boot = -math.inf
         self._name_of: dict[str, str] = {}
+        self._own: set[str] = set()
         # The name that most recently had a quick answer comes last.
         self._names: dict[str, None] = {}
 
@@ -63,8 +64,11 @@ class Lookups:
         """Collect the host names of the services that this peer probes."""
         self._name_of = {one.name: name for one in settings.probed_by(settings.me) if (name := _name(one))}
         names = dict.fromkeys(self._name_of.values())
-        if names.keys() != self._names.keys():  # the new names may need no nameserver
-            self._names, self.fault, self._relapses = names, "", 0
+        if names.keys() != self._names.keys():
+            self._names = names
+        own = {name for service, name in self._name_of.items() if service not in settings.substitutions}
+        if own != self._own:  # the new names may need no nameserver
+            self._own, self.fault, self._relapses = own, "", 0
 
     def take(self, result: Result) -> None:
         """Note how the lookup of a probe went."""

@@ -26,7 +26,7 @@ from watchtower.core.revisions.editing import Editor
 from watchtower.core.rules.access import HostToken, Knowledge
 from watchtower.core.settings import Channel
 from watchtower.core.status import Snapshot, Submit
-from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
+from watchtower.core.view import clock_error_s, is_clock_off
 from watchtower.web.auth import ALERTMANAGER_PATH, Scope
 
 NAME: Final = r"{name:(?:peer/)?[^/]+}"

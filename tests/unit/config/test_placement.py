@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import re
+
 import pytest
+from support.cli.commands import in_process, refusing_address
 from support.cli.config_files import SECRET, load_text
 
 from watchtower.errors import ConfigError
@@ -84,3 +88,22 @@ def test_a_single_peer_takes_a_number_but_no_names(tmp_path) -> None:
 @pytest.mark.parametrize(("peers", "hashes"), [("all", 1), ("2", 2), ("east", 2)])
 def test_hosts_that_would_place_differently_run_different_configurations(tmp_path, peers, hashes) -> None:
     assert len({loaded(tmp_path, peers, zone=zone).config_hash for zone in ("east", "west")}) == hashes
+
+
+@pytest.mark.parametrize(
+    ("peers", "voters", "summaries"),
+    [
+        ("east", "ab", ["wiki is probed from one zone only (east)"]),
+        ("c", "c", ["wiki is probed from one peer only (c)"]),
+        ("[a, c]", "ac", []),
+    ],
+)
+def test_check_and_audit_know_who_probes(tmp_path, peers, voters, summaries) -> None:
+    # The audit asks the peers.
+    loaded(tmp_path, peers, cluster=re.sub(r"10.0.0.(\d):8080", rf"{refusing_address()}/\1", CLUSTER))
+    check, audit = (
+        json.loads(in_process(command, "--json", cwd=tmp_path, SECRET=SECRET, ZONE="west").stdout)
+        for command in ("check", "audit")
+    )
+    assert check["services"][0]["peers"] == list(voters)
+    assert [one["summary"] for one in audit["findings"] if one["rule"].startswith("probed-")] == summaries

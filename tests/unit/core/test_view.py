@@ -6,8 +6,7 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant
 
 from watchtower.core import commands as c
-from watchtower.core.verdicts.quorum import clock_error_s
-from watchtower.core.view import View, listen
+from watchtower.core.view import View, clock_error_s, listen
 
 
 def heard(book: Book, peer_view: View, peer: str, fast_s: float, boot: float) -> View:

@@ -88,18 +88,34 @@ def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
             0 <= snap.now.wall - config.at_wall < EVALUATED_WITHIN_S and snap.settings.me in service.voters
         )
         is_apart = is_changing or snap.settings.reported_hash(snap.state.gate) != config.hash
+        if _is_probed_elsewhere(snap, service):
+            is_apart &= _may_be_new(snap, service)
         if is_apart and _own_opinion(snap, service) is not Opinion.UP:
             return None, "the other peers may not probe it yet"
     return verdict.level, verdict.reason
 
 
+def _is_probed_elsewhere(snap: Snapshot, service: Service) -> bool:
+    return service.is_placed and snap.settings.me not in service.voters
+
+
+def _may_be_new(snap: Snapshot, service: Service) -> bool:
+    """True if the latest reload has added the service, or this process never ran a configuration in force."""
+    if before := snap.view.kinds_before:
+        return service.name not in before
+    return snap.state.row(snap.settings.me).joined_wall > snap.state.config.at_wall
+
+
 def _may_still_fail(snap: Snapshot, service: Service) -> bool:
     """True if this peer sees the service down.
 
-    Without a result of its own, as after a start or for a heartbeat, it trusts a recent ledger.
+    Without a result of its own, as after a start or for a heartbeat, it trusts a recent ledger. If only
+    other peers probe the service, it trusts the ledger however old it is.
     """
     if (opinion := _own_opinion(snap, service)) is not Opinion.UNKNOWN:
         return opinion is Opinion.DOWN
+    if _is_probed_elsewhere(snap, service):
+        return True
     return any(snap.now.wall - row.reported_wall < OUTAGE_KEPT_S for row in snap.state.peers.values())
 
 

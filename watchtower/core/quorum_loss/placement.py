@@ -42,20 +42,29 @@ def to_share(own: OwnVotes, settings: Settings) -> PinnedVotes:
     return PinnedVotes(down=down, up=tuple(name for name in names if name in own.up))
 
 
-def with_adopted(own: OwnVotes, context: Context, turns: SenderTurns) -> OwnVotes:
-    """Add a vote on each service that this peer may not probe: that of the first named peer that has one."""
-    services, me = context.settings.services, context.settings.me
-    down, up, seen_by = {}, set(), dict[str, str]()
-    for peer, reply in sorted(turns.others.present(context.now.boot).items()):
-        votes = reply.answer.votes
-        for name in (*votes.down, *votes.up):
-            if name in services and name not in seen_by and not services[name].allows(me):
-                seen_by[name] = peer
-                if name in votes.down:
-                    down[name] = votes.down[name]
-                else:
+class AdoptedVotes:
+    """The votes on the services that this peer may not probe, during one loss of the majority."""
+
+    def __init__(self) -> None:
+        self._affected: dict[str, set[str]] = {}
+        """For each service whose down vote was adopted, the peers that have seen it down since."""
+
+    def added_to(self, own: OwnVotes, context: Context, turns: SenderTurns) -> OwnVotes:
+        """Add the vote of the first named peer that has one. Only an affected peer can end an outage."""
+        services, me = context.settings.services, context.settings.me
+        down, up, seen_by = {}, set(), dict[str, str]()
+        for peer, reply in sorted(turns.others.present(context.now.boot).items()):
+            votes = reply.answer.votes
+            names = (name for name in (*votes.down, *votes.up) if name in services)
+            for name in (name for name in names if not services[name].allows(me)):
+                if name in votes.down and name not in up:
+                    self._affected.setdefault(name, set()).add(peer)
+                    if seen_by.setdefault(name, peer) == peer:
+                        down[name] = votes.down[name]
+                elif name not in seen_by and peer in self._affected.get(name, (peer,)):
+                    seen_by[name] = peer
                     up.add(name)
-    return replace(own, down={**own.down, **down}, up=own.up | up, seen_by=seen_by) if seen_by else own
+        return replace(own, down={**own.down, **down}, up=own.up | up, seen_by=seen_by) if seen_by else own
 
 
 def unprobed(context: Context, turns: SenderTurns) -> tuple[str, ...]:

@@ -107,7 +107,7 @@ class QuorumLossSender:
         self._recoveries = SentRecoveries(recoveries)
         self._unsent = MissedOutages(unsent)
         self._missed_alerts = MissedAlerts()
-        self._shared = PinnedVotes()
+        self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
         self.covers_all = False
         """Whether this peer must probe every service that it may."""
 
@@ -241,11 +241,12 @@ class QuorumLossSender:
         self._recoveries.follow_clock(context.now)
         self._turns.observe(context, status, own, self._alerts)
         if self._turns.is_back(context.now.boot):
-            self._incidents, self._shared, self.covers_all = LocalIncidents(), PinnedVotes(), False
+            self._incidents, self.covers_all = LocalIncidents(), False
+            self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
         else:
             self.covers_all |= status.had_quorum and placement.must_cover(context, self._turns)
             self._shared = placement.to_share(own, context.settings)
-            own = placement.with_adopted(own, context, self._turns)
+            own = self._adopted.added_to(own, context, self._turns)
         self._state = context.state
         self._note_crossed(context.now.boot)
         self._note_outdated(context)

@@ -47,10 +47,10 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Sett
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
 from watchtower.core.verdicts.chaos import experiment_verdicts
-from watchtower.core.verdicts.placement import by_the_rest, is_unprobed, missing_peers
+from watchtower.core.verdicts.placement import by_the_rest, counted_votes, is_unprobed, missing_peers
 from watchtower.core.verdicts.prometheus import alert_verdict
 from watchtower.core.verdicts.selfcheck import channel_verdicts, drill_verdicts
-from watchtower.core.view import STILL_S, HeldVerdict, View
+from watchtower.core.view import STILL_S, HeldVerdict, View, clock_error_s, is_clock_off
 
 _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
@@ -188,9 +188,13 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
         return _job_verdict(service.name, target, voting, state, view=view, now=now)
     voters = placement.voters(state, service)
     rows = {peer: state.row(peer) for peer in voters}
-    counted = {peer: placement.vote(state, peer, service) for peer in voters if peer in voting.eligible}
+    counted = counted_votes(state, service, (peer for peer in voters if peer in voting.eligible))
     votes = list(counted.values())
-    others = [rows[peer].votes.get(service.name) for peer in voters if peer in voting.others]
+    others = {
+        peer: vote
+        for peer in voters
+        if peer in voting.others and (vote := rows[peer].votes.get(service.name))
+    }
     incident = state.open_incident(service.name)
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     fails = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows.values())
@@ -210,14 +214,10 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
 
     verdict = judge(votes)
     # If the peers with the config in force agree, votes based on another config are ignored.
-    if any(others) and verdict.level in (None, Level.PARTIAL):
-        votes += filter(None, others)
-        verdict = judge(votes)
+    if others and verdict.level in (None, Level.PARTIAL):
+        verdict = judge([*votes, *others.values()])
     if service.is_pinned and voting.missing:
-        # An unhealthy peer still votes on what its trouble cannot explain.
-        voted = {peer for peer, vote in counted.items() if vote.opinion is not Opinion.UNKNOWN}
-        missing = [peer for peer in voters if peer in voting.missing and peer not in voted]
-        verdict = by_the_rest(verdict, votes, len(voters), missing, incident)
+        verdict = by_the_rest(verdict, counted | others, service, state, voting.missing)
     if verdict.level is Level.PARTIAL and not view.has_quorum:
         # Without a majority votes expire one by one; the last of a majority is not a minority.
         verdict = Verdict(level=None, reason=verdict.reason)
@@ -239,7 +239,7 @@ def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, n
     if level in (Level.DOWN, Level.DEGRADED) or (incident and level is incident.level is Level.PARTIAL):
         return math.inf
     voters = placement.voters(state, service)
-    votes = [placement.vote(state, peer, service) for peer in voters if peer in voting.eligible]
+    votes = list(counted_votes(state, service, (peer for peer in voters if peer in voting.eligible)).values())
     ups = sum(vote.opinion is Opinion.UP for vote in votes)
     others = [state.row(peer).votes.get(service.name) for peer in voting.others]
     is_fading = level is None and held.level is not Level.UNKNOWN
@@ -369,7 +369,10 @@ def remember(old: HeldVerdict | None, verdict: Verdict, now: Instant) -> HeldVer
         return HeldVerdict(verdict=verdict, level=verdict.level, since_boot=since_boot, held_boot=now.boot)
     if old is None or (old.level is not Level.UNKNOWN and now.boot - old.held_boot >= _hold_s(verdict)):
         return HeldVerdict(verdict=verdict, level=Level.UNKNOWN, since_boot=now.boot, held_boot=now.boot)
-    return HeldVerdict(verdict=verdict, level=old.level, since_boot=old.since_boot, held_boot=old.held_boot)
+    # A named peer that returns gets the full time to vote, however long it was away.
+    is_back = old.level is Level.UNKNOWN and is_unprobed(old.verdict) and not is_unprobed(verdict)
+    since_boot = now.boot if is_back else old.since_boot
+    return HeldVerdict(verdict=verdict, level=old.level, since_boot=since_boot, held_boot=old.held_boot)
 
 
 def _hold_s(verdict: Verdict) -> float:
@@ -615,8 +618,8 @@ def _crash_loop_reason(peer: str, view: View, now: Instant) -> str:
 def _unhealthy(peer: str, row: PeerRow, view: View) -> str:
     if row.unhealthy_reason:
         return trouble_text(row.unhealthy_reason)
-    if quorum.is_clock_off(peer, view):
-        return f"its clock is {quorum.clock_error_s(peer, view):+.1f} s off"
+    if is_clock_off(peer, view):
+        return f"its clock is {clock_error_s(peer, view):+.1f} s off"
     return ""
 
 
@@ -687,7 +690,8 @@ def _cannot_judge(
     ]
     unprobed = _unprobed(state, settings, held_verdicts, view, now)
     if unknown or unprobed:
-        why = _unprobed_reason(unprobed) if unprobed else held_verdicts[unknown[0]].verdict.reason
+        causes = [held_verdicts[name].verdict.reason for name in unknown[:1]]
+        why = "; ".join([*causes, _unprobed_reason(unprobed)] if unprobed else causes)
         reason = f"{_CANNOT_JUDGE}{plural(len(unknown) + len(unprobed), 'service')}: {problem or why}"
         watched = sum(not isinstance(one.target, PeerTarget) for one in settings.services.values())
         readings = (route53.reading_of(state, settings.services[name]) for name in unknown)
@@ -697,9 +701,9 @@ def _cannot_judge(
         level = Level.DOWN if is_critical or 2 * blind > watched else Level.DEGRADED
         for_s = UNKNOWN_ALERT_AFTER_S if unknown else HOLD_UNPROBED_S
         return Verdict(level=level, reason=reason, since_wall=now.wall - for_s)
-    if state.service(CLUSTER_SUBJECT).open and any(
-        held_verdicts[service.name].level is no_level for service in settings.pinned
-    ):
+    pinned = (held_verdicts[service.name] for service in settings.pinned)
+    awaited = (held.level is no_level and not is_unprobed(held.verdict) for held in pinned)
+    if state.service(CLUSTER_SUBJECT).open and any(awaited):
         return Verdict(level=None, reason="waiting for votes on services with named peers")
     return None
 
@@ -707,8 +711,10 @@ def _cannot_judge(
 def _unprobed(
     state: State, settings: Settings, held_verdicts: dict[str, HeldVerdict], view: View, now: Instant
 ) -> list[Service]:
-    """The services of whose named peers none is left, or expected back from a planned stop."""
+    """The services of whose named peers none is left, in a planned stop, or about to join."""
     expected = {peer for peer, row in state.peers.items() if _is_in_planned_stop(peer, row, view, now)}
+    if now.wall - max(state.founded_wall, state.resized_wall) < JOIN_GRACE_S:
+        expected.update(peer for peer in state.members if not state.row(peer).session)
     return [
         service
         for service in settings.pinned
@@ -731,8 +737,15 @@ def unknown_count(reason: str) -> int:
 
 
 def has_more_unknown(reason: str, earlier: str) -> bool:
-    """True if the count has more than doubled, or has grown while services lack all their named peers."""
-    return unknown_count(reason) > (1 if _NOBODY_PROBES in reason else 2) * unknown_count(earlier)
+    """True if the count has more than doubled, or the loss of further named peers has added services."""
+    is_other_loss = bool(_lost_peers(reason) - _lost_peers(earlier))
+    return is_other_loss or unknown_count(reason) > 2 * unknown_count(earlier)
+
+
+def _lost_peers(reason: str) -> set[str]:
+    """The peers that `_unprobed_reason` has named in `reason`."""
+    names = reason.partition(_NOBODY_PROBES)[2].rpartition(" without ")[2]
+    return set(names.replace(" and ", " ").replace(",", "").split())
 
 
 def _is_expected_unknown(service: Service, state: State) -> bool:

@@ -16,6 +16,7 @@ from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.deadlines import Deadlines
+from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
 from watchtower.core.view import HeldVerdict, View
 
@@ -91,7 +92,11 @@ class Observer:
                     service.is_pinned,
                     service.ranking and placement.voters(state, service),
                 )
-                key = (peers, old and (old.level, old.since_boot, old.held_boot), *opinions)
+                key = (
+                    peers,
+                    old and (old.level, old.since_boot, old.held_boot, is_unprobed(old.verdict)),
+                    *opinions,
+                )
             if key not in known:
                 held = evaluate.remember(
                     old, evaluate.service_verdict(service, voters, state, view, now), now

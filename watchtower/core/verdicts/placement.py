@@ -1,23 +1,27 @@
-"""The status of a service that names its peers, when too few of them are left for a majority.
+"""How the loss of a peer affects the status of a service that only some peers probe.
 
-No other peer may probe it, so waiting would bring no further vote. The peers that are left decide, and the
-status says that it is unconfirmed.
+If too few named peers are left for a majority, waiting would bring no further vote. The rest decide, and the
+status says that it is unconfirmed. A mere change of the voters neither worsens an incident nor ends it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from watchtower.core.formatting import joined
 from watchtower.core.model import Incident, Instant, Level, Opinion, State, Verdict, Vote, distrusts_probes
+from watchtower.core.rules import placement
+from watchtower.core.settings import Service
 from watchtower.core.verdicts import quorum
-from watchtower.core.view import View
+from watchtower.core.view import View, is_clock_off
 
 _UNCONFIRMED: Final = "; unconfirmed without "
 _UNPROBED: Final = "no peer is left to probe it: "
+_FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+_FIRST_VOTE_S: Final = 30.0
 
 
 def missing_peers(state: State, view: View, now: Instant) -> tuple[str, ...]:
@@ -31,46 +35,70 @@ def missing_peers(state: State, view: View, now: Instant) -> tuple[str, ...]:
         row = state.row(peer)
         if not row.boot_id:
             return not (is_early and view.links.get(peer, True))
-        is_unfit = distrusts_probes(row.unhealthy_reason) or quorum.is_clock_off(peer, view)
+        is_unfit = distrusts_probes(row.unhealthy_reason) or is_clock_off(peer, view)
         return is_unfit or bool(row.leaving_until_wall)
 
     return tuple(filter(is_missing, state.members))
 
 
-def by_the_rest(
-    verdict: Verdict, votes: Sequence[Vote], n: int, missing: Sequence[str], incident: Incident | None
-) -> Verdict:
-    """The status if the `missing` peers leave no majority of `n`; otherwise `verdict`.
+def counted_votes(state: State, service: Service, peers: Iterable[str]) -> dict[str, Vote]:
+    """The votes of these voters.
 
-    The rest must be unanimous. `votes` are theirs.
+    While a usual peer sees an incident go on, a substitute that did not vote for it cannot vote up. It may
+    never have been affected, and the incident would open again as soon as the replaced peer is back.
     """
-    left = n - len(missing)
-    if left > n // 2:
-        return verdict
+    votes = {peer: placement.vote(state, peer, service) for peer in peers}
+    incident = state.open_incident(service.name) if service.ranking else None
+    if incident and any(state.row(peer).vote(service.name).opinion in _FAILING for peer in service.voters):
+        involved = {*service.voters, *(one.peer for one in incident.evidence if one.opinion in _FAILING)}
+        return {peer: one for peer, one in votes.items() if peer in involved or one.opinion is not Opinion.UP}
+    return votes
+
+
+def by_the_rest(
+    verdict: Verdict, votes: Mapping[str, Vote], service: Service, state: State, unavailable: Sequence[str]
+) -> Verdict:
+    """The unanimous status of the named peers that are left, if they are no majority; otherwise `verdict`."""
+    voters = placement.voters(state, service)
+    # An unhealthy peer still votes on what its trouble cannot explain.
+    cast = {peer: vote for peer, vote in votes.items() if vote.opinion is not Opinion.UNKNOWN}
+    missing = [peer for peer in voters if peer in unavailable and peer not in cast]
+    left = len(voters) - len(missing)
     if not left:
         return Verdict(level=None, reason=f"{_UNPROBED}waiting for {joined(missing)}")
-    level = _agreed_level([vote for vote in votes if vote.opinion is not Opinion.UNKNOWN], left, incident)
-    if level is None:
+    if left > len(voters) // 2 or len(cast) < left:
         return verdict
-    reason = quorum.reason_for(level, verdict.counts, n)
+    if (level := _agreed_level(cast, state, state.open_incident(service.name))) is None:
+        return verdict
+    reason = quorum.reason_for(level, verdict.counts, len(voters))
     return replace(verdict, level=level, reason=f"{reason}{_UNCONFIRMED}{joined(missing)}")
 
 
-def _agreed_level(votes: Sequence[Vote], left: int, incident: Incident | None) -> Level | None:
-    """The level that `left` votes agree on. Losing a peer that disagreed does not change an incident."""
-    opinions = {vote.opinion for vote in votes}
-    if len(votes) < left:
-        return None
+def _agreed_level(votes: Mapping[str, Vote], state: State, incident: Incident | None) -> Level | None:
+    opinions = {vote.opinion for vote in votes.values()}
     if opinions == {Opinion.UP}:
-        return Level.UP if incident is None or _has_recovered(votes, incident) else None
-    if Opinion.UP in opinions or (incident is not None and incident.level is Level.PARTIAL):
+        is_over = incident is None or any(_has_recovered(*pair, state, incident) for pair in votes.items())
+        return Level.UP if is_over else None
+    is_partial = incident is not None and incident.level is Level.PARTIAL
+    known = {one.peer: one.opinion for one in incident.evidence} if incident and is_partial else {}
+    if Opinion.UP in opinions or all(
+        known.get(peer) in (Opinion.DOWN, votes[peer].opinion) for peer in votes
+    ):
         return None
     return Level.DOWN if opinions == {Opinion.DOWN} else Level.DEGRADED
 
 
-def _has_recovered(votes: Iterable[Vote], incident: Incident) -> bool:
-    """False if these peers have seen the service up throughout the incident."""
-    return any(not vote.suspect and vote.since_wall >= incident.since_wall for vote in votes)
+def _has_recovered(peer: str, vote: Vote, state: State, incident: Incident) -> bool:
+    """False if the peer may have seen the service up throughout the incident."""
+    was_up = any(
+        one.peer == peer and one.opinion is Opinion.UP and not one.suspect for one in incident.evidence
+    )
+    # The first vote after a start or a reload is new too, without any change.
+    begun_wall = max(state.row(peer).joined_wall, state.config.at_wall)
+    has_changed = (
+        vote.since_wall >= incident.since_wall and not 0 <= vote.since_wall - begun_wall < _FIRST_VOTE_S
+    )
+    return not vote.suspect and (has_changed or not was_up)
 
 
 def is_unconfirmed(reason: str) -> bool:

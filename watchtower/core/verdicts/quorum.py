@@ -21,16 +21,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
-from statistics import median
 from typing import Final
 
 from watchtower.core.formatting import coarse_duration
 from watchtower.core.model import Instant, Level, Opinion, State, Verdict, Vote
-from watchtower.core.view import STILL_S, View
+from watchtower.core.view import STILL_S, View, is_clock_off
 
 _NONE: Final = dict.fromkeys(Opinion, 0)
 FRESH_S: Final = 15.0
-CLOCK_OFFSET_MAX_S: Final = 5.0
 NO_QUORUM: Final = "no majority"
 RESUMING: Final = "the majority has just returned, waiting for reports"
 
@@ -203,16 +201,3 @@ def joined_s(peer: str, view: View, now: Instant) -> float:
 def is_current(view: View, now: Instant) -> bool:
     """True if a majority has recently committed a report. Unlike `has_quorum`, this survives an election."""
     return any(now.boot - at_boot <= FRESH_S for at_boot in view.reported_boot.values())
-
-
-def is_clock_off(peer: str, view: View) -> bool:
-    """True if the peer's wall clock cannot be trusted."""
-    return abs(clock_error_s(peer, view)) > CLOCK_OFFSET_MAX_S
-
-
-def clock_error_s(peer: str, view: View) -> float:
-    """How far the peer's wall clock is from the median of all peers; 0.0 while too few are known."""
-    offsets = {**view.clock_offset_s, view.me: 0.0}
-    if peer not in offsets or len(offsets) < 3:
-        return 0.0
-    return offsets[peer] - median(offsets.values())

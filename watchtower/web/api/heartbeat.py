@@ -22,8 +22,8 @@ from watchtower.core.model import Heartbeat, Signal, run_name
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
 from watchtower.core.versions import JOB_RUNS_SINCE
+from watchtower.core.view import clock_error_s, is_clock_off
 from watchtower.web.api.heartbeat_refused import RefusedPings
 from watchtower.web.auth import Access
 from watchtower.web.routes import NAME, NotFound, Param, error_response, reading_body, route

@@ -13,8 +13,8 @@ from support.core.builders import WALL, Book, instant, view
 
 from watchtower.core import commands as c
 from watchtower.core.model import Instant, PeerRow, State
-from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, clock_error_s, ineligible, silent_s
-from watchtower.core.view import View, listen
+from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, ineligible, silent_s
+from watchtower.core.view import View, clock_error_s, listen
 
 
 def reason(book: Book, peer_view: View | None = None, now: Instant | None = None) -> Ineligible | None:

@@ -20,8 +20,8 @@ from watchtower.core.ledger.prometheus_intake import ALERT_BYTES_MAX, LABELS_MAX
 from watchtower.core.quorum_loss.prometheus_buffer import overlaid
 from watchtower.core.records.prometheus import SHORT_MAX, Alert, merged
 from watchtower.core.rules.action_links import signing_keys
-from watchtower.core.verdicts.quorum import is_clock_off
 from watchtower.core.versions import PROMETHEUS_SINCE
+from watchtower.core.view import is_clock_off
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     BadBody,
