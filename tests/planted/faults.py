@@ -50,8 +50,10 @@ from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
+from watchtower.core.quorum_loss.placement import AdoptedVotes
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records import prometheus
+from watchtower.core.rules import placement
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content
 from watchtower.core.verdicts import evaluate, quorum, selfcheck
@@ -63,6 +65,7 @@ from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
 from watchtower.peer import quorum_loss as notices
+from watchtower.peer.reloading import Reloader
 from watchtower.probes import proof, votes
 from watchtower.probes.others import Others
 from watchtower.web.api import health
@@ -1546,3 +1549,48 @@ def _(patch):
         FAULTS[name].apply(patch)
     patch(GuardTransport, "_append", append)
     patch(adapter, "BATCH_BYTES_MAX", 6_000)
+
+
+# ---- placement
+
+
+def _placed(test: str) -> UnitTest:
+    return UnitTest("simulation.test_placement", f"test_{test}")
+
+
+@fault(
+    "substitutes-vote-unprobed",
+    UnitTest("unit.core.rules.test_placement", "test_a_substitute_has_no_default_vote"),
+)
+def _(patch):
+    """The default of a substitute's row counts as its vote."""
+    patch(placement, "vote", lambda state, peer, service: state.row(peer).vote(service.name))
+
+
+@fault("substitutes-outvote", _placed("a_substitute_that_is_not_affected_ends_no_outage"))
+def _(patch):
+    """A substitute that never saw the failure helps to end its incident."""
+    patch(
+        evaluate,
+        "counted_votes",
+        lambda state, one, peers: {peer: placement.vote(state, peer, one) for peer in peers},
+    )
+
+
+@fault("waits-for-named-peers", _placed("the_last_named_peer_alerts_in_the_usual_time_and_once"))
+def _(patch):
+    """A service with named peers has no status without a majority of them."""
+    patch(evaluate, "missing_peers", lambda *_: ())
+
+
+@fault("covers-nothing", _placed("without_a_majority_the_last_peer_probes_the_services_of_others"))
+def _(patch):
+    """Without a majority, a peer probes only its own share."""
+    patch(Reloader, "cover", lambda *_: None)
+
+
+@fault("adopts-any-vote", _placed("without_a_majority_a_named_peer_that_is_not_affected_ends_no_outage"))
+def _(patch):
+    """The sender forgets which named peers have seen the failure."""
+    real = AdoptedVotes.added_to
+    patch(AdoptedVotes, "added_to", lambda _self, *arguments: real(AdoptedVotes(), *arguments))

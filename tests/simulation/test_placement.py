@@ -50,8 +50,8 @@ def test_substitutes_confirm_an_outage_and_hand_it_back(lost) -> None:
     assert replay.state.replaced == ()
 
 
-def test_substitutes_that_have_not_probed_yet_end_no_outage() -> None:
-    history, _ = run(f"10 fail web hangs for 90\n30 switch-off {' '.join(peers_of_web()[:2])} for 20")
+def test_a_substitute_that_has_not_probed_yet_ends_no_outage() -> None:
+    history, _ = run(f"10 fail web hangs for 90\n30 restart {peers_of_web(1)[0]}", placed=1)
     assert kinds(history, "web") == ["firing"]
 
 
@@ -105,6 +105,13 @@ def test_planned_stops_of_named_peers_alert_only_when_overdue() -> None:
     _, replay = run("20 drain c for 40\n20 drain d for 40\n25 switch-off c d for 60")
     (opened,) = (one for one in replay.opened.values() if one.service == "cluster")
     assert 60 <= opened.at < 70
+
+
+def test_without_a_majority_the_last_peer_probes_the_services_of_others() -> None:
+    last = min(set(plans.names(5)) - set(peers_of_web()))
+    lost = " ".join(peer for peer in plans.names(5) if peer != last)
+    history, _ = run(f"20 switch-off {lost} for 90\n50 fail web refuses for 20")
+    assert kinds(history, "web") == ["firing", "resolved"]
 
 
 def test_without_a_majority_one_sender_reports_what_either_peer_may_probe() -> None:
