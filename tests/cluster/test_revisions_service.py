@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import json
+import re
+import signal
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
 
 import pytest
 from support.cli.commands import refusing_address, watchtower
-from support.cluster.processes import ADMIN_TOKEN, Cluster, running
+from support.cluster.processes import ADMIN_TOKEN, Cluster, running, wait_for
 
 pytestmark = pytest.mark.timeout(300)
 
+CONFIG = "/api/v1/config"
 TARGET = f"http://{refusing_address()}/"
 
 
@@ -37,6 +46,51 @@ def typed(peers: Cluster, line: str, code: int = 0, at: str = "a") -> str:
     return done.stdout + done.stderr
 
 
+def send(
+    peers: Cluster,
+    method: str,
+    name: str,
+    keys: object = None,
+    *,
+    at: str = "a",
+    etag: str | None = None,
+    token: str = ADMIN_TOKEN,
+) -> HTTPConnection:
+    """A connection on which a request for one service has been sent."""
+    connection = HTTPConnection("127.0.0.1", peers.http[at], timeout=200)
+    headers = {"Authorization": f"Bearer {token}"} | ({} if etag is None else {"If-Match": etag})
+    body = None if keys is None else json.dumps({"keys": keys})
+    connection.request(method, f"{CONFIG}/services/{name}", body, headers)
+    return connection
+
+
+def call(*arguments: Any, **options: Any) -> tuple[int, Any]:
+    """The status and the document that answer `send`."""
+    with closing(send(*arguments, **options)) as connection:
+        response = connection.getresponse()
+        doc = json.load(response)
+    etag = (doc.get("service") or doc).get("etag")
+    assert response.headers["ETag"] == (etag and f'"{etag}"')
+    return response.status, doc
+
+
+def latest(peers: Cluster) -> int:
+    """The revision in force."""
+    return int(peers.get("a", f"{CONFIG}/revisions")["in_force"])
+
+
+@contextmanager
+def frozen_follower(peers: Cluster) -> Iterator[tuple[str, str]]:
+    """Keeps a revision pending. Yields the leader and the other follower."""
+    leader = wait_for(lambda: peers.get("a", "/api/v1/cluster")["leader"], 60, "a leader")
+    frozen, other = (peer for peer in peers.names if peer != leader)
+    peers.signal(frozen, signal.SIGSTOP)
+    try:
+        yield leader, other
+    finally:
+        peers.signal(frozen, signal.SIGCONT)
+
+
 def test_a_service_is_added_once(peers: Cluster) -> None:
     add = f"service add checkout {TARGET} --needs database"
     said = typed(peers, add)
@@ -47,3 +101,119 @@ def test_a_service_is_added_once(peers: Cluster) -> None:
     assert "# ask Ann first" in typed(peers, "config show")
     assert "Nothing to change" in typed(peers, add, at="b")
     assert "already exists with different keys" in typed(peers, f"{add} --interval 1m", code=1)
+
+
+def test_change_pause_resume_and_remove(peers: Cluster) -> None:
+    typed(peers, f"service add cart {TARGET} --set labels.team=shop --set labels.v=1.10 --set title=a,b=c")
+    before = latest(peers)
+    typed(peers, "service change cart --set confirm.peers=all --unset labels.team", at="b")
+    assert "was not applied" in typed(peers, "service remove cart --dry-run")
+    assert "enabled (unset) -> false" in typed(peers, "service pause cart", at="c")
+    keys = {"url": TARGET, "labels": {"v": "1.10"}, "title": "a,b=c", "confirm": {"peers": "all"}}
+    assert call(peers, "GET", "cart")[1]["keys"] == keys | {"enabled": "false"}
+    assert "cart stays paused" in typed(peers, f"service add cart {TARGET} --replace")
+    typed(peers, "service resume cart")
+    assert call(peers, "GET", "cart")[1]["keys"] == {"url": TARGET}
+    typed(peers, "service remove cart")
+    assert "cart does not exist" in typed(peers, "service remove cart", at="b")
+    assert "has no service cart" in typed(peers, "service pause cart", code=1)
+    assert latest(peers) == before + 5
+
+
+def test_if_match_is_about_this_service_and_its_secrets(peers: Cluster) -> None:
+    keys = {"url": TARGET, "headers": {"X-Key": "hunter2"}}
+    status, added = call(peers, "PUT", "login", keys)
+    assert (status, "hunter2" in str(added)) == (201, False)
+    for same in (keys, added["service"]["keys"]):
+        assert call(peers, "PUT", "login", same, at="b")[1]["revision"] is None
+    call(peers, "PUT", "unrelated", {"heartbeat": "1d"})
+    etag, rotated = added["service"]["etag"], {"headers": {"X-Key": "hunter22"}}
+    assert call(peers, "PATCH", "login", rotated, at="c", etag=f'W/"{etag}-gzip"')[1]["revision"]
+    assert call(peers, "PATCH", "login", rotated, etag=etag)[1]["revision"] is None
+    assert "has changed since" in typed(peers, f"service remove login --if-match {etag}", code=1)
+    assert call(peers, "DELETE", "login", etag="")[0] == 412
+    assert (
+        "would be visible"
+        in call(peers, "PATCH", "login", {"title": added["service"]["keys"]["headers"]["X-Key"]})[1]["detail"]
+    )
+
+    etag = call(peers, "GET", "login")[1]["etag"]
+    with ThreadPoolExecutor() as pool:
+        racing = pool.map(lambda at: call(peers, "PATCH", "login", {"title": at}, at=at, etag=etag)[0], "abc")
+        assert sorted(racing) == [200, 412, 412]
+
+
+def test_what_is_refused_changes_nothing(peers: Cluster) -> None:
+    call(peers, "PUT", "report", {"heartbeat": "1d", "needs": "database"})
+    (peers.folder / "private").write_text("hunter2")
+    before = latest(peers)
+    for keys, status, reason in (
+        ({"exec": ["/bin/true"]}, 409, "allow"),
+        ({"url": TARGET, "title": "${file:private}"}, 409, "allow"),
+        ({"url": TARGET, "title": "${TEAM}"}, 409, "b cannot run it"),
+        ({"url": TARGET, "needs": ["databse"]}, 409, "did you mean"),
+        ({}, 409, "nothing to probe"),
+        ({"url": json.loads("[" * 20 + "]" * 20)}, 400, "nested"),
+    ):
+        found, doc = call(peers, "PUT", "refused", keys)
+        assert (found, reason in doc["detail"]) == (status, True), doc
+    assert call(peers, "DELETE", "database")[1]["error"] == "still needed"
+    assert latest(peers) == before
+
+
+def test_twenty_commands_at_once_all_succeed(peers: Cluster) -> None:
+    def add(number: int) -> str:
+        return typed(peers, f"service add job-{number} --set heartbeat=1d", at="abc"[number % 3])
+
+    with ThreadPoolExecutor(20) as pool:
+        said = "".join(pool.map(add, range(20)))
+    assert len(set(re.findall(r"\(revision (\d+),", said))) == 20
+    assert len(re.findall(r"job-\d+:", typed(peers, "config show"))) == 20
+
+
+def test_a_waiting_request_ends_with_its_token_or_its_client(peers: Cluster) -> None:
+    text, token = peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"], ADMIN_TOKEN[::-1]
+    with_token = text.replace("  tokens:\n", f"  tokens:\n    ci: {{token: {token}, scope: admin}}\n")
+    peers.act("a", f"{CONFIG}/revisions", {"text": with_token})
+    call(peers, "DELETE", "late")  # returns after that revision
+    assert call(peers, "DELETE", "late", token=token)[0] == 200
+    with frozen_follower(peers) as (at, _):
+        peers.act(at, f"{CONFIG}/revisions", {"text": text})
+        revoked = send(peers, "PUT", "late", {"heartbeat": "1d"}, at=at, token=token)
+        with closing(send(peers, "PUT", "late", {"heartbeat": "1d"}, at=at)):
+            assert call(peers, "GET", "late", at=at)[0] == 404
+    with closing(revoked):
+        assert revoked.getresponse().status == 401
+    assert call(peers, "DELETE", "late", at=at)[1]["revision"] is None
+
+
+def test_the_command_outlives_the_peer_that_took_it(peers: Cluster) -> None:
+    with ThreadPoolExecutor() as pool:
+        with frozen_follower(peers) as (other, dying):
+            adding = pool.submit(typed, peers, "service add survivor --set heartbeat=1d", at=dying + other)
+            wait_for(lambda: "survivor" in str(peers.get(other, f"{CONFIG}/revisions")), 60, "the proposal")
+            peers.kill(dying)
+        peers.start(dying)
+        adding.result()
+    peers.wait_ready(timeout_s=60)
+    revisions = peers.get(other, f"{CONFIG}/revisions")["revisions"]
+    assert [one["stage"] for one in revisions if "survivor" in one["summary"]].count("applied") == 1
+
+
+def test_a_differing_file_is_not_spread_and_a_minority_refuses(tmp_path: Path) -> None:
+    made = Cluster(tmp_path, services="job: {heartbeat: 1d}", notify=f"hook: json://{refusing_address()}/")
+    made.file("c").write_text(made.file("c").read_text().replace("job:", "outdated:"))
+    try:
+        made.start()
+        wait_for(lambda: all(made.is_true(peer, "/quorum") for peer in "abc"), 60, "a majority")
+        wait_for(
+            lambda: call(made, "DELETE", "new", at="c")[1].get("error") == "file differs", 60, "c refuses"
+        )
+        typed(made, "service add new --set heartbeat=1d", at="ca")
+        assert call(made, "GET", "job")[0] == 200
+        made.kill("b", "c")
+        wait_for(lambda: not made.is_true("a", "/quorum"), 60, "no majority")
+        assert call(made, "DELETE", "new")[1]["error"] == "no majority"
+        assert re.search("not applied: .* no majority", typed(made, "service remove new --wait 1s", code=1))
+    finally:
+        made.kill()

@@ -40,7 +40,7 @@ SECTIONS: Final = {
     "Configuration": {
         "check": ("check", "Validate the configuration file."),
         "apply": ("revisions", "Apply the configuration in FILE to all peers."),
-        "service": ("revisions_service", "Add or show one service."),
+        "service": ("revisions_service", "Add, change, pause or remove one service."),
         "config": ("revisions", "Show the configuration and its history, or roll it back."),
         "probe": ("probe", "Probe URL once and show the result."),
         "route": ("route", "Test the routing of alerts."),

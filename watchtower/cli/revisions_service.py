@@ -27,7 +27,7 @@ from watchtower.config.document import as_content, parse
 from watchtower.core.formatting import duration
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import ServiceKeys
-from watchtower.core.revisions.service_keys import DOCUMENTS
+from watchtower.core.revisions.service_keys import DOCUMENTS, SWITCHES
 from watchtower.core.values import read_name
 from watchtower.revisions.service_edits import as_yaml
 
@@ -93,7 +93,7 @@ _change_options = combine(
 
 @click.group(cls=Group)
 def service() -> None:
-    """Add or show one service.
+    """Add, change, pause or remove one service.
 
     Each change is a revision on all peers, and needs an admin token. Repeating a command changes nothing.
     """
@@ -122,6 +122,55 @@ def add(
         raise click.UsageError("give the URL to probe after the name; --url is the address of a peer")
     keys = _nested([*_given(target, needs, alert, interval, pairs)])
     _change("PUT", keys, is_new=not replace, **options)
+
+
+@service.command
+@_name_argument
+@_key_options
+@click.option("--unset", multiple=True, metavar="KEY", help="Remove a key. Can be repeated.")
+@_change_options
+def change(
+    *,
+    target: str | None,
+    needs: Sequence[str],
+    alert: Sequence[str],
+    interval: str | None,
+    pairs: Sequence[str],
+    unset: Sequence[str],
+    **options: Any,
+) -> None:
+    """Change the given keys of a service, and keep the others.
+
+    TARGET is a new URL to probe. A list, such as that of --needs, is replaced as a whole.
+    """
+    keys = _nested([*_given(target, needs, alert, interval, pairs), *((key, None) for key in unset)])
+    if not keys:
+        raise click.UsageError("say what to change: a URL after the name, or an option such as --set")
+    _change("PATCH", keys, **options)
+
+
+@service.command
+@_name_argument
+@_change_options
+def pause(**options: Any) -> None:
+    """Stop probing a service, but keep it in the configuration."""
+    _change("PATCH", SWITCHES["pause"], **options)
+
+
+@service.command
+@_name_argument
+@_change_options
+def resume(**options: Any) -> None:
+    """Probe a paused service again."""
+    _change("PATCH", SWITCHES["resume"], **options)
+
+
+@service.command
+@_name_argument
+@_change_options
+def remove(**options: Any) -> None:
+    """Remove a service, unless others need it."""
+    _change("DELETE", None, **options)
 
 
 @service.command
@@ -170,7 +219,7 @@ def _nested(given: Sequence[tuple[str, Any]]) -> ServiceKeys:
         if not _KEY.fullmatch(key):
             raise click.UsageError("write a key like timeout or labels.team")
         if value == "":  # an unset shell variable must not remove a key
-            raise click.UsageError(f"{key} is empty")
+            raise click.UsageError(f"{key} is empty; to remove a key, use `service change --unset`")
         *outer, last = key.split(".")
         section: Any = keys
         for name in outer:
@@ -211,6 +260,8 @@ def _change(
         lines = ["Dry run: the change is valid, and was not applied."]
     else:
         lines = [f"Nothing to change: {name} {'already has these settings' if keys else 'does not exist'}."]
+    if keys and "enabled" not in keys and doc["service"] and doc["service"]["keys"].get("enabled") == "false":
+        lines.append(f"{name} stays paused until `watchtower service resume {name}`.")
     for line in lines:
         click.echo(safe_line(line), err=as_json)
 
@@ -252,5 +303,5 @@ def _passing_code(error: NoAnswerError) -> str:
         return code
     # The text of the error is cut too short for the reasons of several peers.
     reason = str(error.doc.get("detail", error) if error.status == 409 else error)
-    hint = ". Add --replace" * (code == "exists")
+    hint = ". Use `watchtower service change`, or add --replace" * (code == "exists")
     return fail(safe_line(f"not applied: {reason}{hint}"))

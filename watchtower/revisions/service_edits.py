@@ -193,9 +193,11 @@ def _mapping_edits(text: str, node: _Node, wanted: dict[str, Any], changed: list
     pairs = list(zip(node.children[::2], node.children[1::2], strict=True))
     for key, value in pairs:
         new = wanted.get(key.content)
+        # A block without entries is null, which only for `services` means the same as `{}`.
+        is_mapping = isinstance(new, dict) and bool(new or key.content == "services")
         if new is None:
             yield _removal(text, key, value, is_flow=node.is_flow)
-        elif isinstance(new, dict) and isinstance(value.content, dict) and value.children:
+        elif is_mapping and isinstance(value.content, dict) and value.children:
             yield from _mapping_edits(text, value, new, changed) if new != value.content else ()
         elif new != value.content:
             yield from _replacement(text, key, value, new, is_flow=node.is_flow)
@@ -227,7 +229,7 @@ def _replacement(text: str, key: _Node, value: _Node, new: Any, *, is_flow: bool
     gaps += (header[1] for header in headers if header)
     indent, above = _indent(text, key), _line_start(text, key)
     yield above, above, "".join(f"{indent}{one}\n" for gap in gaps for one in _COMMENT.findall(gap))
-    if isinstance(new, dict) and not value.content and not is_flow:
+    if new and isinstance(new, dict) and not value.content and not is_flow:
         below = _next_line(text, value.end)
         yield key.end, value.end, ":"
         yield below, below, as_yaml(new, indent + "  ")

@@ -99,3 +99,11 @@ def test_a_secret_is_not_written_out_at_a_public_key() -> None:
         unmask(with_service(text, "a", None), text)
     text = text.replace("title: *k", "headers: {X: *k}")
     assert "{X: hunter2}" in unmask(with_service(text, "a", None), text)
+
+
+def test_the_etag_follows_the_keys_of_the_service_alone() -> None:
+    text = "services:\n  a: {url: 'redis://h', password: one}\n"
+    same = "services:\n  b: u\n  a:\n    password: 'one'  # why\n    url: redis://h\n"
+    assert _entry(text).etag == _entry(same).etag
+    assert _entry(text).etag != _entry(text.replace("one", "two")).etag
+    assert _entry(text).etag != _entry(text, "of another cluster").etag

@@ -19,7 +19,7 @@ def _routes() -> list[Route]:
 
 def test_every_path_is_documented_and_every_documented_path_exists() -> None:
     documented = set(
-        re.findall(r"^\| (GET|POST|PUT|PATCH|PATCH|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE)
+        re.findall(r"^\| (GET|POST|PUT|PATCH|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE)
     )
     served = {(route.method, route.path.replace(NAME, "{name}")) for route in _routes()}
     assert documented == served

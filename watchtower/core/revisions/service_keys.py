@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from watchtower.core.formatting import joined, listed
 from watchtower.core.revisions.editing import ServiceKeys
@@ -17,6 +17,21 @@ _NAMED_MAX: Final = 8
 def replacing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
     """The edit that leaves only `keys`. A pause stays, or the next run of a pipeline would end it."""
     return _differing(written, {key: "" for key in written if key != "enabled"} | keys)
+
+
+def merging(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
+    """The edit that sets `keys` and leaves the others, also within mappings, as in RFC 7396."""
+    return _differing(written, {key: _merged(written.get(key), one) for key, one in keys.items()})
+
+
+def _merged(old: Any, new: Any) -> Any:
+    """A mapping that becomes empty is removed like an empty value."""
+    if not isinstance(new, dict):
+        return new
+    if not isinstance(old, dict):  # removing a key within a text or a list changes nothing
+        return _merged({}, new) or ("" if old is None else old)
+    entries = old | {key: _merged(old.get(key), one) for key, one in new.items()}
+    return {key: one for key, one in entries.items() if one != "" or key not in new} or ""
 
 
 def _differing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:

@@ -24,7 +24,7 @@ from watchtower.core.revisions.editing import (
     ServiceEntry,
     ServiceKeys,
 )
-from watchtower.core.revisions.service_keys import replacing, still_needed
+from watchtower.core.revisions.service_keys import merging, replacing, still_needed
 from watchtower.core.rules.access import Knowledge
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
@@ -121,6 +121,25 @@ class ServiceConfigApi(Resource):
         body = await _body(request)
         return await self._change(request, body, lambda old: replacing(old.keys if old else {}, body.keys))
 
+    @route(
+        "PATCH",
+        SERVICE,
+        Scope.ADMIN,
+        ServiceOutcome,
+        body=ServiceBody,
+        errors=_ERRORS,
+        bytes_max=SERVICE_BYTES_MAX,
+    )
+    async def patch_entry(self, request: web.Request) -> web.Response:
+        """Set some keys of a service. Null removes a key, and `enabled: false` pauses. Takes `If-Match`."""
+        body = await _body(request)
+        return await self._change(request, body, lambda old: merging(_existing(request, old).keys, body.keys))
+
+    @route("DELETE", SERVICE, Scope.ADMIN, ServiceOutcome, body=RemovalBody, errors=_ERRORS)
+    async def delete_entry(self, request: web.Request) -> web.Response:
+        """Remove a service, if it exists. Takes `If-Match`."""
+        return await self._change(request, await json_body(request, RemovalBody), lambda _: None)
+
     async def _change(self, request: web.Request, body: RemovalBody, edit: _Edit) -> web.Response:
         _name(request)
         await self._require_writable()
@@ -168,11 +187,9 @@ class ServiceConfigApi(Resource):
                 break
             await asyncio.sleep(_POLL_S)  # noqa: TID251 - a snapshot has no event
         self._access.admit(request, Scope.ADMIN)  # a revision may have revoked the token meanwhile
-        state = snap.state
-        if not in_force(state.revisions) and state.config.hash not in (
-            "",
-            snap.settings.reported_hash(state.gate),
-        ):
+        # A new cluster compares the hash of the whole file for its first moments.
+        state, own = snap.state, ("", snap.settings.config_hash, snap.settings.file_hash)
+        if not in_force(state.revisions) and state.config.hash not in own:
             detail = "the local file of this peer is not the one in force: send it to another peer"
             raise HttpError(503, "file differs", detail)
         return base_of(state.revisions)
@@ -273,11 +290,10 @@ def _existing(request: web.Request, entry: ServiceEntry | None) -> ServiceEntry:
 
 def _check_conditions(request: web.Request, entry: ServiceEntry | None) -> None:
     def matches(header: str) -> bool:
-        # A proxy that compresses makes a tag weak, and a shell drops its quotes.
+        # A proxy that compresses turns "tag" into W/"tag" or "tag-gzip", and a shell drops the quotes.
         sent = ",".join(request.headers.getall(header, ())).split(",")
-        return entry is not None and any(
-            one.strip().removeprefix("W/").strip('"') in ("*", entry.etag) for one in sent
-        )
+        tags = (one.strip().removeprefix("W/").strip('"').partition("-")[0] for one in sent)
+        return entry is not None and any(tag in ("*", entry.etag) for tag in tags)
 
     if "If-Match" in request.headers and not matches("If-Match"):
         what = "has changed since you read it: read it again" if entry else "does not exist"
