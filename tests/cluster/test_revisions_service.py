@@ -161,6 +161,19 @@ def test_what_is_refused_changes_nothing(peers: Cluster) -> None:
     assert latest(peers) == before
 
 
+def test_apply_marks_what_the_file_has_missed(peers: Cluster) -> None:
+    file, text = peers.folder / "mine.yaml", peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"]
+    file.write_text(text.replace("services:\n", "services:\n  mine: {heartbeat: 1d}\n"))
+    typed(peers, "apply mine.yaml --yes --no-overwrite --author jane")
+    number = call(peers, "PUT", "theirs", {"heartbeat": "1d"}, at="b")[1]["revision"]["number"]
+    file.write_text(text)
+    plan = "- services.mine     {heartbeat: 1d}\n- services.theirs   {heartbeat: 1d}\n"
+    plan += f"  ! undoes revision {number} by ops\n"
+    assert plan in typed(peers, "apply mine.yaml --yes --no-overwrite --author jane", code=1)
+    assert latest(peers) == number
+    assert f"{plan}in force" in typed(peers, "apply mine.yaml --yes --author jane")
+
+
 def test_twenty_commands_at_once_all_succeed(peers: Cluster) -> None:
     def add(number: int) -> str:
         return typed(peers, f"service add job-{number} --set heartbeat=1d", at="abc"[number % 3])

@@ -63,6 +63,9 @@ _change_options = combine(
 
 @click.command
 @click.argument("file", type=FILE)
+@click.option(
+    "--no-overwrite", is_flag=True, help="Refuse if this may undo a change that was made meanwhile."
+)
 @_change_options
 def apply(*, client: Client, file: Path, **options: Any) -> None:
     """Apply the configuration in FILE to all peers.
@@ -217,6 +220,7 @@ def _change(
     body: dict[str, Any],
     *,
     source: str = REVISION,
+    no_overwrite: bool = False,
     dry_run: bool,
     yes: bool,
     author: str,
@@ -226,8 +230,12 @@ def _change(
         peers.find_quorum()
     except NoAnswerError as error:
         fail(f"no peer accepts changes now: {error}")
+    body = body | {"author": author or user_name()}
     plan = peers.post(f"{CONFIG}/check", body, timeout_s=TIMEOUT_S)
     _print_plan(plan, source, err=as_json)
+    # A peer of an earlier release cannot tell.
+    if no_overwrite and plan.get("may_overwrite", bool(plan["changes"])) and not plan["refusal"]:
+        plan["refusal"] = "it may undo changes that were made meanwhile (--no-overwrite)"
     if plan["refusal"] or dry_run or not plan["is_needed"]:
         if as_json:
             print_json({"plan": plan, "revision": None})
@@ -237,9 +245,7 @@ def _change(
         return
     confirm("Apply?", safe_line(plan["summary"]), yes=yes)
     started = time.monotonic()
-    revision = await_outcome(
-        peers, _propose(peers, body | {"base": plan["base"], "author": author or user_name()})
-    )
+    revision = await_outcome(peers, _propose(peers, body | {"base": plan["base"]}))
     if as_json:
         print_json({"plan": plan, "revision": revision})
     _exit_if_refused(revision)
@@ -252,17 +258,20 @@ def _exit_if_refused(doc: dict[str, Any]) -> None:
         fail(safe_line(f"not applied: {doc['refusal']}"))
 
 
-def print_changes(lines: list[str], *, err: bool = False) -> None:
-    """Print the lines of a plan in two columns."""
+def print_changes(lines: list[str], marks: dict[str, str] | None = None, *, err: bool = False) -> None:
+    """Print the lines of a plan in two columns, each with the mark for its path below it."""
     changes = [_without_controls(line).partition("  ") for line in lines]
     width = max((len(entry) for entry, _, _ in changes), default=0)
     for entry, _, detail in changes:
         click.secho(f"{entry:{width}}   {detail}".rstrip(), fg=_COLORS.get(entry[:1]), err=err)
+        if marks and (mark := marks.get(entry[2:])):
+            click.secho(f"  ! {safe_line(mark)}", bold=True, err=err)
 
 
 def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
-    print_changes(plan["changes"], err=err)
-    # A peer of an earlier release sends none of these.
+    # A peer of an earlier release sends none of the fields that are read with `get`.
+    marks = {one["path"]: one["text"] for one in plan.get("overwrites", ())}
+    print_changes(plan["changes"], marks, err=err)
     lines = [*(line for one in plan.get("on_call", ()) for line in one["lines"]), *plan.get("rerouted", ())]
     if plan.get("notified"):
         lines.append(f"A notice goes to {', '.join(plan['notified'])}.")
@@ -270,6 +279,11 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
         click.echo(_without_controls("\n".join(("", *lines, ""))), err=err)
     for warning in plan["warnings"]:
         click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)
+    if marks:
+        hint = "To keep them, copy them from `watchtower config show`"
+        click.echo(
+            f"Warning: the lines marked with ! lose changes that were made meanwhile. {hint}", err=True
+        )
     if plan["error"]:
         click.echo(_without_controls(_with_file_name(plan["error"], source)), err=True)
 

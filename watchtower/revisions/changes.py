@@ -16,7 +16,7 @@ from watchtower.config.sources import LOCAL_KEYS, is_local
 from watchtower.core.formatting import clean, listed, redact
 from watchtower.core.keys import KeyPath
 
-_NAMED: Final = ("services", "notify", "components", "escalation", "rotations", "status_pages", "chaos")
+NAMED: Final = ("services", "notify", "components", "escalation", "rotations", "status_pages", "chaos")
 """Sections whose entries get a line each."""
 _DETAILS_MAX: Final = 6
 _VALUE_MAX: Final = 120
@@ -45,7 +45,7 @@ def changes(old: str, new: str, parse: Parse = parse, *, is_whole: bool = False)
     found: list[Change] = []
     for section in after | before:
         was, now = before.get(section) or {}, after.get(section) or {}
-        if section in _NAMED and isinstance(was, dict) and isinstance(now, dict):
+        if section in NAMED and isinstance(was, dict) and isinstance(now, dict):
             for name in now | was:
                 found += _of_entry((section, name), was.get(name), now.get(name), is_whole=is_whole)
             # The order of channels matters: the first is the default one.
@@ -73,26 +73,32 @@ def ignored(local: str, new: str) -> list[str]:
     return [
         path_text(key)
         for key in LOCAL_KEYS
-        if _at(given, key) not in (None, _at(own, key)) and not PLACEHOLDER.search(str(_at(given, key)))
+        if value_at(given, key) not in (None, value_at(own, key))
+        and not PLACEHOLDER.search(str(value_at(given, key)))
     ]
 
 
-def _at(content: Any, path: KeyPath) -> Any:
+def value_at(content: Any, path: KeyPath) -> Any:
+    """The value at `path` within mappings, or None."""
     for key in path:
         content = content.get(key) if isinstance(content, dict) else None
     return content
 
 
+def long_form(section: str | int, entry: Any) -> Any:
+    """An entry of `section` as a mapping, if it is written as a URL alone."""
+    return {"url": entry} if section in ("services", "notify") and isinstance(entry, str) else entry
+
+
 def _of_entry(path: KeyPath, was: Any, now: Any, *, is_whole: bool) -> Iterator[Change]:
-    if path[0] in ("services", "notify"):
-        was, now = ({"url": one} if isinstance(one, str) else one for one in (was, now))
+    was, now = long_form(path[0], was), long_form(path[0], now)
     if (was is None) == (now is None):
         yield from _changed(path, was, now, is_whole=is_whole)
         return
-    url = None if is_whole and len(was or now or ()) > 1 else _at(was or now, ("url",))
+    url = None if is_whole and len(was or now or ()) > 1 else value_at(was or now, ("url",))
     detail = _shown((*path, "url"), url) if url else _shown(path, now if was is None else was)
     detail = detail if is_whole else clean(detail, _VALUE_MAX)
-    if url and (mention := _at(now, ("mention",))):
+    if url and (mention := value_at(now, ("mention",))):
         detail += f", mention {_shown((*path, 'mention'), mention)}"
     yield Change("+" if was is None else "-", path_text(path), detail)
 
@@ -118,7 +124,7 @@ def _differences(path: KeyPath, was: Any, now: Any) -> Iterator[tuple[KeyPath, A
         return
     if isinstance(was or {}, dict) and isinstance(now or {}, dict) and (was or now):
         for key in (now or {}) | (was or {}):
-            yield from _differences((*path, key), _at(was, (key,)), _at(now, (key,)))
+            yield from _differences((*path, key), value_at(was, (key,)), value_at(now, (key,)))
     elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
         for index, pair in enumerate(zip(was, now, strict=True)):
             yield from _differences((*path, index), *pair)

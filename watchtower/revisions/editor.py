@@ -47,6 +47,7 @@ from watchtower.errors import ConfigError
 from watchtower.notify import cautions
 from watchtower.revisions.changes import Change, changes, ignored
 from watchtower.revisions.checks import DryRun, RevisionChecks
+from watchtower.revisions.overwrites import overwrites
 from watchtower.revisions.proposals import Proposer
 from watchtower.revisions.service_edits import dependents, service_entry, with_service
 from watchtower.revisions.service_forms import kind_forms
@@ -106,8 +107,8 @@ class ConfigEditor:
         found = await to_thread(changes, old, new, self._parse, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
-    async def plan(self, change: ChangeBody) -> Plan:
-        """Ask every peer whether it could run the change."""
+    async def plan(self, change: ChangeBody, file_by: str = "") -> Plan:
+        """Ask every peer whether it could run the change. `file_by` is the author of a whole file."""
         state, base = self._state(), self._base(change)
         if refusal := self._refusal(change):
             return Plan(base=base, refusal=refusal)
@@ -124,10 +125,17 @@ class ConfigEditor:
         )
         local_keys = await to_thread(ignored, await self._texts.text(None), given)
         changed = await to_thread(self._changes, old, new)
+        history = state.revisions if file_by and changed else ()
+        overwritten, unmarked = await overwrites(
+            history, file_by, old, new, read=self._texts.text, parse=self._parse
+        )
         plan = Plan(
             base=base,
             changes=tuple(one.text for one in changed),
+            overwrites=overwritten,
+            may_overwrite=bool(overwritten or unmarked),
             warnings=(
+                *unmarked,
                 *_effects(answers, is_return=change.text is None),
                 *(f"{key} is not applied: each peer takes it from its local file" for key in local_keys),
                 *await to_thread(_unchecked_statuses, settings, changed),
@@ -139,7 +147,7 @@ class ConfigEditor:
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
-    async def propose(self, change: ChangeBody, by: str) -> Revision:
+    async def propose(self, change: ChangeBody, by: str, *, is_from_file: bool = False) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
         # Check before any await: the caller was authorized under the current revision, not a later one.
         if refusal := self._refusal(change):
@@ -156,6 +164,7 @@ class ConfigEditor:
             by=by,
             summary=_summary(change, await to_thread(self._changes, old, new)),
             local=local,
+            is_from_file=is_from_file,
             handovers=await to_thread(_handovers, snap, settings),
         )
 

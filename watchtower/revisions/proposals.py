@@ -14,6 +14,7 @@ from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.records.revisions import (
+    FILE_ID_PREFIX,
     SUMMARY_MAX,
     Handovers,
     Revision,
@@ -40,14 +41,22 @@ class Proposer:
         self._withdrawn: deque[str] = deque(maxlen=_WITHDRAWN_KEPT)
 
     async def propose(
-        self, text: str | None, *, base: int, by: str, summary: str, local: str | None, handovers: Handovers
+        self,
+        text: str | None,
+        *,
+        base: int,
+        by: str,
+        summary: str,
+        local: str | None,
+        handovers: Handovers,
+        is_from_file: bool,
     ) -> Revision:
         """Propose a revision, and return as soon as the ledger has it. See Revision for the arguments."""
         text = text and normalized(text)  # as masking does, so that a restored text has the same hash
         with self._texts.offering(text) as text_hash, self._texts.offering(local) as local_hash:
             now = self._clock.now()
             command = ProposeRevision(
-                id=self._new_id(),
+                id=FILE_ID_PREFIX * is_from_file + self._new_id(),
                 base=base,
                 text_hash=text_hash,
                 by=by,

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 SUMMARY_MAX: Final = 500
 LACKS_MAX: Final = 500
 NOTIFIED_MAX: Final = 100
+FILE_ID_PREFIX: Final = "file-"
+"""Marks a revision that was sent as a whole file. Unlike a new field, an id passes through every release."""
 
 
 class RevisionStage(StrEnum):
@@ -76,6 +78,11 @@ class Revision(Struct, frozen=True, kw_only=True):
     def is_release(self) -> bool:
         """True if it has no text: every peer goes back to its local file."""
         return not self.text_hash
+
+    @property
+    def is_from_file(self) -> bool:
+        """True if its author has the text in a file, unlike after an edit on the peers or a rollback."""
+        return self.id.startswith(FILE_ID_PREFIX)
 
     @property
     def subject(self) -> str:

@@ -53,14 +53,25 @@ class Difference(Struct, frozen=True):
     warnings: tuple[str, ...]
 
 
+class Overwrite(Struct, frozen=True):
+    """The change of a plan at `path` loses what one of `revisions` did since the author's last file."""
+
+    path: str
+    revisions: tuple[int, ...]
+    text: str
+
+
 class Plan(Struct, frozen=True, kw_only=True):
     """What a change would do. It can be applied if `refusal` is empty; `error` reports an invalid text.
 
     `rerouted`: whose alerts go elsewhere. `notified`: the channels that get a notice.
+    `may_overwrite`: there are `overwrites`, or the history is too short to rule them out.
     """
 
     base: int
     changes: tuple[str, ...] = ()
+    overwrites: tuple[Overwrite, ...] = ()
+    may_overwrite: bool = False
     on_call: tuple[OnCallChange, ...] = ()
     rerouted: tuple[str, ...] = ()
     notified: tuple[str, ...] = ()
@@ -128,10 +139,10 @@ class Editor(Protocol):
     async def difference(self, revision: Revision, since: Revision | None) -> Difference:
         """What a revision changes against another; by default against what it replaced."""
 
-    async def plan(self, change: ChangeBody) -> Plan:
-        """Ask every peer whether it could run the change."""
+    async def plan(self, change: ChangeBody, file_by: str = "") -> Plan:
+        """Ask every peer whether it could run the change. `file_by` is the author of a whole file."""
 
-    async def propose(self, change: ChangeBody, by: str) -> Revision:
+    async def propose(self, change: ChangeBody, by: str, *, is_from_file: bool = False) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
 
     async def service(self, name: str) -> ServiceEntry | None:

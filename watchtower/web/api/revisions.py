@@ -92,7 +92,8 @@ class ConfigApi(Resource):
     )
     async def check_config(self, request: web.Request) -> Plan:
         """What a change would do, and whether every peer can run it. Changes nothing."""
-        return await self.plan(await json_body(request, ChangeBody))
+        change = await json_body(request, ChangeBody)
+        return await self.plan(change, "" if change.text is None else author(request, change.author))
 
     @route("GET", REVISIONS, Scope.READ)
     async def list_revisions(self, _request: web.Request) -> RevisionList:
@@ -113,7 +114,8 @@ class ConfigApi(Resource):
     )
     async def propose_revision(self, request: web.Request) -> RevisionDoc:
         """Begin a revision. Poll it until its `stage` is `applied` or `refused`."""
-        return await self.propose(request, await json_body(request, ChangeBody))
+        change = await json_body(request, ChangeBody)
+        return await self.propose(request, change, is_from_file=change.text is not None)
 
     @route("GET", REVISIONS + "/{number}", Scope.READ)
     async def get_revision(self, request: web.Request) -> RevisionDoc:
@@ -130,17 +132,19 @@ class ConfigApi(Resource):
         with self.editor() as editor:
             return await editor.difference(revision, earlier)
 
-    async def plan(self, change: ChangeBody) -> Plan:
+    async def plan(self, change: ChangeBody, file_by: str = "") -> Plan:
         """Check a change on every peer. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            return await editor.plan(change)
+            return await editor.plan(change, file_by)
 
-    async def propose(self, request: web.Request, change: ChangeBody) -> RevisionDoc:
+    async def propose(
+        self, request: web.Request, change: ChangeBody, *, is_from_file: bool = False
+    ) -> RevisionDoc:
         """Begin a revision in the name of the caller. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            revision = await editor.propose(change, author(request, change.author))
+            revision = await editor.propose(change, author(request, change.author), is_from_file=is_from_file)
         return revision_doc(self._snapshot(), revision)
 
     @contextmanager
