@@ -99,6 +99,7 @@ def _names(cluster: Cluster) -> dict[str, dict[str, object]]:
         "/chaos/builtin/": {"experiment": "kill-peer"},
         "/chaos/runs/": {"id": ended_run()},
         "/config/revisions/": {"number": revision()},
+        "/config/services/": {"name": "db"},  # shop needs it, so no request can remove it
         "/silences/": muted("silences"),
         "/silence/": muted("silences"),
         "/maintenance/": muted("maintenance"),

@@ -299,6 +299,7 @@ def paths() -> Iterator[str]:
         if route.method != "GET" or route.path.startswith("/ping/") or route.path.endswith("/events"):
             continue
         numbered = route.path.replace("{number}", "1").replace("{id}", "1").replace("{file}", "style.css")
+        numbered = numbered.replace("/config/services/{name}", f"/config/services/{NAME}")
         names = ("web", "shown", "oauth", "cache", "program", "line", "peer/b") if NAME in numbered else ("",)
         yield from (numbered.replace(NAME, name) for name in names)
     yield from ("/metrics?view=cluster", "/api/v1/notifications?limit=200", "/api/v1/incidents?limit=200")
