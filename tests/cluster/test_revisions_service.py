@@ -106,10 +106,10 @@ def test_a_service_is_added_once(peers: Cluster) -> None:
 def test_change_pause_resume_and_remove(peers: Cluster) -> None:
     typed(peers, f"service add cart {TARGET} --set labels.team=shop --set labels.v=1.10 --set title=a,b=c")
     before = latest(peers)
-    typed(peers, "service change cart --set confirm.peers=all --unset labels.team", at="b")
+    typed(peers, "service change cart --set confirm.peers=[a,b] --unset labels.team", at="b")
     assert "was not applied" in typed(peers, "service remove cart --dry-run")
     assert "enabled (unset) -> false" in typed(peers, "service pause cart", at="c")
-    keys = {"url": TARGET, "labels": {"v": "1.10"}, "title": "a,b=c", "confirm": {"peers": "all"}}
+    keys = {"url": TARGET, "labels": {"v": "1.10"}, "title": "a,b=c", "confirm": {"peers": ["a", "b"]}}
     assert call(peers, "GET", "cart")[1]["keys"] == keys | {"enabled": "false"}
     assert "cart stays paused" in typed(peers, f"service add cart {TARGET} --replace")
     typed(peers, "service resume cart")

@@ -273,7 +273,7 @@ def _send(
     deadline, failing_since, may_be_applied = time.monotonic() + wait_s, None, False
     reason = f"other changes were ahead of it for {duration(wait_s)}"
     while (left_s := deadline - time.monotonic()) > 0:
-        is_sent = False
+        is_sent, began = False, time.monotonic()
         try:
             peers.find_quorum()
             is_sent = True
@@ -283,6 +283,8 @@ def _send(
         except NoAnswerError as error:
             code = _passing_code(error)
             may_be_applied |= is_sent and code in ("", "not known")
+            if is_sent and time.monotonic() > began + FAILING_FOR_S:  # it was queued, until a proxy gave up
+                failing_since = None
             failing_since = None if code in _BUSY else failing_since or time.monotonic()
             if failing_since:
                 reason = str(error) if is_sent else f"no peer accepts changes now: {error}"

@@ -17,7 +17,7 @@ from watchtower.core.values import FLAG
 from watchtower.revisions.service_edits import masked_content
 
 _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
-"""Forms omit the keys that only the audit reads, that have their own button, or that offer no choice."""
+"""Forms omit the keys that only the audit reads, that have their own button, or that fit no field."""
 _CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)| \(\[how\]\([^)]*\)\)")
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
 _EMPHASIS: Final = re.compile(r"\*(\w+)\*")
