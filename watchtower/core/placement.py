@@ -38,6 +38,7 @@ def _to_replace(context: Context) -> tuple[str, ...]:
     most = len(state.members) - peers.majority(state)
     names = [name for name in context.settings.cluster.voter_names if name in state.members]
     absent = [name for name in names if _is_absent(context, name)]
+    absent.sort(key=lambda name: view.links.get(name, True))  # one with a link may join again at once
     unfit = [name for name in names if name not in absent and _is_unfit(context, name)]
     if len(absent) + len(unfit) > most:
         # What so many peers have in common may be overload, which more probes would make worse.

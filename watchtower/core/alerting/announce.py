@@ -342,7 +342,8 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     """True if too few peers have seen the recovery to end the incident, but none sees it fail.
 
     A peer that is drained or has a wrong clock keeps the incident open, so what it sees counts here too. A
-    peer that never saw the failure has seen no recovery: it may be on the other side of a broken link.
+    peer that never saw the failure has seen no recovery: it may be on the other side of a broken link. A
+    substitute counts if no voter has disputed the failure.
     """
     view = context.view
     held, service = view.held_verdicts.get(incident.service), context.settings.services.get(incident.service)
@@ -354,6 +355,10 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     opinions = {peer: placement.vote(context.state, peer, service).opinion for peer in reporting}
     failing = {Opinion.DOWN, Opinion.DEGRADED}
     now_seen = {opinions.get(vote.peer) for vote in incident.evidence if vote.opinion in failing}
+    if service.ranking and not any(
+        one.opinion is Opinion.UP and not one.suspect for one in incident.evidence
+    ):
+        now_seen.update(opinions.values())
     return Opinion.UP in now_seen and failing.isdisjoint(opinions.values())
 
 
