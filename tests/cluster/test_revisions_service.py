@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import signal
+import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -143,6 +144,17 @@ def test_if_match_is_about_this_service_and_its_secrets(peers: Cluster) -> None:
         assert sorted(racing) == [200, 412, 412]
 
 
+def test_the_form_keeps_what_only_the_api_can_set(peers: Cluster) -> None:
+    keys = {"url": TARGET, "confirm": {"peers": ["a", "b"]}}
+    call(peers, "PUT", "wiki", keys)
+    url = f"http://127.0.0.1:{peers.http['a']}/config/service?name=wiki"
+    for form in (None, b"act=try", b"act=pause&title=Wiki"):
+        request = urllib.request.Request(url, form, {"Authorization": f"Bearer {ADMIN_TOKEN}"})
+        urllib.request.urlopen(request, timeout=90).close()  # noqa: S310 - it begins with http
+    after = call(peers, "PATCH", "wiki", {})[1]  # waits for the revision of the form
+    assert after["service"]["keys"] == keys | {"title": "Wiki", "enabled": "false"}
+
+
 def test_what_is_refused_changes_nothing(peers: Cluster) -> None:
     call(peers, "PUT", "report", {"heartbeat": "1d", "needs": "database"})
     (peers.folder / "private").write_text("hunter2")
@@ -213,6 +225,7 @@ def test_the_command_outlives_the_peer_that_took_it(peers: Cluster) -> None:
     assert [one["stage"] for one in revisions if "survivor" in one["summary"]].count("applied") == 1
 
 
+@pytest.mark.full
 def test_a_differing_file_is_not_spread_and_a_minority_refuses(tmp_path: Path) -> None:
     made = Cluster(tmp_path, services="job: {heartbeat: 1d}", notify=f"hook: json://{refusing_address()}/")
     made.file("c").write_text(made.file("c").read_text().replace("job:", "outdated:"))
