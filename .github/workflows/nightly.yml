@@ -23,7 +23,7 @@ jobs:
           persist-credentials: false
       # One test builds the release from the last commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The newer database servers come from conda-forge.
+      # The newer database servers, Kubernetes and Helm come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

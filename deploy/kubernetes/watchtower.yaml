@@ -1,15 +1,22 @@
-# Three peers in three zones: docs/operations/kubernetes.md. Enter your image below, and create the Secret first:
-#   kubectl create namespace watchtower
-#   kubectl -n watchtower create secret generic watchtower \
-#     --from-literal=CLUSTER_SECRET="$(openssl rand -hex 32)" --from-literal=ADMIN_TOKEN="$(openssl rand -hex 32)"
+# Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
+# Generated from deploy/helm/watchtower by `python -m tests.manifest`.
+# Checksum: 7ca6ef7237dced7a
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: watchtower, namespace: "watchtower"}
+spec:
+  # Also with more peers, because a service may be probed by only three of them.
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: watchtower}
+---
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: watchtower, namespace: watchtower}
+metadata: {name: watchtower, namespace: "watchtower"}
 data:
   watchtower.yaml: |
     cluster:
-      name: kubernetes
-      secret: ${CLUSTER_SECRET}
       peers:
         watchtower-0:
           raft: watchtower-0.peers.watchtower.svc.cluster.local:7700
@@ -20,11 +27,14 @@ data:
         watchtower-2:
           raft: watchtower-2.peers.watchtower.svc.cluster.local:7700
           http: http://watchtower-2.peers.watchtower.svc.cluster.local:8080
+      name: kubernetes
+      secret: ${CLUSTER_SECRET}
     http:
-      # IPv6 and IPv4, whichever the pod has.
-      listen: "[::]:8080"
+      listen: '[::]:8080'
       tokens:
-        admin: {scope: admin, token: "${ADMIN_TOKEN}"}
+        admin:
+          scope: admin
+          token: ${ADMIN_TOKEN}
     storage:
       # A folder of the peer's own: the top of a volume belongs to root.
       path: /var/lib/watchtower/data
@@ -34,7 +44,10 @@ data:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: peers, namespace: watchtower}
+metadata:
+  name: peers
+  namespace: "watchtower"
+  labels: {app.kubernetes.io/name: watchtower, app.kubernetes.io/component: peers}
 spec:
   clusterIP: None
   # No peer is ready before it has found the others.
@@ -46,41 +59,37 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: watchtower, namespace: watchtower}
+metadata: {name: watchtower, namespace: "watchtower"}
 spec:
   selector: {app.kubernetes.io/name: watchtower}
   sessionAffinity: ClientIP
   ports:
     - {name: http, port: 8080}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: watchtower, namespace: watchtower}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: watchtower}
----
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: watchtower, namespace: watchtower}
+metadata:
+  name: watchtower
+  namespace: "watchtower"
+  annotations:
+    checksum/pod: "c3001b02843a0fd08d236c7a04cccf03f49d4a043f49134c1f2e3bb06c03f4a3"
 spec:
   serviceName: peers
   replicas: 3
   # Started one by one, the first peer would wait for the others for ever.
   podManagementPolicy: Parallel
-  # A restarted peer has no votes until it has probed. Use the interval of your slowest service.
-  minReadySeconds: 60
   selector:
     matchLabels: {app.kubernetes.io/name: watchtower}
   template:
     metadata:
       labels: {app.kubernetes.io/name: watchtower}
+      annotations:
+        checksum/config: e85ca919f4f91d2b217b8ed95639a84def36dbf8faab314973c2f9d17c59048d
     spec:
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            # With fewer than three zones, remove this term.
+            # With fewer zones than peers, remove this term.
             - topologyKey: topology.kubernetes.io/zone
               labelSelector:
                 matchLabels: {app.kubernetes.io/name: watchtower}
@@ -96,22 +105,28 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
         fsGroup: 10001
         # Otherwise each start would open the peer's files to the group.
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
         sysctls:
           # For icmp:// services.
           - {name: net.ipv4.ping_group_range, value: "10001 10001"}
       containers:
         - name: watchtower
-          image: registry.example.com/watchtower:VERSION
+          image: "registry.example.com/watchtower:VERSION"
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           env:
             - name: WATCHTOWER_PEER
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            # For the commands of `kubectl exec`.
+            - {name: WATCHTOWER_CONFIG, value: /etc/watchtower/watchtower.yaml}
           envFrom:
-            - secretRef: {name: watchtower}
+            - secretRef: {name: "watchtower"}
           ports:
             - {name: raft, containerPort: 7700}
             - {name: http, containerPort: 8080}
@@ -129,16 +144,18 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: http}
+            # A restarted peer has no votes until it has probed. Use the interval of your slowest service.
+            # Node drains ignore minReadySeconds, as do the rollouts of Parallel pods in older versions of Kubernetes.
+            initialDelaySeconds: 60
             periodSeconds: 5
             timeoutSeconds: 5
-          # No CPU limit: a throttled peer is unhealthy and loses its votes.
+          # With a CPU limit, a throttled peer is unhealthy and loses its votes.
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
-            limits: {memory: 1Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 250m
+              memory: 512Mi
           volumeMounts:
             - {name: config, mountPath: /etc/watchtower, readOnly: true}
             - {name: data, mountPath: /var/lib/watchtower}
@@ -153,4 +170,4 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 10Gi}
+          requests: {storage: "10Gi"}

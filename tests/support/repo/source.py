@@ -146,7 +146,7 @@ def calls_in_document(text: str) -> Iterator[list[str]]:
 def calls_in_script(text: str) -> Iterator[list[str]]:
     """Arguments of each `watchtower ...` call in lines of a shell script, up to the next command."""
     for line in text.replace("\\\n", " ").splitlines():
-        if not line.lstrip().startswith("scp ") and (found := CALL.search(line)):
+        if not line.lstrip().startswith(("scp ", "helm ")) and (found := CALL.search(line)):
             yield shlex.split(ENDS.sub("", re.split(r"\s(?:&&|\|\||[|;#>])", found["rest"])[0]))
 
 

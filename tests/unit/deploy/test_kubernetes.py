@@ -7,15 +7,15 @@ import sys
 from pathlib import Path
 
 import pytest
+from manifest import MANIFEST, stamped
 from ruamel.yaml import YAML
-from support.repo.source import ROOT
 
 from watchtower.config.loader import load
 from watchtower.core.rules.chaos_builtin import FREEZE_S
+from watchtower.core.settings import DEFAULT_INTERVAL_S
 
-MANIFEST = ROOT / "deploy" / "kubernetes" / "watchtower.yaml"
 TEXT = MANIFEST.read_text(encoding="utf-8")
-CONFIG_MAP, PEERS, PAGES, BUDGET, STATEFUL_SET = YAML(typ="safe", pure=True).load_all(TEXT)
+BUDGET, CONFIG_MAP, PEERS, PAGES, STATEFUL_SET = YAML(typ="safe", pure=True).load_all(TEXT)
 SPEC = STATEFUL_SET["spec"]
 (CONTAINER,) = SPEC["template"]["spec"]["containers"]
 
@@ -64,9 +64,30 @@ def test_a_majority_can_form_and_is_kept() -> None:
     assert PEERS["spec"]["publishNotReadyAddresses"]
     paths = [CONTAINER[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")]
     assert paths == ["/livez", "/livez", "/readyz"]
+    assert CONTAINER["readinessProbe"]["initialDelaySeconds"] >= DEFAULT_INTERVAL_S
 
 
 def test_a_frozen_peer_outlives_its_experiment() -> None:
     """The first probe may fail as the freeze begins; the last must come after its end."""
     probe = CONTAINER["livenessProbe"]
     assert (probe["failureThreshold"] - 1) * probe["periodSeconds"] > FREEZE_S
+
+
+def test_the_manifest_is_generated_from_this_chart() -> None:
+    """Neither has been edited since."""
+    assert stamped(TEXT[TEXT.index("---\n") :]) == TEXT, "run `python -m tests.manifest`"
+
+
+def test_the_manifest_can_replace_the_released_one() -> None:
+    """The names, the immutable fields and the configuration are the same."""
+
+    def lasting(text: str) -> dict[tuple[str, ...], object]:
+        yaml, found = YAML(typ="safe", pure=True), {}
+        for one in list(yaml.load_all(text)):
+            content = one.get("spec") or yaml.load(one["data"]["watchtower.yaml"])
+            for mutable in ("template", "minReadySeconds"):
+                content.pop(mutable, None)
+            found[one["kind"], one["metadata"]["namespace"], one["metadata"]["name"]] = content
+        return found
+
+    assert lasting(TEXT) == lasting(Path(__file__).with_name("released-manifest.yaml").read_text())

@@ -1,0 +1,18 @@
+{{- $name := include "watchtower.name" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+data:
+  watchtower.yaml: |
+    cluster:
+      peers:
+        {{- range until (int .Values.peers) }}
+        {{- $host := printf "%s-%d.%s" $name . (include "watchtower.peerDomain" $) }}
+        {{ $name }}-{{ . }}:
+          raft: {{ $host }}:7700
+          http: http://{{ $host }}:8080
+          {{- if $.Values.zones }}
+          zone: {{ include "watchtower.zone" (list $.Values.zones .) | quote }}
+          {{- end }}
+        {{- end }}
+    {{- include "watchtower.settings" . | nindent 4 }}

@@ -1,0 +1,29 @@
+{{- if .Values.serviceMonitor.enabled }}
+{{- $name := include "watchtower.name" . -}}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ toJson .Values.serviceMonitor.labels }}
+spec:
+  # Only one of the two Services, or every peer would be scraped twice.
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ $name }}, app.kubernetes.io/component: peers}
+  endpoints:
+    - port: http
+      path: {{ print (include "watchtower.basePath" .) "/metrics" | quote }}
+      interval: {{ .Values.serviceMonitor.interval }}
+      {{- if include "watchtower.http" . | fromYaml | dig "tokens" "service-monitor" "" }}
+      authorization:
+        credentials: {name: {{ quote .Values.existingSecret }}, key: METRICS_TOKEN}
+      {{- end }}
+      # The labels of deploy/prometheus/prometheus.yml, which the rules and the dashboard expect.
+      honorLabels: true
+      relabelings:
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: vantage}
+        - {action: replace, replacement: watchtower/{{ .Release.Namespace }}/{{ $name }}, targetLabel: job}
+        # In these metrics, `service` is a monitored service.
+        - {action: labeldrop, regex: service}
+{{- end }}

@@ -1,0 +1,74 @@
+# See docs/operations/kubernetes.md.
+
+image:
+  # Both are required. The tag may end in @sha256:DIGEST.
+  repository: ""
+  tag: ""
+imagePullSecrets: []
+
+# A Secret with CLUSTER_SECRET and ADMIN_TOKEN. Each of its keys is available as ${NAME}.
+existingSecret: watchtower
+
+# 3 to 9, each on its own node. An even number tolerates no more failures than one fewer.
+peers: 3
+# Whether a Job changes the members of the cluster when `peers` changes.
+resizeJob: true
+
+# Values of the node label topology.kubernetes.io/zone. The peers are assigned to them in turn.
+# If this is empty, the scheduler prefers different zones, and the peers have no `zone:`.
+zones: []
+# Whether a peer stays Pending rather than share a zone.
+onePeerPerZone: false
+
+# The configuration, except `cluster`, `http` and `storage`.
+# It is text because Helm sorts mappings, and the first channel is the default one.
+config: |
+  # Add your channels under `notify:`, and their tokens to the Secret.
+  services:
+    example: https://example.com
+# The keys of those three sections. The chart adds cluster.peers, http.listen and storage.path.
+cluster:
+  name: kubernetes
+  secret: ${CLUSTER_SECRET}
+http:
+  tokens:
+    admin: {scope: admin, token: "${ADMIN_TOKEN}"}
+storage: {}
+
+ingress:
+  # This also sets http.public_url and turns http.anonymous_read off, unless you set them.
+  enabled: false
+  host: ""
+  className: ""
+  tlsSecret: ""
+  annotations: {}
+
+serviceMonitor:
+  # If http.anonymous_read is off, the Secret needs METRICS_TOKEN.
+  enabled: false
+  interval: 15s
+  labels: {}
+
+# A restarted peer has no votes until it has probed. Use the interval of your slowest service.
+readyAfterSeconds: 60
+# No CPU limit: a throttled peer is unhealthy and loses its votes.
+resources:
+  requests: {cpu: 250m, memory: 512Mi}
+  limits: {memory: 1Gi}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+# An existing account, such as one with a role in AWS.
+serviceAccountName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# These cannot be changed after the installation.
+persistence:
+  size: 10Gi
+  storageClass: ""
+fullnameOverride: ""
+peerServiceName: ""
+clusterDomain: cluster.local
