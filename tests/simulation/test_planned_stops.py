@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 from simulation import plans
 from simulation.ideal import IdealWorld, paced
+from simulation.world import World
+
+from watchtower.core.commands import Join
 
 
 @pytest.mark.slow
@@ -16,3 +19,11 @@ def test_a_drained_peer_comes_back_from_a_long_absence_unnoticed(how: str) -> No
         history = IdealWorld(plan, keeps_trace=False).run()
     assert [one.peer for one in history.processes.values() if one.born > 100] == ["b"]
     assert [one.subject for one in history.deliveries if one.at < plan.lasts] == []
+
+
+@pytest.mark.slow
+def test_a_drain_ends_when_its_peer_is_removed_and_added_again() -> None:
+    """`cluster resize` drains a peer for an hour before it removes it."""
+    history = World(plans.parse("seed 1\npeers 3\n10 drain c for 3600\n15 resize c for 10\n")).run()
+    joins = [one for one in history.log.values() if one.ok and isinstance(one.entry.command, Join)]
+    assert [one.entry.by for one in joins if 25 < one.at < 40] == ["c"]

@@ -88,7 +88,10 @@ class Reloader:
         """Start or stop probing the services of other peers."""
         substitutions = self._substitutions(state)
         if substitutions != self._placed.substitutions:
-            log.info("probing %s in place of other peers", plural(len(substitutions), "service"))
+            what = (
+                f"probing {plural(len(substitutions), 'service')}" if substitutions else "no longer probing"
+            )
+            log.info("%s in place of other peers", what)
             self._place(substitutions, state)
 
     def cover(self, covers_all: bool) -> None:  # noqa: FBT001 - a value, not a mode

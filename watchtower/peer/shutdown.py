@@ -75,6 +75,9 @@ class Shutdown:
 
     def on_applied(self) -> None:
         """Call for every newly applied state."""
+        state = self._cluster.state
+        if self._me in state.members and not state.row(self._me).session:
+            self._until_boot = 0.0  # it was drained for its removal, and has been added again
         self._applied.set()
 
     async def drain(self, for_s: float) -> str:
