@@ -9,12 +9,12 @@ from __future__ import annotations
 import logging
 import random
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, Final
 
 import pysyncobj.syncobj as syncobj_module
-from msgspec import Struct
+from isal import isal_zlib
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf
 from pysyncobj.config import SERIALIZER_STATE
 from pysyncobj.monotonic import monotonic
@@ -26,7 +26,15 @@ from watchtower.cluster.raft.internals import Internals, check_version, now_s
 from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage.disk import reason
 from watchtower.cluster.storage.journal import DamageError, Journal, LogEntry
-from watchtower.cluster.storage.snapshot import SNAPSHOT_BYTES_MAX, Content, SnapshotStore, decode, encode
+from watchtower.cluster.storage.pieces import PIECE_BYTES
+from watchtower.cluster.storage.snapshot import (
+    SNAPSHOT_BYTES_MAX,
+    UNPACKED_BYTES_MAX,
+    Content,
+    SnapshotStore,
+    decode,
+    encode,
+)
 from watchtower.core.commands import Answer
 from watchtower.core.settings import Timing
 from watchtower.errors import ClusterError
@@ -217,18 +225,14 @@ def use(*, now_s: Callable[[], float] = monotonic, dice: Any = random) -> None:
     syncobj_module.random = dice
 
 
-class _Sending(Struct):
-    raw: bytes
-    sent: int = 0
-
-
 class SnapshotExchange:
     """pysyncobj's Serializer: writes snapshots, sends them to lagging peers and receives them from leaders.
 
     A received snapshot that is invalid or cannot be written is refused, and the leader resends it. So is one
     whose last entry is already in the log: installing it would drop later entries that were acknowledged.
 
-    `state_bytes` and `stall_s` are size and duration of the last snapshot; `trouble` is "" or why it failed.
+    A large snapshot is written in steps, one in each tick. `state_bytes` is the size of the last snapshot,
+    `stall_s` its longest step, and `trouble` "" or why it failed.
     """
 
     def __init__(self, snapshots: SnapshotStore, replica: Replica, cluster: str) -> None:
@@ -236,7 +240,10 @@ class SnapshotExchange:
         self._replica = replica
         self._cluster = cluster
         self._outcome: tuple[int, int | None] = _NONE_RUNNING
-        self._sending: dict[Any, _Sending] = {}
+        self._writing: tuple[int, Generator[None, None, int]] | None = None
+        self._packed = b""
+        """The newest snapshot, compressed, once a peer has needed it."""
+        self._sent_bytes: dict[Any, int] = {}
         self._incoming: list[bytes] | None = None
         self._incoming_bytes = 0
         self._taken: Content | None = None
@@ -245,44 +252,66 @@ class SnapshotExchange:
         self.stall_s = 0.0
         self.trouble = ""
 
+    @property
+    def is_writing(self) -> bool:
+        """True while a snapshot needs further ticks."""
+        return self._writing is not None
+
     def checkSerializing(self) -> tuple[int, int | None]:  # noqa: N802 - pysyncobj's name
         """Return the outcome of the last `serialize`, once. After a failure, delay the next one."""
+        if self._writing is not None:
+            self._continue(*self._writing)
         outcome, self._outcome = self._outcome, _NONE_RUNNING
-        if outcome is _NONE_RUNNING and now_s() < self._not_before_s:
+        if outcome is _NONE_RUNNING and (self.is_writing or now_s() < self._not_before_s):
             return SERIALIZER_STATE.SERIALIZING, None
         return outcome
 
     def serialize(self, data: tuple[Any, LogEntry, LogEntry, Any], id: int) -> None:  # noqa: A002 - pysyncobj's name
         """Write the replica's state as the newest snapshot; `checkSerializing` returns the outcome."""
-        begun_s = now_s()
         _, last, before, _ = data
-        raw = self._encoded(last, before)
-        is_written = self._write(raw)
-        self._not_before_s = 0.0 if is_written else now_s() + _AGAIN_S
-        if is_written:
-            self.state_bytes = len(raw)
-            # Restart transfers of the older snapshot: the log no longer continues from it.
-            self._sending.clear()
-        self._outcome = (SERIALIZER_STATE.SUCCESS if is_written else SERIALIZER_STATE.FAILED, id)
-        self.stall_s = now_s() - begun_s
+        self._writing, self.stall_s = (id, self._snapshots.write_in_steps(self._content(last, before))), 0.0
+        self._continue(*self._writing)
+
+    def _continue(self, index: int, steps: Generator[None, None, int]) -> None:
+        # Whatever a step raises ends the snapshot: exhausted steps would later look like a success.
+        begun_s, self._writing = now_s(), None
+        try:
+            next(steps)
+            self._writing = index, steps
+        except StopIteration as end:
+            self._note_written(end.value)
+            self._outcome, self._not_before_s = (SERIALIZER_STATE.SUCCESS, index), 0.0
+        except OSError as error:
+            self._note_failure(error)
+            self._outcome, self._not_before_s = (SERIALIZER_STATE.FAILED, index), now_s() + _AGAIN_S
+        self.stall_s = max(self.stall_s, now_s() - begun_s)
 
     def rewrite(self, last: LogEntry, before: LogEntry) -> None:
         """The file is gone: write the replica's state, which ends with these entries."""
-        self._write(self._encoded(last, before))
+        self._write(encode(self._content(last, before)))
 
-    def _encoded(self, last: LogEntry, before: LogEntry) -> bytes:
-        return encode(Content(cluster=self._cluster, last=last, before=before, state=self._replica.state))
+    def _content(self, last: LogEntry, before: LogEntry) -> Content:
+        return Content(cluster=self._cluster, last=last, before=before, state=self._replica.state)
 
     def _write(self, raw: bytes) -> bool:
+        self._writing = None  # it is older, and uses the same file
         try:
             self._snapshots.write(raw)
         except OSError as error:
-            if self.trouble != reason(error):
-                _log.error("A snapshot cannot be written: %s.", reason(error))
-            self.trouble = reason(error)
+            self._note_failure(error)
             return False
-        self.trouble = ""
+        self._note_written(len(raw))
         return True
+
+    def _note_written(self, size_bytes: int) -> None:
+        self.state_bytes, self.trouble = size_bytes, ""
+        # Restart transfers of the older snapshot: the log no longer continues from it.
+        self._packed, self._sent_bytes = b"", {}
+
+    def _note_failure(self, error: OSError) -> None:
+        if self.trouble != reason(error):
+            _log.error("A snapshot cannot be written: %s.", reason(error))
+        self.trouble = reason(error)
 
     def deserialize(self) -> tuple[None, LogEntry, LogEntry, list[Any]]:
         """Load the newest snapshot into the replica.
@@ -304,32 +333,30 @@ class SnapshotExchange:
 
     def getTransmissionData(self, transmissionID: Any) -> Chunk | None:  # noqa: N802, N803 - pysyncobj's names
         """The next part of the newest snapshot for one peer; None when there is none to send."""
-        sending = self._sending.get(transmissionID) or self._begin_sending()
-        if sending is None:
+        self._packed = self._packed or self._pack()
+        if not self._packed:
             return None
-        begin = sending.sent
-        chunk = sending.raw[begin : begin + CHUNK_BYTES_MAX]
-        sending.sent += len(chunk)
-        is_last = sending.sent >= len(sending.raw)
-        if is_last:
-            self._sending.pop(transmissionID, None)
-        else:
-            self._sending[transmissionID] = sending
-        return chunk, begin == 0, is_last
+        begin = self._sent_bytes.pop(transmissionID, 0)
+        end = begin + CHUNK_BYTES_MAX
+        if end < len(self._packed):
+            self._sent_bytes[transmissionID] = end
+        return self._packed[begin:end], begin == 0, end >= len(self._packed)
 
-    def _begin_sending(self) -> _Sending | None:
-        for other in self._sending.values():
-            return _Sending(other.raw)
+    def _pack(self) -> bytes:
         try:
             raw = self._snapshots.raw()
         except OSError as error:
             _log.error("The snapshot cannot be read: %s.", reason(error))
-            return None
-        return _Sending(zlib.compress(raw, _FAST)) if raw else None
+            return b""
+        if not raw:
+            return b""
+        # zlib would hold up the leader for a second. ISA-L writes the same format several times as fast, but
+        # its bytes can differ between processors, and the simulation must repeat anywhere.
+        return isal_zlib.compress(raw, _FAST) if len(raw) > PIECE_BYTES else zlib.compress(raw, _FAST)
 
     def cancelTransmisstion(self, id: Any) -> None:  # noqa: N802, A002 - pysyncobj's names
         """Cancel the transfer to a disconnected peer."""
-        self._sending.pop(id, None)
+        self._sent_bytes.pop(id, None)
 
     def setTransmissionData(self, data: Chunk | None) -> bool:  # noqa: N802 - pysyncobj's name
         """Receive one chunk of a leader's snapshot. True once it is complete, valid and durable."""
@@ -345,7 +372,6 @@ class SnapshotExchange:
         if self._snapshots.is_in_log(content.last) or not self._write(raw):
             return False
         self._taken = content
-        self.state_bytes = len(raw)
         return True
 
     def _gather(self, data: Chunk | None) -> bytes | None:
@@ -374,9 +400,9 @@ def _unpacked(packed: bytes) -> bytes:
     """Decompress a received snapshot. Raises DamageError if it is incomplete or too large."""
     unpacking = zlib.decompressobj()
     try:
-        raw = unpacking.decompress(packed, SNAPSHOT_BYTES_MAX + 1)
+        raw = unpacking.decompress(packed, UNPACKED_BYTES_MAX + 1)
     except zlib.error as error:
         raise DamageError("was damaged in transit") from error
-    if len(raw) > SNAPSHOT_BYTES_MAX or not unpacking.eof:
+    if len(raw) > UNPACKED_BYTES_MAX or not unpacking.eof:
         raise DamageError("is too large or incomplete")
     return raw

@@ -128,7 +128,10 @@ class Engine:
             self._consensus.tick(self._gather_s())
             self._note_commit()
             self._follow_members()
-            if self._storage.journal.size_bytes > LOG_BYTES_MAX and now_s() >= self._compact_at_s:
+            self.replica.continue_hash()
+            if self._exchange.is_writing:
+                self._compact_at_s = now_s() + _COMPACT_AGAIN_S
+            elif self._storage.journal.size_bytes > LOG_BYTES_MAX and now_s() >= self._compact_at_s:
                 self._compact_at_s = now_s() + _COMPACT_AGAIN_S
                 self._consensus.compact()
         except OSError as error:
@@ -160,6 +163,8 @@ class Engine:
     def _next_deadline_s(self, began_s: float) -> float:
         """The earliest deadline that the tick which began at `began_s` may not have seen."""
         inside, status = self._consensus.inside, self.status
+        if self.replica.is_hashing or self._exchange.is_writing:
+            return began_s
         # A sole member gets no acknowledgement that would make it commit.
         is_sole = status.role == "leader" and not status.links
         if status.applied_index < (inside.tail.index if is_sole else status.commit_index):
@@ -186,8 +191,8 @@ class Engine:
     def note_pause(self, pause_s: float) -> None:
         """This peer has not listened for `pause_s`, so that time does not count as silence of the others.
 
-        For example, all peers pause at the same entry to hash the state. A pause beyond an election timeout
-        is not excused.
+        For example, all peers pause at an entry that is slow to apply. A pause beyond an election timeout is
+        not excused.
         """
         timing = self._timing
         if not timing.heartbeat_s < pause_s < timing.raft_max_s:

@@ -192,7 +192,7 @@ class Cluster:
 
     async def backup(self, revision_text: str = "") -> bytes:
         """The applied state, as `watchtower cluster restore` reads it."""
-        return snapshot.encode_backup(self.state, revision_text)
+        return await asyncio.to_thread(snapshot.encode_backup, self.state, revision_text)
 
     def reload(self, settings: Settings) -> None:
         """Take new addresses of the peers; a member that the file no longer names keeps its old one."""

@@ -8,20 +8,19 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import msgspec
 from pysyncobj import SyncObjConsumer, replicated
 
+from watchtower.cluster.storage.pieces import json_pieces
 from watchtower.core import commands
 from watchtower.core.commands import Answer, Entry, ForArchive, NewerVersion
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import Checkpoint, State
 
 _log = logging.getLogger("watchtower.cluster.replica")
-
-_ordered: Final = msgspec.json.Encoder(order="deterministic")
 
 _REGULAR: Final = b"\0"
 """pysyncobj's first byte of a command that is applied; a no-op has another."""
@@ -48,6 +47,7 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
         self.halted = ""
         self.failures = 0
         self.checkpoint: Checkpoint | None = None
+        self._hashing: tuple[int, Iterator[str]] | None = None
         self.on_archive: Callable[[ForArchive], None] = lambda _items: None
         super().__init__()
         self.state = State()
@@ -86,17 +86,27 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
             return Answer(ok=False, reason="applying it failed")
         if answer.for_archive:
             self.on_archive(answer.for_archive)
-        self._check()
+        if self.state.entries % CHECK_EVERY == 0:
+            self._hashing = self.state.entries, _hash_steps(self.state)
+            self.continue_hash()
         return answer
 
-    def _check(self) -> None:
-        if self.state.entries % CHECK_EVERY:
+    @property
+    def is_hashing(self) -> bool:
+        """True while the next checkpoint needs further calls of `continue_hash`."""
+        return self._hashing is not None
+
+    def continue_hash(self) -> None:
+        """Hash one more piece of the state of the next checkpoint."""
+        if self._hashing is None:
             return
+        entries, steps = self._hashing
         try:
-            self.checkpoint = Checkpoint(entries=self.state.entries, hash=hash_of(self.state))
+            if found := next(steps):
+                self.checkpoint, self._hashing = Checkpoint(entries=entries, hash=found), None
         except Exception:  # noqa: BLE001 - as above; peers then have no hash to compare
-            self.failures += 1
-            _log.exception("The state at entry %d could not be hashed.", self.state.entries)
+            self.failures, self._hashing = self.failures + 1, None
+            _log.exception("The state at entry %d could not be hashed.", entries)
 
 
 def state_after(
@@ -124,7 +134,14 @@ def state_after(
 
 def hash_of(state: State) -> str:
     """A hash of the state that does not depend on insertion order."""
+    return "".join(_hash_steps(state))
+
+
+def _hash_steps(state: State) -> Iterator[str]:
+    """Yield "" after each piece of the state, and the hash after the last."""
     # Incidents are keyed by numbers, which msgspec does not put in order; everything else is keyed by text.
-    digest = hashlib.sha256(_ordered.encode(msgspec.structs.replace(state, incidents={})))
-    digest.update(_ordered.encode(sorted(state.incidents.items())))
-    return digest.hexdigest()[:16]
+    rest, incidents = msgspec.structs.replace(state, incidents={}), sorted(state.incidents.items())
+    digest = hashlib.sha256()
+    for piece, is_last in json_pieces(rest, incidents, is_sorted=True):
+        digest.update(piece)
+        yield digest.hexdigest()[:16] if is_last else ""

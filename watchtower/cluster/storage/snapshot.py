@@ -9,6 +9,7 @@ peer starts a new log.
 from __future__ import annotations
 
 import zlib
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -17,6 +18,7 @@ from msgspec import Struct, field
 
 from watchtower.cluster.storage.disk import Disk
 from watchtower.cluster.storage.journal import BAD_JSON, DamageError, Journal, LogEntry, is_ours
+from watchtower.cluster.storage.pieces import json_pieces
 from watchtower.core.model import State
 from watchtower.errors import ClusterError
 
@@ -24,7 +26,9 @@ SNAPSHOT: Final = "snapshot"
 SNAPSHOT_NEW: Final = "snapshot.new"
 SNAPSHOT_PREVIOUS: Final = "snapshot.previous"
 SNAPSHOT_BYTES_MAX: Final = 64 * 2**20
-"""Limit for a snapshot from a peer. Ten thousand failing services need a quarter of it."""
+"""The limit for a snapshot from a peer, as it is sent. Compression leaves about a tenth."""
+UNPACKED_BYTES_MAX: Final = 512 * 2**20
+"""The limit after decompression. What config/capacity.py accepts needs half of it when everything fails."""
 FORMAT: Final = 1
 
 _MAGIC: Final = b"watchtower-snapshot"
@@ -33,7 +37,7 @@ _FIRST_LINE_MAX: Final = 64
 _BACKUP_MAGIC: Final = b"watchtower-backup"
 _BACKUP_FORMAT: Final = 1
 BYTES_MAX: Final = 512 * 2**20
-"""The limit for a backup. The largest state, uptime and archive need about half of it uncompressed."""
+"""The limit for a backup. The state needs up to half of it, uptime and archive less than that."""
 
 _Part = TypeVar("_Part")
 
@@ -77,9 +81,23 @@ class SnapshotStore:
 
     def write(self, raw: bytes) -> None:
         """Make `raw`, a checked snapshot, the newest one. Raises OSError; then the old one is still there."""
+        for _ in self._write_pieces([raw]):
+            pass
+
+    def write_in_steps(self, content: Content) -> Generator[None, None, int]:
+        """Like `write`, with a pause between two pieces. Returns the size. Drop it if `write` is called."""
+        pieces = yield from _encode_in_steps(content)
+        yield from self._write_pieces(pieces)
+        return sum(map(len, pieces))
+
+    def _write_pieces(self, pieces: list[bytes]) -> Iterator[None]:
         try:
-            self._disk.create(SNAPSHOT_NEW, raw)
+            self._disk.create(SNAPSHOT_NEW, pieces[0])
             self._disk.sync(SNAPSHOT_NEW)
+            for piece in pieces[1:]:
+                yield
+                self._disk.append(SNAPSHOT_NEW, piece)
+                self._disk.sync(SNAPSHOT_NEW)  # a single sync at the end would wait for all of them
         except OSError:
             with suppress(OSError):  # only frees space
                 self._disk.remove(SNAPSHOT_NEW)
@@ -98,6 +116,17 @@ def encode(content: Content) -> bytes:
     # Not sorted: a restored state must iterate in the same order as the original.
     body = msgspec.json.encode(content)
     return first_line(_MAGIC, FORMAT, body) + b"\n" + body
+
+
+def _encode_in_steps(content: Content) -> Generator[None, None, list[bytes]]:
+    """Returns the pieces of `encode(content)`."""
+    pieces, checksum = [], _checksum(_MAGIC, FORMAT, b"")
+    for piece, is_last in json_pieces(content):
+        pieces.append(piece)
+        checksum = zlib.crc32(piece, checksum)
+        if not is_last:
+            yield
+    return [_line(_MAGIC, FORMAT, checksum, sum(map(len, pieces))) + b"\n" + pieces[0], *pieces[1:]]
 
 
 def decode(raw: bytes, cluster: str) -> Content:
@@ -123,8 +152,15 @@ def decode(raw: bytes, cluster: str) -> Content:
 
 def first_line(magic: bytes, version: int, body: bytes | memoryview) -> bytes:
     """The header for `body`: magic, format, a CRC-32 of these and the body, and length."""
-    checksum = zlib.crc32(body, zlib.crc32(b"%s %d" % (magic, version)))
-    return b" ".join((magic, b"%d" % version, b"%08x" % checksum, b"%d" % len(body)))
+    return _line(magic, version, _checksum(magic, version, body), len(body))
+
+
+def _checksum(magic: bytes, version: int, body: bytes | memoryview) -> int:
+    return zlib.crc32(body, zlib.crc32(b"%s %d" % (magic, version)))
+
+
+def _line(magic: bytes, version: int, checksum: int, size_bytes: int) -> bytes:
+    return b"%s %d %08x %d" % (magic, version, checksum, size_bytes)
 
 
 def _refuse(raw: bytes, first: bytes, body: memoryview) -> None:
@@ -165,7 +201,7 @@ def history_in_backup(raw: bytes) -> AttachedHistory:
 
 def encode_backup(state: State, revision_text: str = "") -> bytes:
     """The bytes of a backup of `state`."""
-    return _backup(msgspec.json.encode(state), _Attached(revision_text))
+    return _backup(b"".join(piece for piece, _ in json_pieces(state)), _Attached(revision_text))
 
 
 def with_history(raw: bytes, history: AttachedHistory) -> bytes:

@@ -11,13 +11,14 @@ from support.core.builders import HASH, WALL, Book, instant, settings
 from support.raft.sim_disk import SimDisk
 
 from watchtower.cluster.net.frames import Message
-from watchtower.cluster.raft import adapter
+from watchtower.cluster.raft import adapter, replica
 from watchtower.cluster.raft.engine import GATHER_S, Engine
 from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage import pieces
 from watchtower.cluster.storage.folder import Storage
 from watchtower.cluster.storage.snapshot import Content, encode
 from watchtower.core import commands as c
-from watchtower.core.model import Instant, State
+from watchtower.core.model import Checkpoint, Instant, State
 from watchtower.core.settings import LAN
 from watchtower.errors import ClusterError
 
@@ -348,3 +349,23 @@ def test_peers_that_always_wake_late_still_notice_a_cut(trio: Trio) -> None:
             engine.tick()
     assert trio.engines[leader].status.role == "follower"
     assert {me for me, _, message in trio.flying if message["type"] == "pre_vote"} >= set(PEERS) - {leader}
+
+
+def test_a_large_state_is_hashed_and_saved_over_several_ticks(
+    trio: Trio, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The engine does not sleep between them."""
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 50)
+    monkeypatch.setattr(replica, "CHECK_EVERY", 1)
+    engine = trio.engines[trio.leader]
+    engine.propose(c.encode(Book().entries[0]), lambda _: None)
+    while not engine.replica.state.entries:
+        trio.turn()
+    assert engine.replica.is_hashing
+    trio.sleep(0.001)
+    assert engine.replica.checkpoint == Checkpoint(entries=1, hash=replica.hash_of(engine.replica.state))
+    engine.compact()
+    engine.tick()
+    assert not engine.status.state_bytes
+    trio.sleep(0.001)
+    assert engine.status.state_bytes

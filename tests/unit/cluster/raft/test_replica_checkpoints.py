@@ -51,10 +51,10 @@ def test_checkpoints_are_made_periodically() -> None:
 def test_a_state_that_cannot_be_hashed_does_not_stop_the_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     """Applying goes on; the failure is counted."""
 
-    def broken(_: State) -> str:
+    def broken(*_: object, is_sorted: bool) -> str:
         raise TypeError("planned")
 
-    monkeypatch.setattr(replicas, "hash_of", broken)
+    monkeypatch.setattr(replicas, "json_pieces", broken)
     replica = Replica()
     applied(replica, CHECK_EVERY + 1)
     assert (replica.failures, replica.state.entries, replica.checkpoint) == (1, CHECK_EVERY + 1, None)

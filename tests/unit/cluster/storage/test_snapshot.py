@@ -251,7 +251,7 @@ def test_a_snapshot_that_the_disk_does_not_take_is_refused(sender: SnapshotExcha
 
 def test_what_would_unpack_to_more_than_any_snapshot_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """A small message must not become gigabytes."""
-    monkeypatch.setattr(exchange_file, "SNAPSHOT_BYTES_MAX", 100_000)
+    monkeypatch.setattr(exchange_file, "UNPACKED_BYTES_MAX", 100_000)
     memory = Memory(SimDisk())
     bomb = zlib.compress(bytes(10_000_000))
     assert len(bomb) < 100_000
