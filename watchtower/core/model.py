@@ -4,6 +4,7 @@ All types are frozen. Times ending in `_wall` are Unix seconds on the proposing 
 for rules that tolerate seconds of skew. Times ending in `_boot` are this machine's CLOCK_BOOTTIME and never
 leave the process. `field(name=...)` keeps the name that a field has on the wire and on disk. A field that is
 UNSET is not encoded, so the state keeps its hash until the command version that sets it is in force.
+The types of which a large outage has many form no cycles, and `gc=False` keeps the collector's pauses short.
 """
 
 from __future__ import annotations
@@ -136,7 +137,7 @@ class Result(Struct, frozen=True, kw_only=True):
         return str(self.facts.get("finding", ""))
 
 
-class Vote(Struct, frozen=True, kw_only=True):
+class Vote(Struct, frozen=True, kw_only=True, gc=False):
     """One peer's confirmed opinion with its evidence; `suspect` if the latest probe contradicts it."""
 
     opinion: Opinion
@@ -341,7 +342,7 @@ class Muted(Struct, frozen=True, kw_only=True):
         return bool(self.root) and self.why is not MuteReason.HELD
 
 
-class ServiceRow(Struct, frozen=True, kw_only=True):
+class ServiceRow(Struct, frozen=True, kw_only=True, gc=False):
     """A service in the ledger: the revision of its votes, its latest incident and whether that is open.
 
     `turns`: the times of its latest changes between up and failing, for flap detection.
@@ -353,7 +354,10 @@ class ServiceRow(Struct, frozen=True, kw_only=True):
     turns: tuple[float, ...] = ()
 
 
-class Evidence(Struct, frozen=True, kw_only=True):
+_NO_ROW: Final = ServiceRow()
+
+
+class Evidence(Struct, frozen=True, kw_only=True, gc=False):
     """A peer's Vote, copied into an incident or a notification at the time of the transition."""
 
     peer: str
@@ -370,7 +374,7 @@ def finding_of(evidence: tuple[Evidence | Vote, ...]) -> str:
     return Counter(findings).most_common(1)[0][0] if any(findings) else ""
 
 
-class Step(Struct, frozen=True, kw_only=True):
+class Step(Struct, frozen=True, kw_only=True, gc=False):
     """One line of an incident's timeline. `finding` is set where the incident changed to it."""
 
     at_wall: float
@@ -396,7 +400,7 @@ class Worst(Struct, frozen=True, kw_only=True):
     severity: Severity
 
 
-class Incident(Struct, frozen=True, kw_only=True):
+class Incident(Struct, frozen=True, kw_only=True, gc=False):
     """A numbered period in which a subject (a service, `peer/x`, `cluster`) is degraded, partial or down.
 
     `since_wall`: the first failure; `opened_wall`: the majority agreed; `closed_wall`: 0 while open. While
@@ -544,7 +548,7 @@ class Attempt(Struct, frozen=True, kw_only=True):
     took_s: float | UnsetType = UNSET
 
 
-class Notice(Struct, frozen=True, kw_only=True):
+class Notice(Struct, frozen=True, kw_only=True, gc=False):
     """The content of a notification, fixed at the transition.
 
     `step` counts reminders and escalations. On a fallback, `instead_of` names the original channel.
@@ -565,7 +569,7 @@ class Notice(Struct, frozen=True, kw_only=True):
     group: str | UnsetType = UNSET
 
 
-class Notification(Struct, frozen=True, kw_only=True):
+class Notification(Struct, frozen=True, kw_only=True, gc=False):
     """One incident transition addressed to one channel.
 
     `lane`: it can be claimed only when all with the same lane and a lower `order` are finished. `owner`,
@@ -913,7 +917,7 @@ class State(Struct, frozen=True, kw_only=True):
 
     def service(self, name: str) -> ServiceRow:
         """The row of service `name`; an empty one when nothing ever happened to it."""
-        return self.services.get(name) or ServiceRow()
+        return self.services.get(name, _NO_ROW)
 
     def rev(self, service: str) -> int:
         """Revision of the service's votes: any change of an opinion makes it larger."""

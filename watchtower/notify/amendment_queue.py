@@ -15,7 +15,17 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
-from watchtower.core.model import ChannelRow, Instant, NoticeKind, Opinion, Outcome, Stage, State, is_paused
+from watchtower.core.model import (
+    ChannelRow,
+    Instant,
+    NoticeKind,
+    Notification,
+    Opinion,
+    Outcome,
+    Stage,
+    State,
+    is_paused,
+)
 from watchtower.core.rules import placement
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Notified, Outgoing
@@ -72,6 +82,8 @@ class AmendmentQueue:
         self._state: State | None = None
         self._renewed_boot = -math.inf
         self._firsts: list[First] = []
+        self._attempted: dict[str, Notification] = {}
+        """The messages that were ever claimed. In a storm they are a small part of the outbox."""
         self._unconfirmed: list[_Unconfirmed] = []
         self._seen: set[str] = set()
         self._jobs: dict[str, Job] = {}
@@ -101,7 +113,8 @@ class AmendmentQueue:
             before and before.notifications is state.notifications and before.incidents is state.incidents
         ):
             self._derive(state, now, is_start=before is None)
-        self._mine = frozenset(name for name in slack if sender(state, name) == (self._me, session))
+        sent = replace(state, notifications=self._attempted)
+        self._mine = frozenset(name for name in slack if sender(sent, name) == (self._me, session))
         kept = self._mine & was_mine
         for key, job in tuple(self._jobs.items()):
             is_own = job.is_local or job.amendment.channel in kept
@@ -111,6 +124,7 @@ class AmendmentQueue:
                 _mark_possibly_sent(job, now)
 
     def _derive(self, state: State, now: Instant, *, is_start: bool) -> None:
+        self._attempted = {one.id: one for one in state.notifications.values() if one.attempt}
         self._firsts = amendments.firsts(state, self._firsts, now.wall)
         shared = {amendment.id: amendment for amendment in amendments.due(state, self._firsts)}
         due = {amendment.id: amendment for amendment in self._local_replies(state)} | shared
@@ -136,10 +150,12 @@ class AmendmentQueue:
         ]
         if not ready:
             return None
-        free = settings.alert_channels.keys() - blocked
+        free = (settings.alert_channels.keys() - blocked) & {job.amendment.channel for job in ready}
         # Without a majority nothing leaves the outbox, so there is no need to wait for it.
         if self._state is not None and self._is_in_touch(now):
-            free -= set(_busy_channels(self._state, settings, now.wall))
+            busy = _busy_channels(self._state, settings, now.wall)
+            while free and (name := next(busy, "")):  # the later ones need a search of the outbox
+                free.discard(name)
         job = min(
             (job for job in ready if job.amendment.channel in free),
             key=lambda job: (job.failures, not job.amendment.is_reply, -job.since_boot),

@@ -175,7 +175,8 @@ def _page_sharers(context: Context, item: Notification) -> list[Notification]:
 
 @per_pass
 def _pages(context: Context) -> pagers.Pages:
-    return pagers.Pages(context.state)
+    held = {item.service for items in groups.held(context).values() for item in items}
+    return pagers.Pages(outbox.narrowed(context.state, held))
 
 
 @per_pass
@@ -185,7 +186,8 @@ def _on_pages(context: Context) -> dict[tuple[str, str], list[Notification]]:
     for item in state.notifications.values():
         page = item.notice.page or ""
         if (
-            pagers.is_of_group(page)
+            page
+            and pagers.is_of_group(page)
             and outbox.is_open(state, item)
             and pagers.opening_key(state, [item]) == page
         ):

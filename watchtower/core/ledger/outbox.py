@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import Final
 
 from msgspec import UNSET
@@ -312,9 +313,14 @@ def unfinished(state: State) -> list[Notification]:
 
 def with_members(state: State, messages: list[Notification]) -> list[Notification]:
     """The messages, followed by the members of the digests among them."""
-    digests, digested = {one.id for one in messages if one.kind is NoticeKind.DIGEST}, Stage.DIGESTED
-    items = state.notifications.values() if digests else ()
-    return messages + [item for item in items if item.digest in digests and item.stage is digested]
+    members = {item.id: item for one in messages if one.members for item in carried_by(state, one)}
+    return messages + sorted(members.values(), key=attrgetter("order"))
+
+
+def carried_by(state: State, message: Notification) -> Iterator[Notification]:
+    """The notifications that share the outcome of `message`, if that is a digest."""
+    known = filter(None, map(state.notifications.get, message.members))
+    return (item for item in known if item.digest == message.id and item.stage is Stage.DIGESTED)
 
 
 def narrowed(state: State, subjects: Container[str]) -> State:
@@ -364,10 +370,10 @@ def may_have_opened(state: State, item: Notification) -> bool:
     return item.kind.is_alert and not is_unsent and message.stage is not Stage.CANCELLED
 
 
-def openers(state: State) -> Iterator[Notification]:
+def openers(state: State, items: Iterable[Notification]) -> Iterator[Notification]:
     """The alerts that determine the key of each page, in order, up to the first that is not retracted."""
     opened: set[tuple[int, str]] = set()
-    for item in sorted(state.notifications.values(), key=lambda item: item.order):
+    for item in sorted(items, key=lambda item: item.order):
         place = item.incident, item.channel
         if item.incident and place not in opened and may_have_opened(state, item):
             opened |= set() if item.is_retracted else {place}

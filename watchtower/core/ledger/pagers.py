@@ -7,7 +7,8 @@ several incidents share is closed by the recovery of the last one.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import Transaction
@@ -25,7 +26,7 @@ class Pages:
         for item in sorted(state.notifications.values(), key=lambda item: item.order):
             if item.incident:
                 self._own.setdefault(item.incident, outbox.key_by_first(item))
-        for item in outbox.openers(state):
+        for item in outbox.openers(state, state.notifications.values()):
             place = item.incident, item.channel
             # After a retraction, a follow-up that was sent before it still has the old key.
             self._keys[place] = _written_key(state, item) or self._keys.get(place, self._own[item.incident])
@@ -45,12 +46,8 @@ def stays_open(transaction: Transaction, incident: int, channel: str) -> bool:
     """True if an incident that has closed shares its page on the channel with one that is still open."""
     state = transaction.state
     mine = (item for item in transaction.notifications_of(incident) if item.channel == channel)
-    for key in filter(None, (shared_key(state, item) for item in mine)):
-        if key not in transaction.sharing:
-            transaction.sharing[key] = _sharing(state, key)
-        if any(one.channel == channel and outbox.is_open(state, one) for one in transaction.sharing[key]):
-            return True
-    return False
+    keys = filter(None, (shared_key(state, item) for item in mine))
+    return any(one.channel == channel for key in keys for one in _sharing(transaction, key))
 
 
 def shared_key(state: State, item: Notification) -> str:
@@ -83,14 +80,14 @@ def is_of_group(key: str) -> bool:
     return key.startswith(group_page(""))
 
 
-def _sharing(state: State, key: str) -> list[Notification]:
-    messages = [item for item in state.notifications.values() if item.notice.page == key]
-    items = outbox.with_members(state, messages)
+def _sharing(transaction: Transaction, key: str) -> Iterator[Notification]:
+    state, messages = transaction.state, transaction.with_page(key)
+    items = (item for one in messages for item in chain((one,), outbox.carried_by(state, one)))
     if is_of_group(key):
         # An alert that is still being sent may never arrive, and then gets no recovery. The flush waits for
         # its outcome.
-        items = [item for item in items if not outbox.is_unfinished(state, item)]
-    return [item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key]
+        items = (item for item in items if not outbox.is_unfinished(state, item))
+    return (item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key)
 
 
 def _written_key(state: State, item: Notification) -> str:

@@ -38,7 +38,7 @@ Applied = tuple[State, Answer]
 DONE: Final = Answer(ok=True)
 POLICY_CHANGED: Final = "what people said has changed"
 HEARTBEATS_MAX: Final = 10_000
-"""The maximum number of services in a file."""
+"""Fewer than other services, because every peer evaluates every heartbeat in each pass."""
 HEARTBEATS_MAX_AT_FIRST: Final = 5_000
 """The limit of command version 1, which applies until all peers are upgraded."""
 PATHS_MAX: Final = 100

@@ -6,6 +6,7 @@ test a field, and the rules are applied to what those find.
 
 from __future__ import annotations
 
+from collections import Counter
 from operator import attrgetter
 from typing import Final
 
@@ -120,13 +121,17 @@ def _outdated(state: State) -> set[str]:
     long as its original, which would otherwise be copied again.
     """
     items = [one for one in state.notifications.values() if one.kind in outbox.REPEATED]
+    counts = Counter(map(attrgetter("incident", "channel", "kind"), items))
+    incidents = {key[0] for key, count in counts.items() if count > 1}
+    items = [one for one in items if one.incident in incidents] if incidents else []
     outdated = outbox.replaced(
         state,
         (one for one in items if outbox.message_of(state, one).notice.page != outbox.digest_page(one.digest)),
     )
     if not outdated or state.gate < PAGE_OPENERS_SINCE:
         return outdated
-    outdated -= {one.id for one in outbox.openers(state)}
+    related = (one for one in state.notifications.values() if one.incident in incidents)
+    outdated -= {one.id for one in outbox.openers(state, related)}
     kept: set[outbox.TransitionKey] = set()
     for one in sorted(items, key=lambda one: one.order):  # a copy comes after its original, and may have one
         if outbox.transition_key(one, one.notice.instead_of) in kept and not outbox.is_withdrawn(state, one):

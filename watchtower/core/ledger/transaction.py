@@ -23,8 +23,7 @@ class Transaction:
 
     def __init__(self, state: State, closing: AbstractSet[int] = frozenset()) -> None:
         self.state = self._before = state
-        self.sharing: dict[str, list[Notification]] = {}
-        """Caches the alerts that share each page, for pagers.py. No batched command adds such an alert."""
+        self._by_page: dict[str, list[Notification]] | None = None
         self._queued: Counter[str] | None = None
         self._ids: dict[int, list[str]] = {number: [] for number in closing}
         for item in state.notifications.values() if closing else ():
@@ -37,6 +36,15 @@ class Transaction:
         if self._queued is None:
             self._queued = queue_lengths(self.state.queued())
         return self._queued
+
+    def with_page(self, page: str) -> list[Notification]:
+        """The messages with this page key. Only unsent ones can be outdated: a batch sends nothing."""
+        if self._by_page is None:
+            self._by_page = {}
+            for item in self.state.notifications.values():
+                if item.notice.page:
+                    self._by_page.setdefault(item.notice.page, []).append(item)
+        return self._by_page.get(page, [])
 
     def notifications_of(self, incident: int) -> list[Notification]:
         """The notifications of an incident in `closing`."""
