@@ -36,6 +36,8 @@ URGENT_MAX: Final = 200
 
 A critical alert that arrives just after a pass has to wait until all of these are in the log.
 """
+URGENT_PASSES_MAX: Final = 50
+"""URGENT_MAX grows so that this many passes cover all services. Each pass also searches whole tables."""
 ENDED_MAX: Final = 500
 """The limit for other subjects without an open incident.
 
@@ -97,7 +99,8 @@ class Agenda:
         Fewer transitions are taken if their alerts would be shed. By the next pass, digests have made room.
         """
         room = outbox.UNFINISHED_MAX - len(queued(context))
-        for count, subject in enumerate(islice(self._urgent.drain(), URGENT_MAX), 1):
+        most = max(URGENT_MAX, len(context.settings.services) // URGENT_PASSES_MAX)
+        for count, subject in enumerate(islice(self._urgent.drain(), most), 1):
             yield subject
             if _needs_transition(context, subject):
                 room -= 2 * len(self._priority(context, subject)[1])  # half is left for the next passes

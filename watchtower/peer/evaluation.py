@@ -141,7 +141,9 @@ class EvaluationLoop:
         )
         if commands:  # nothing new is decided until all of them are applied or given up
             work = propose(
-                rounds(commands, state.gate), parts.cluster.submit, lambda: bool(self._shutdown.phase)
+                rounds(commands, state.gate, len(self._local.settings.services)),
+                parts.cluster.submit,
+                lambda: bool(self._shutdown.phase),
             )
             self._deciding = self._tasks.once("proposing decisions", work)
         elif is_free and not (may_decide and parts.agenda.is_behind):

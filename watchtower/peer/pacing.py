@@ -12,6 +12,16 @@ PAUSE_FACTOR: Final = 3.0
 """A loop pauses this many times as long as it worked, so the peer stays responsive in a large outage."""
 PAUSE_S_MAX: Final = 0.25
 """The limit is low because an alert waits for such a pause at each of its votes and passes."""
+REPORT_GAP_S_PER_ROW: Final = 1e-6
+"""For each service and peer: 0.03 s with 10,000 services on three peers, 0.23 s with 25,000 on nine."""
+
+
+def report_gap_s(services: int, peers: int) -> float:
+    """The least pause after a report that had room for more votes.
+
+    However few votes it has, each peer copies and compares tables that have a row for every service.
+    """
+    return min(REPORT_GAP_S_PER_ROW * services * peers, PAUSE_S_MAX)
 
 
 def pause_after_s(worked_s: float) -> float:

@@ -21,16 +21,17 @@ from watchtower.core.settings import (
 )
 from watchtower.errors import ClusterError
 from watchtower.notify.dispatcher import Dispatcher
-from watchtower.peer.pacing import debounce, pause_after_s
+from watchtower.peer.pacing import debounce, pause_after_s, report_gap_s
 from watchtower.peer.parts import LocalState, Parts
 from watchtower.peer.shutdown import Shutdown
+from watchtower.probes.unreported import has_room
 from watchtower.probes.votes import Vantage
 
 log = logging.getLogger("watchtower.peer")
 
 REPORT_CHECK_EVERY_S: Final = 0.25
 MANY_VOTES: Final = 50
-"""No pause follows a report with this many votes, because more are likely to be waiting."""
+"""Only the `report_gap_s` follows a report with this many votes, because more are likely to be waiting."""
 LAG_CHECK_EVERY_S: Final = 0.5
 
 
@@ -65,6 +66,9 @@ class ReportLoop:
             )
             is_large = isinstance(command, Report) and len(command.votes) >= MANY_VOTES
             pause_s = 0.0 if is_large else pause_after_s(self._clock.now().boot - begun.boot)
+            if isinstance(command, Report) and command.votes and has_room(command.votes):
+                settings = self._local.settings
+                pause_s = max(pause_s, report_gap_s(len(settings.services), len(settings.cluster.peers)))
             if command is not None:
                 await self._parts.cluster.submit(command)
 

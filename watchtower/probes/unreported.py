@@ -7,7 +7,7 @@ confirmed vote.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice
 from typing import Final
 
@@ -77,6 +77,11 @@ def _significant_fields(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, s
         return None
     answer = vote.text if vote.text.startswith(ANSWER_PREFIX) else ""
     return vote.opinion, vote.kind, vote.suspect, vote.finding or answer
+
+
+def has_room(votes: Mapping[str, Vote | None]) -> bool:
+    """Whether another vote would have fitted into the report."""
+    return len(votes_that_fit((*votes.items(), ("", None)))) > len(votes)
 
 
 def votes_that_fit(votes: Iterable[tuple[str, Vote | None]]) -> dict[str, Vote | None]:

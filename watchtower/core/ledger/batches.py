@@ -20,13 +20,15 @@ BATCH_BYTES_MAX: Final = ENTRY_BYTES_MAX - 2_048
 ROUND_ENTRIES_MAX: Final = 20
 ROUND_BYTES_MAX: Final = 2 * ENTRY_BYTES_MAX
 """A renewal of the lease waits behind a round, which must therefore be short even on a slow link."""
+ROUND_SERVICES: Final = 6_000
+"""A round has ROUND_BYTES_MAX for every so many services, as all peers search their tables after each."""
 _C = TypeVar("_C", bound=Command)
 
 
-def rounds(commands: Iterable[Command], gate: int) -> Iterator[list[Command]]:
+def rounds(commands: Iterable[Command], gate: int, services: int = 0) -> Iterator[list[Command]]:
     """The commands in their order, in batches if the command version `gate` has them."""
     entries = _batched(commands) if gate >= BATCHES_SINCE else commands
-    return _packed(entries, ROUND_BYTES_MAX, ROUND_ENTRIES_MAX)
+    return _packed(entries, ROUND_BYTES_MAX * max(1, services // ROUND_SERVICES), ROUND_ENTRIES_MAX)
 
 
 def _batched(commands: Iterable[Command]) -> Iterator[Command]:

@@ -44,4 +44,5 @@ class Deadlines:
         self._due_s[subject] = self._elapsed_s + in_s
         heapq.heappush(self._heap, (self._due_s[subject], subject))
         if len(self._heap) > 2 * len(self._due_s):  # most have been replaced
-            self._heap = sorted((due_s, name) for name, due_s in self._due_s.items())
+            self._heap = [(due_s, name) for name, due_s in self._due_s.items()]
+            heapq.heapify(self._heap)

@@ -1,17 +1,19 @@
 """Keeps the statuses up to date by evaluating only the services and alerts that have changed or are due.
 
-The result is that of `evaluate.observe`, except for `held_boot` where a rule currently applies.
+The result is that of `evaluate.observe`, except for `held_boot` where a rule currently applies, and for the
+known outages that do not fit into a pass.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
 
 from watchtower.core.changes import changed, written
-from watchtower.core.model import Instant, Opinion, State
+from watchtower.core.model import Instant, Level, Opinion, State
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate
@@ -20,6 +22,12 @@ from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
 from watchtower.core.view import HeldVerdict, View
 
+OUTAGES_MAX: Final = 4_000
+"""The limit per pass for services whose outage is in the ledger. The others keep their status for now.
+
+All are due when a peer comes or goes, and 25,000 would block the event loop for a second.
+"""
+_OUTAGES: Final = frozenset((Level.DOWN, Level.DEGRADED))
 _NOT_FAILING: Final = frozenset((None, Opinion.UP, Opinion.UNKNOWN))
 
 
@@ -33,6 +41,8 @@ class Observer:
         self._passed_boot = 0.0
         self._deadlines = Deadlines()
         self._own: list[str] = []
+        self._outages: dict[str, None] = {}
+        """The known outages that are due, oldest first."""
 
     def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
         """The current status of every subject. `view.held_verdicts` must be the previous result."""
@@ -58,7 +68,7 @@ class Observer:
         for name in (*names, *self._own):
             if name not in settings.services and name not in alerts:
                 held.pop(name, None)
-        services = filter(None, map(settings.services.get, names))
+        services = self._in_turn(names, held, state, settings, view)
         for name, one, lasting_s in self._of_services(services, voters, state, view, now):
             held[name] = one
             self._deadlines.set(name, lasting_s)
@@ -70,6 +80,31 @@ class Observer:
         self._state, self._settings, self._shared = state, settings, shared
         self._own, self._passed_boot = list(own), now.boot
         return held
+
+    def _in_turn(
+        self, names: Iterable[str], held: dict[str, HeldVerdict], state: State, settings: Settings, view: View
+    ) -> Iterator[Service]:
+        """The services to evaluate now. The statuses of known outages are copied to `held`.
+
+        Such a status calls for no transition, so nothing wrong is decided while it is outdated.
+        """
+        for service in filter(None, map(settings.services.get, names)):
+            name = service.name
+            old, incident = view.held_verdicts.get(name), state.open_incident(name)
+            if (
+                old
+                and incident
+                and incident.level in _OUTAGES
+                and old.level in (incident.level, Level.UNKNOWN)
+            ):
+                held[name], self._outages[name] = old, None
+            else:
+                self._outages.pop(name, None)
+                yield service
+        for name in list(islice(self._outages, OUTAGES_MAX)):
+            del self._outages[name]
+            if name in settings.services:
+                yield settings.services[name]
 
     def _of_services(
         self, services: Iterable[Service], voters: evaluate.Voters, state: State, view: View, now: Instant
