@@ -10,6 +10,9 @@ import msgspec
 from aiohttp import web
 from isal import isal_zlib
 
+from watchtower.core.settings import Settings
+
+LARGE: Final = 10_000
 REUSE_S: Final = 0.7
 """Statuses are computed every 0.25 s, so those in a reused response are less than a second old."""
 REUSE_FROM_BYTES: Final = 131_072
@@ -17,6 +20,11 @@ REUSE_FROM_BYTES: Final = 131_072
 _GZIP: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 _Key = TypeVar("_Key")
 _Doc = TypeVar("_Doc")
+
+
+def is_large(settings: Settings) -> bool:
+    """Whether building an answer about all services from nothing could block the loop for a second."""
+    return len(settings.services) - len(settings.cluster.peers) > LARGE
 
 
 class DocumentList(Generic[_Key, _Doc]):

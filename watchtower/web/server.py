@@ -63,7 +63,7 @@ from watchtower.web.pages.oncall import OnCallPage
 from watchtower.web.pages.revisions import ConfigPages
 from watchtower.web.pages.service import ServicePage
 from watchtower.web.pages.statuspage import PostForms
-from watchtower.web.pages.views import ActionLinks, Login, Pages, Templates
+from watchtower.web.pages.views import HTML, ActionLinks, Login, Pages, Templates
 from watchtower.web.routes import (
     BODY_BYTES_MAX,
     BODY_S,
@@ -118,7 +118,7 @@ _HINTS: Final = {
     408: f"the body did not arrive within {BODY_S:.0f} s",
     404: "no such path; docs/reference/http.md lists them",
     405: "this path does not support the method; see the Allow header",
-    413: f"the body is over the limit of {BODY_BYTES_MAX} bytes (4 MiB for a configuration or alerts)",
+    413: f"the body is over the limit of {BODY_BYTES_MAX} bytes (10 MiB for a configuration, 4 for alerts)",
 }
 
 
@@ -145,7 +145,7 @@ class WebServer:
         self._stopping = asyncio.Event()
 
         status, stream = StatusCache(snapshot), EventStream(self._ring)
-        self._stream = stream
+        self._status, self._stream = status, stream
         incidents, silences = IncidentsApi(snapshot, control), SilencesApi(snapshot, control)
         templates = Templates(status, self._access, self._base_path)
         self._health = Health(snapshot)
@@ -314,6 +314,8 @@ class WebServer:
 
     async def _call(self, route: Route, request: web.Request) -> web.StreamResponse:
         with self._listener.busy(request):
+            if route.answer == HTML and not self._is_public(request):  # every such page shows the status
+                await self._status.prepare()
             answer = await route.handler(request)
         return json_response(answer, status=route.status) if isinstance(answer, Struct) else answer
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
+from operator import attrgetter
 from typing import Final
 
 from msgspec import Struct
@@ -20,6 +21,7 @@ from watchtower.core.probing.route53 import Finding
 from watchtower.core.settings import Service, Settings
 
 _NO_SPARE: Final = "has no redundancy left"
+_FINDING: Final = attrgetter("finding")
 _ONE_SIDE_LEFT: Final = (Finding.STANDBY_DOWN, Finding.FAILED_OVER, Finding.NO_STANDBY)
 
 
@@ -198,11 +200,13 @@ def has_no_spare(finding: str) -> bool:
 def _failed_and_lost(state: State) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """The subjects that are down, and those without redundancy."""
     failed, lost = [], []
+    with_finding = {name for row in state.peers.values() for name, vote in row.votes.items() if vote.finding}
     for incident in state.incidents.values():
         if not incident.is_open or incident.level is Level.UP:
             continue
+        may_have_finding = incident.service in with_finding or any(map(_FINDING, incident.evidence))
         # Under `expect:`, a service that still answers is down for lack of replicas.
-        if has_no_spare(_current_finding(state, incident)):
+        if may_have_finding and has_no_spare(_current_finding(state, incident)):
             lost.append(incident.service)
         elif incident.level is Level.DOWN:
             failed.append(incident.service)

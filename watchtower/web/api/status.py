@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from copy import copy
 from datetime import UTC, datetime
 from typing import Final
 
@@ -31,11 +33,13 @@ from watchtower.web.api.incidents import IncidentDoc, open_incident_docs
 from watchtower.web.api.notifications import title_of
 from watchtower.web.api.services import NO_VERDICT, ServiceDoc, service_docs
 from watchtower.web.auth import Scope
-from watchtower.web.caching import DocumentList, PolledBody
+from watchtower.web.caching import DocumentList, PolledBody, is_large
 from watchtower.web.routes import JSON, BadQuery, Param, large_response, route
 
 REBUILD_S: Final = 0.25
 STALE_S: Final = 1.0
+LARGE_REBUILD_S: Final = 2.0
+"""Replaces REBUILD_S if the configuration `is_large`."""
 SHOWN_MAX: Final = 5
 MATCH: Final = Param("match", "Only services that match all of these.", list[str], ["level!=up"])
 
@@ -143,6 +147,7 @@ class StatusApi:
     @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=(MATCH,), also=(304,))
     async def status(self, request: web.Request) -> web.Response:
         """The cluster, its peers, services and open incidents, with `at`, `index` and `knowledge_age_s`."""
+        await self._cache.prepare()
         if texts := request.query.getall(MATCH.name, []):
             snap = self._cache.refresh()
             wanted = self._cache.filter(texts, snap.settings)
@@ -158,6 +163,7 @@ class StatusApi:
     @route("GET", "/api/v1/services", Scope.READ, query=(MATCH,))
     async def services(self, request: web.Request) -> ServiceList:
         """All services, as in the status."""
+        await self._cache.prepare()
         snap = self._cache.refresh()
         wanted = self._cache.filter(request.query.getall(MATCH.name, []), snap.settings)
         doc = _narrowed(self._cache.doc, wanted, snap) if request.query else self._cache.doc
@@ -176,8 +182,26 @@ class StatusCache:
         self._incidents = DocumentList[int, IncidentDoc]()
         self._body: PolledBody | None = None
         self._filters: Filters | None = None
+        self._preparing = asyncio.Lock()
+        self._prepared_boot = float("-inf")
         self.etag = ""
         self.doc: StatusDoc
+
+    async def prepare(self) -> None:
+        """Build a large status without blocking the loop, for the `refresh` or `body` that follows."""
+        async with self._preparing:
+            snap = self._snapshot()
+            if is_large(snap.settings) and not self._is_prepared(snap, LARGE_REBUILD_S):
+                # The thread gets copies, because it may outlive this request.
+                lists = copy(self._services), copy(self._incidents)
+                self._use(await asyncio.to_thread(status_doc, snap, *lists), snap)
+                (self._services, self._incidents), self._prepared_boot = lists, self._snapshot().now.boot
+
+    def _is_prepared(self, snap: Snapshot, within_s: float) -> bool:
+        return 0 <= snap.now.boot - self._prepared_boot < within_s and snap.settings is self._inputs[0]
+
+    def _use(self, doc: StatusDoc, snap: Snapshot) -> None:
+        self.doc, self._encoded, self._inputs, self._built_boot = doc, None, _inputs(snap), snap.now.boot
 
     def refresh(self) -> Snapshot:
         """Bring `doc` up to date and return the current snapshot."""
@@ -199,13 +223,11 @@ class StatusCache:
         # A page that shows a revision as in force must not list the services of the previous one.
         if 0 <= age_s < REBUILD_S and snap.settings is self._inputs[0]:
             return
-        inputs = _inputs(snap)
+        if self._is_prepared(snap, 2 * LARGE_REBUILD_S):  # it must not expire within a request
+            return
         # Eligibility expires with time alone, so an unchanged document goes stale too.
-        if age_s >= STALE_S or not _same_objects(inputs, self._inputs):
-            self.doc = status_doc(snap, self._services, self._incidents)
-            self._encoded = None
-            self._inputs = inputs
-            self._built_boot = snap.now.boot
+        if age_s >= STALE_S or not _same_objects(_inputs(snap), self._inputs):
+            self._use(status_doc(snap, self._services, self._incidents), snap)
 
     def body(self) -> PolledBody:
         """The JSON of a StatusAnswer. Also sets `etag`."""

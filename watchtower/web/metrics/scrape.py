@@ -23,7 +23,7 @@ from watchtower.core.model import (
 from watchtower.core.status import Snapshot
 from watchtower.web.api.events import EventStream
 from watchtower.web.auth import Scope
-from watchtower.web.caching import PolledBody
+from watchtower.web.caching import PolledBody, is_large
 from watchtower.web.metrics.exposition import CONTENT_TYPE, exposition
 from watchtower.web.metrics.families import (
     ALERTS,
@@ -64,10 +64,15 @@ class Metrics:
     @route("GET", "/metrics", Scope.READ, "text/plain", query=(_VIEW,))
     async def scrape(self, request: web.Request) -> web.Response:
         """The [metrics](metrics.md) of this peer, or with `?view=cluster` those that all peers share."""
-        snap, view = self._snapshot(), request.query.get("view", "")
+        settings, view = self._snapshot().settings, request.query.get("view", "")
         if view not in ("", "cluster"):
             raise BadQuery("view must be 'cluster'; leave it out for all metrics")
-        body = self._bodies.get(view)
+        if is_large(settings):
+            await self._verdicts.prepare(settings)
+            await self._objectives.prepare(settings)
+            if not view:
+                await self._probes.prepare(settings)
+        snap, body = self._snapshot(), self._bodies.get(view)
         if body is None or not body.is_reusable(snap.now.boot):
             parts = self._shared(snap) if view else self.render(snap)
             body = self._bodies[view] = PolledBody(parts, snap.now.boot)

@@ -5,8 +5,9 @@ Probe results have blackbox-exporter's names where it has one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from functools import partial
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache, partial
 from itertools import chain, compress
 from typing import Final, Generic, TypeVar
 
@@ -56,15 +57,14 @@ class ServiceGauge(Struct, Generic[_Row], frozen=True):
 
     kind = "gauge"
 
-    def series(self, services: list[Service]) -> list[str]:
-        """The label text for each value of `read`."""
-        if "instance" in self.labels:
-            texts = [labels(service=one.name, instance=one.target.instance()) for one in services]
-        else:
-            texts = [labels(service=one.name) for one in services]
+    def series(self, texts: Iterable[str]) -> list[str]:
+        """The label text for each value of `read`, given that of each service."""
         last = self.labels.rpartition(" ")[2]
         ends = [f',{last}="{variant}"}}' for variant in self.variants] or ["}"]
         return [text[:-1] + end for text in texts for end in ends]
+
+
+_Column = tuple[ServiceGauge[_Row], list[bool], list[Service], GaugeText]
 
 
 class ServiceTable(Generic[_Row]):
@@ -73,25 +73,35 @@ class ServiceTable(Generic[_Row]):
     def __init__(self, gauges: list[ServiceGauge[_Row]]) -> None:
         self._gauges = gauges
         self._settings: Settings | None = None
-        self._columns: list[tuple[ServiceGauge[_Row], list[bool], list[Service], GaugeText]] = []
+        self._columns: list[_Column[_Row]] = []
 
     def render(self, settings: Settings, row_of: Callable[[str], _Row | None]) -> list[bytes]:
         """The text of each gauge."""
         if settings is not self._settings:
-            self._prepare(settings)
+            self._settings, self._columns = settings, list(self._new_columns(settings))
         rows = list(map(row_of, settings.services)) if self._columns else []
         return [
             text.render(gauge.read(services, list(compress(rows, applies))))
             for gauge, applies, services, text in self._columns
         ]
 
-    def _prepare(self, settings: Settings) -> None:
-        self._settings, self._columns = settings, []
+    async def prepare(self, settings: Settings) -> None:
+        """Do in a thread what the first `render` with these settings would do."""
+        if settings is not self._settings:
+            columns = await asyncio.to_thread(lambda: list(self._new_columns(settings)))
+            self._settings, self._columns = settings, columns
+
+    def _new_columns(self, settings: Settings) -> Iterator[_Column[_Row]]:
+        short = cache(lambda name: labels(service=name))
+        long = cache(lambda name: labels(service=name, instance=settings.services[name].target.instance()))
         for gauge in self._gauges:
             applies = [gauge.applies(service) for service in settings.services.values()]
             if services := list(compress(settings.services.values(), applies)):
-                text = GaugeText(gauge.name, gauge.help, gauge.series(services))
-                self._columns.append((gauge, applies, services, text))
+                texts = map(
+                    long if "instance" in gauge.labels else short, compress(settings.services, applies)
+                )
+                text = GaugeText(gauge.name, gauge.help, gauge.series(texts))
+                yield gauge, applies, services, text
 
 
 def _fact(name: str, _services: list[Service], results: list[Result | None]) -> Values:

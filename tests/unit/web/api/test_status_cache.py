@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-from support.web.world import world
+import threading
+from typing import Any
 
+import pytest
+from msgspec.structs import replace
+from support.web.world import ask, world
+
+from watchtower.web import caching
+from watchtower.web.api import status
 from watchtower.web.api.status import StatusCache
 
 
@@ -18,3 +24,25 @@ def test_a_new_configuration_shows_at_once() -> None:
     snap = replace(snap, settings=replace(snap.settings, paused=("checkout",)))
     cache.refresh()
     assert cache.doc.paused == ["checkout"]
+
+
+@pytest.mark.parametrize("path", ["/api/v1/status", "/api/v1/services", "/", "/services/shop"])
+def test_a_large_status_is_the_same_but_is_built_outside_the_loop(
+    path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    small, build, threads = ask(world(), path)[2], status.status_doc, []
+
+    def watched(*arguments: Any) -> status.StatusDoc:
+        threads.append(threading.current_thread())
+        return build(*arguments)
+
+    monkeypatch.setattr(status, "status_doc", watched)
+    monkeypatch.setattr(caching, "LARGE", -1)
+    assert ask(world(), path)[2] == small
+    assert [one is threading.current_thread() for one in threads] == [False]
+
+
+def test_large_metrics_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    small = ask(world(), "/metrics?view=cluster")[2]
+    monkeypatch.setattr(caching, "LARGE", -1)
+    assert ask(world(), "/metrics?view=cluster")[2] == small
