@@ -405,9 +405,9 @@ def test_a_new_base_path_waits_for_a_restart_and_locks_nobody_out(cluster: Revis
 
 
 def test_the_longest_text_causes_no_election(cluster: Revised, is_timed: bool) -> None:
-    """Nearly 4 MiB cross the Raft links within one term."""
+    """Nearly 10 MiB cross the Raft links within one term."""
     term = cluster.get("a", "/api/v1/cluster")["term"]
-    cluster.apply(cluster.text_with("longest") + f"# {'x' * 997}\n" * 4_150)
+    cluster.apply(cluster.text_with("longest") + f"# {'x' * 997}\n" * 10_440)
     if is_timed:
         assert cluster.get("a", "/api/v1/cluster")["term"] == term
 

@@ -59,7 +59,7 @@ READ_TIMEOUT_S: Final = 4.0
 WRITE_TIMEOUT_S: Final = 15.0
 """Long enough for a drain, which waits for a successor and for notifications in flight."""
 BACKUP_TIMEOUT_S: Final = 120.0
-RESPONSE_BYTES_MAX: Final = 16 * 2**20
+RESPONSE_BYTES_MAX: Final = 128 * 2**20
 BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
 _BY_HEADER: Final = "send 'Authorization: Bearer <token>'"

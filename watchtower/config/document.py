@@ -41,12 +41,12 @@ from watchtower.core.formatting import shown_key
 from watchtower.core.keys import KeyPath
 
 DEPTH_MAX: Final = 24
-ALIASED_MAX: Final = 200_000
+ALIASED_MAX: Final = 500_000
 """The maximum number of nodes that aliases may add."""
 ALIASED_CHARACTERS_MAX: Final = 2**28
-ENTRIES_MAX: Final = 10_000
+ENTRIES_MAX: Final = 25_000
 """No key takes a longer list or mapping, so the rest of such a file need not be read."""
-VALUES_MAX: Final = 1_000_000
+VALUES_MAX: Final = 2_500_000
 _TOO_DEEP: Final = ("nested too deeply, or too many aliases", "write it out, or flatten it")
 _PLAIN_TAG: Final = "tag:yaml.org,2002:"
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
@@ -117,7 +117,7 @@ class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
 Tree = Scalar | Sequence | Table
 Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
 """The function `parse`, or the method of a TreeCache."""
-_PACKED_BYTES_MAX: Final = 8 * 2**20
+_PACKED_BYTES_MAX: Final = 20 * 2**20
 _PACKED_TEXT_MIN: Final = 1_000
 _PACKED_CHARACTERS_MAX: Final = 2**24
 

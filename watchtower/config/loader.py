@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.config import tolerated
 from watchtower.config.allow import SECRET_NOT_ALLOWED, Allowance, Use, uses
+from watchtower.config.capacity import capacity_faults
 from watchtower.config.chaos import build_experiment, with_variables
 from watchtower.config.conditions import parse_condition
 from watchtower.config.document import (
@@ -200,7 +201,7 @@ class Loader:
             raise InvalidConfig(sources.files, problems())
         settings = _settings(values, me, sources, tree, expansion, faults=faults)
         lacking = {at[:2] for at in faults.paths}  # a URL with a placeholder cannot be validated
-        for fault in self._inspect(settings):
+        for fault in (*capacity_faults(settings), *self._inspect(settings)):
             if fault.path not in lacking:
                 faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
         if problems() and not (is_in_force and is_runnable()):

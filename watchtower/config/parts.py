@@ -11,12 +11,13 @@ from msgspec.structs import replace
 from watchtower.config.values import GROUPS_MAX, NeedType
 from watchtower.core.keys import Key, ListOf, Section
 from watchtower.core.schema.parts import Need, Part
+from watchtower.core.settings import SERVICES_MAX
 from watchtower.core.targets import Keys
 from watchtower.core.values import line
 
 ALL: Final = "all"
 NEEDED_BY_ALL_MAX: Final = 50
-PARTS_MAX: Final = 10_000
+PARTS_MAX: Final = SERVICES_MAX
 
 COMPONENT: Final = Section(
     Part,

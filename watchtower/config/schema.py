@@ -55,6 +55,7 @@ from watchtower.core.settings import (
     PEER_PREFIX,
     PEERS_MAX,
     PROFILES,
+    SERVICES_MAX,
     Alerting,
     BreakerSettings,
     Channel,
@@ -78,7 +79,6 @@ from watchtower.core.targets import Keys, PeerTarget
 from watchtower.core.values import HEADER_VALUE, line, one_of, read_header_name, read_name
 from watchtower.probes.kinds.heartbeat import read_times
 
-SERVICES_MAX: Final = 10_000
 MAY_BE_EMPTY: Final = (
     "notify",
     "services",

@@ -52,7 +52,7 @@ _VERBATIM: Final = ("cluster", "secret")
 """This value is not trimmed: peers derive their keys from it, and must read it as earlier releases did."""
 _VARIABLE: Final = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.DOTALL)
 
-FILE_BYTES_MAX: Final = 4_194_304
+FILE_BYTES_MAX: Final = 10 * 2**20
 ALL_BYTES_MAX: Final = 4 * FILE_BYTES_MAX
 FILES_MAX: Final = 1_000
 COMPARISONS_MAX: Final = 25_000
@@ -119,7 +119,7 @@ class Sources:
 
     def _revision(self, text: str) -> Table | None:
         if len(text.encode(errors="replace")) > FILE_BYTES_MAX:
-            raise ConfigError("a revision must not exceed 4 MiB, with all included files")
+            raise ConfigError("a revision must not exceed 10 MiB, with all included files")
         tree = self._added(REVISION, self._path.parent, normalized(text))
         if tree is not None and INCLUDE in tree.entries:
             fix = "write their entries here, or use `watchtower apply`, which joins the files"
@@ -146,7 +146,7 @@ class Sources:
             with path.open("rb") as handle:
                 raw = handle.read(FILE_BYTES_MAX + 1)
             if len(raw) > FILE_BYTES_MAX:
-                raise ConfigError(f"{path}: larger than 4 MiB; split it into several files with `include:`")
+                raise ConfigError(f"{path}: larger than 10 MiB; split it into several files with `include:`")
             self._bytes += len(raw)
             return normalized(raw.decode())
         except OSError as error:
@@ -170,7 +170,7 @@ class Sources:
                 if path.resolve() in seen:
                     continue
                 if len(self.files) > FILES_MAX or self._bytes > ALL_BYTES_MAX:
-                    raise ConfigError(f"{path}: more than {FILES_MAX} included files, or 16 MiB in all")
+                    raise ConfigError(f"{path}: more than {FILES_MAX} included files, or 40 MiB in all")
                 seen.add(path.resolve())
                 other = self._parsed(path)
                 for key, entry in other.entries.items() if other is not None else ():

@@ -67,6 +67,8 @@ CLUSTER_SUBJECT: Final = "cluster"
 CHANNEL_PREFIX: Final = "channel/"
 """Subjects of incidents about a channel that does not work."""
 PEERS_MAX: Final = 9
+SERVICES_MAX: Final = 25_000
+"""Above 10,000, the conditions of config/capacity.py apply."""
 DEFAULT_INTERVAL_S: Final = 30.0
 CONCURRENCY_MAX: Final = 10_000
 FLAP_SHARE: Final = percentage(0.01, 1)

@@ -95,3 +95,5 @@ GROUPS_SINCE: Final = 13
 
 PLACEMENT_SINCE: Final = 14
 """The ledger lists the peers that have substitutes. An incident can change in its reason alone."""
+LARGE_REVISIONS_SINCE: Final = 14
+"""Every peer can load a revision of more than 10,000 services or 4 MiB. `apply` does not depend on this."""

@@ -22,7 +22,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from watchtower.core.model import Result
-from watchtower.core.settings import Service, Settings
+from watchtower.core.settings import SERVICES_MAX, Service, Settings
 from watchtower.core.status import Clock, Figures, HistoryStats, ResultChange, SamplePage
 from watchtower.errors import HistoryError
 from watchtower.history import database
@@ -43,10 +43,10 @@ log = logging.getLogger(__name__)
 
 FILE: Final = Path("history") / "samples.sqlite3"
 """The file is in a subfolder of the data folder, apart from Raft's files."""
-QUEUE_MAX: Final = 20_000
-PENDING_MAX: Final = 10_000
+QUEUE_MAX: Final = 2 * SERVICES_MAX
+PENDING_MAX: Final = SERVICES_MAX
 """Rows per table that may wait for a failing disk."""
-NAMES_MAX: Final = 50_000
+NAMES_MAX: Final = 5 * SERVICES_MAX
 TURN_S: Final = 1.0
 EARLY_WRITES_MAX: Final = 5
 """Up to this many changes of opinion per turn are written at once."""

@@ -14,8 +14,8 @@ from watchtower.aws import route53
 from watchtower.aws.client import AwsClient
 from watchtower.aws.inventory import ADDRESS_TYPES, UNREAD_POLICIES, Record, Zone, dns_name
 from watchtower.aws.partitions import SUFFIX
-from watchtower.config.schema import SERVICES_MAX
 from watchtower.core.formatting import clean, listed, plural, suggestion
+from watchtower.core.settings import SERVICES_MAX
 from watchtower.core.status import Clock
 from watchtower.importers.coverage import Coverage, host_name
 from watchtower.importers.result import CannotImport, Result, check_monitor_count, unique_key

@@ -14,8 +14,7 @@ from typing import Any, Final
 
 from watchtower.config.loader import Loader
 from watchtower.config.masking import InvalidConfig
-from watchtower.config.schema import SERVICES_MAX
-from watchtower.core.settings import Settings
+from watchtower.core.settings import SERVICES_MAX, Settings
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.importers.channel_urls import placeholder
 from watchtower.importers.result import Result
@@ -77,7 +76,7 @@ def _refused(result: Result) -> dict[Place, str]:
     except InvalidConfig as error:
         problems = error.problems
     except ConfigError:
-        result.note("To do before `watchtower check` passes: split this file, which is larger than 4 MiB.")
+        result.note("To do before `watchtower check` passes: split this file, which is larger than 10 MiB.")
         return {}
     else:
         return {}

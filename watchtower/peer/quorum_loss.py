@@ -81,8 +81,8 @@ SLOW_TIMEOUT_S: Final = 12.0
 FORMAT: Final = 1
 _BAD_JSON: Final = (ValueError, RecursionError)
 
-ANSWER_BYTES_MAX: Final = 2_097_152
-"""Alerts for ten thousand services with the longest names on one channel take 900 KB encrypted."""
+ANSWER_BYTES_MAX: Final = 8 * 2**20
+"""Alerts for 25,000 services with the longest names on two channels take 4.5 MB encrypted."""
 SHARED_BYTES_MAX: Final = 750_000
 """The limit for compressed Prometheus alerts, so that they fit into an answer beside the sent alerts."""
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}", "Accept-Encoding": "identity"}

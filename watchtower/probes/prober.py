@@ -20,7 +20,7 @@ from watchtower.core.formatting import HIDDEN, clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, Result, ResultKind
 from watchtower.core.probing.conditions import Clause, Condition, Unmet
 from watchtower.core.rules.response_status import fails_on_server_error
-from watchtower.core.settings import Service
+from watchtower.core.settings import PEERS_MAX, SERVICES_MAX, Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target
 from watchtower.probes import kinds, redundancy
@@ -38,7 +38,6 @@ from watchtower.probes.probe import (
 )
 from watchtower.probes.tools import Tools
 
-_TARGETS_MAX: Final = 10_000
 _SHORTEST: Final = 6
 """Shorter strings are not masked, because that would garble responses."""
 _BETWEEN: Final = re.compile(r"[\s=;,&\"']+")
@@ -260,7 +259,7 @@ def _timed_out(error: ConditionTimeoutError) -> Failure:
     return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, f"its condition {error}")
 
 
-@lru_cache(maxsize=_TARGETS_MAX)
+@lru_cache(maxsize=SERVICES_MAX + PEERS_MAX)
 def secrets_of(target: Target) -> tuple[str, ...]:
     """The strings to mask in the results of `target`, longest first: services echo what they are sent."""
     parts = {part for value in target.secrets() for part in _BETWEEN.split(value)}

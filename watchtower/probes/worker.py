@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("watchtower.probes.worker")
 
 FRAME_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Far more than the settings of ten thousand services need."""
+"""Far more than the settings of 25,000 services need."""
 _LENGTH_BYTES: Final = 4
 
 READ_BYTES: Final = 256 * 1024

@@ -84,7 +84,7 @@ def test_the_map_replaces_single_needs_of_the_configuration_and_keeps_groups(tmp
         (b'{"\xfc": 1}', "not UTF-8"),
         pytest.param(b"[" * 1_000_000, "nested too deeply", id="deep"),
         pytest.param(
-            json.dumps({n: {"dependents": []} for n in range(10_001)}).encode(), "more than 10000", id="large"
+            json.dumps({n: {"dependents": []} for n in range(25_001)}).encode(), "more than 25000", id="large"
         ),
     ],
 )

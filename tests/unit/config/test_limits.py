@@ -27,9 +27,9 @@ def report(folder, text):
 
 
 def test_too_many_services(tmp_path):
-    wanted = "w.yaml:1:1: services: more than 10000 entries"
-    assert wanted in report(tmp_path, services(range(10_005)) + "@")
-    (tmp_path / "more.yaml").write_text(services(range(1, 10_001)))
+    wanted = "w.yaml:1:1: services: more than 25000 entries"
+    assert wanted in report(tmp_path, services(range(25_005)) + "@")
+    (tmp_path / "more.yaml").write_text(services(range(1, 25_001)))
     found = report(tmp_path, services([0]) + "include: [more.yaml, absent.yaml]")
     assert wanted in found
     assert found.endswith("1 error")
@@ -53,8 +53,8 @@ def test_one_mistake_in_every_service(tmp_path):
 
 
 def test_too_many_parts_in_a_map(tmp_path):
-    (path := tmp_path / "map.json").write_text(json.dumps(dict.fromkeys(range(10_001))))
-    with pytest.raises(ConfigError, match="more than 10000 parts"):
+    (path := tmp_path / "map.json").write_text(json.dumps(dict.fromkeys(range(25_001))))
+    with pytest.raises(ConfigError, match="more than 25000 parts"):
         read_map(path)
 
 

@@ -372,7 +372,7 @@ def test_windows_line_ends_and_a_byte_order_mark_do_no_harm(tmp_path: Path) -> N
 
 @pytest.mark.parametrize(
     ("content", "expected"),
-    [(None, "No such file"), (b"\xff\xfe", "not UTF-8"), (b"# " + b"x" * 4_194_304, "larger than 4 MiB")],
+    [(None, "No such file"), (b"\xff\xfe", "not UTF-8"), (b"# " + b"x" * 10 * 2**20, "larger than 10 MiB")],
     ids=["missing", "binary", "huge"],
 )
 def test_an_unreadable_file_says_why(tmp_path: Path, content: bytes | None, expected: str) -> None:

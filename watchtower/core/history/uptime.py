@@ -17,7 +17,7 @@ from msgspec.structs import astuple
 
 from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.rules.schedules import zone
-from watchtower.core.settings import Service, Slo
+from watchtower.core.settings import SERVICES_MAX, Service, Slo
 
 DAYS_MAX: Final = 90
 WINDOW_MAX_S: Final = DAYS_MAX * DAY_S
@@ -26,7 +26,7 @@ BRIDGED_S: Final = 300
 _VOTE_S: Final = 5
 """Time for a vote to reach the history."""
 _HOUR_S: Final = 3_600
-_CACHED_MAX: Final = 50_000
+_CACHED_MAX: Final = 5 * SERVICES_MAX
 _AXES_MAX: Final = 32
 
 Names = str | tuple[str, ...]

@@ -49,7 +49,7 @@ REDIRECTS: Final = (301, 302, 303, 307, 308)
 _CROSS_ORIGIN_HEADERS: Final = ("User-Agent", "Accept-Encoding", "Accept", "Accept-Language")
 """Headers that hold no secret and are also sent to other origins."""
 _AS_WRITTEN: Final = "".join(map(chr, range(0x21, 0x7F)))
-_TARGETS_MAX: Final = 16_384
+_TARGETS_MAX: Final = 32_768
 _CA_CACHE_TIMEOUT: Final = 321
 _SUPPRESS_CONNECT_HEADERS: Final = 265
 """CURLOPT_* for which pycurl has no names; the numbers are libcurl's ABI."""

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from watchtower.core.addresses import is_address
 from watchtower.core.model import ResultKind
-from watchtower.core.settings import DnsSettings
+from watchtower.core.settings import SERVICES_MAX, DnsSettings
 from watchtower.core.status import Clock
 from watchtower.probes.failures import LocalError
 from watchtower.probes.net.authoritative import Nameserver, NameserverReply, ask_first, main_failure
@@ -48,7 +48,7 @@ _STEP_MAX_S: Final = 2.0
 _STEPS_MAX: Final = 400
 """Without a limit, referrals could keep naming new nameservers whose addresses need further referrals."""
 _NESTING_MAX: Final = 3
-_REMEMBERED_MAX: Final = 10_000
+_REMEMBERED_MAX: Final = SERVICES_MAX
 
 _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")

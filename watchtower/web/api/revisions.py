@@ -31,7 +31,7 @@ from watchtower.web.routes import (
 
 CONFIG: Final = "/api/v1/config"
 REVISIONS: Final = CONFIG + "/revisions"
-TEXT_BYTES_MAX: Final = 4_194_304
+TEXT_BYTES_MAX: Final = 10 * 2**20
 ESCAPED_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
 """This is enough for the longest text after form or JSON escaping."""
 _REVISION: Final = Param("revision", "The revision to return. The default is the one in force.", Positive)
@@ -162,7 +162,7 @@ class ConfigApi(Resource):
         if (change.text is not None) + (change.rollback is not None) + change.release != 1:
             raise BadBody("send exactly one of text, rollback and release")
         if change.text and len(change.text.encode()) > TEXT_BYTES_MAX:
-            raise HttpError(413, "too large", "a revision may be at most 4 MiB")
+            raise HttpError(413, "too large", "a revision may be at most 10 MiB")
         if change.rollback is not None:
             self._with_text(change.rollback)
         await self._require_writable()

@@ -378,6 +378,6 @@ def test_too_many_alerts_for_an_answer_leave_the_critical_ones_in_it() -> None:
     seal, critical = Seal(settings().cluster), alerts("A")
     mild = alerts(*(token_hex(900) for _ in range(2_000)), severity="info")
     token = seal.encrypt_posted(Posted(kept=mild | critical))
-    assert len(token) < ANSWER_BYTES_MAX / 2
+    assert len(token) < ANSWER_BYTES_MAX / 8
     assert critical.items() <= seal.decrypt_posted(token).kept.items()
     assert seal.decrypt_posted("not a token") == Posted()
