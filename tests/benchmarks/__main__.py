@@ -10,7 +10,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks import commits, http_engines, idle, incidents, many, polling, probes, speed, uptime
+from benchmarks import commits, http_engines, idle, incidents, many, placement, polling, probes, speed, uptime
 
 PROGRAMS = {
     "speed": speed.main,
@@ -19,6 +19,7 @@ PROGRAMS = {
     "probes": probes.main,
     "uptime": uptime.main,
     "many": many.main,
+    "placement": placement.main,
     "polling": polling.main,
     "incidents": incidents.main,
     "http_engines": http_engines.main,

@@ -21,7 +21,7 @@ GOOD_SHARE = 0.95
 FIRST_RATE = 400.0
 STEP = 1.4
 RATE_MAX = 5_000.0
-"""A file holds at most ten thousand services."""
+"""This keeps a file below ten thousand services."""
 
 INTERVAL_S = 2.0
 WINDOW_S = 10.0

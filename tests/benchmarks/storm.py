@@ -34,7 +34,7 @@ LIMIT_S = 120.0
 BASELINE_LIMIT_S = 60.0
 STEP_S = 0.1
 SERVICES_MAX = 10_000
-"""In one file, with the canaries."""
+"""In one file of the baseline, with the canaries."""
 PORTS = 50
 CANARIES = 24
 """They fail in turn, because a single one would be muted as flapping."""

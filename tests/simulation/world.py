@@ -111,7 +111,7 @@ class World:
 
     def run(self) -> History:
         adapter.use(now_s=Running.now_s, dice=SeededRandom(self._random("pysyncobj")))
-        watch = _Watch(self.history)
+        watch = LogWatch(self.history)
         move = incidents.move
         incidents.move = self._counted(move)
         # Snapshots are small here, and must travel in many parts all the same.
@@ -430,7 +430,7 @@ class World:
         history.final_conditions = {name: self.targets.true(name) for name in self.targets.names}
 
 
-class _Watch(logging.Handler):
+class LogWatch(logging.Handler):
     """Captures what the product logs: any exception in it is a problem."""
 
     def __init__(self, history: History) -> None:
