@@ -28,10 +28,10 @@ from simulation.channels import SimChannel
 from simulation.clocks import HostClock
 from simulation.cpu_time import Core
 from simulation.history import History
-from simulation.loop import Timeline
+from simulation.loop import PeerLoop, Timeline
 from simulation.network import Network
 from simulation.plans import Plan
-from simulation.process import Host, Process
+from simulation.process import Host, Process, Surroundings
 from simulation.raft import Running, SimRaft
 from simulation.targets import Targets
 from simulation.world import BOOT_S, LogWatch, SeededRandom
@@ -45,8 +45,11 @@ from watchtower.core.ledger import state_machine
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Level, NoticeKind, Opinion, Result, State
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
+from watchtower.core.status import ProbeStats, Trouble
 from watchtower.core.verdicts.observer import Observer
 from watchtower.notify import channels
+from watchtower.peer.parts import ProbeScheduler
+from watchtower.probes.scheduler import Scheduler
 
 PEERS: Final = tuple("abcdefghi")
 CHANNELS: Final = {
@@ -142,8 +145,47 @@ class _LargeProcess(Process):
     def _settings(self, text: str | None = None) -> Settings:
         return self._own
 
+    def _scheduler(self, settings: Settings) -> ProbeScheduler:
+        return _Worker(self, settings, self._world)
+
+
+class _Worker:
+    """The real scheduler on a loop of its own, like a worker process on a second core. It is not measured."""
+
+    def __init__(self, process: Process, settings: Settings, world: Surroundings) -> None:
+        self._process, self._world = process, world
+        self._clock = HostClock(world.time, process.host.clock.boot_at(world.time.now))
+        self._loop = PeerLoop(self._clock)  # type: ignore[abstract] # it needs no sockets
+        self._scheduler = Scheduler(settings, self._probe, self._clock, self._send)
+
+    @property
+    def stats(self) -> ProbeStats:
+        return self._scheduler.stats
+
+    def trouble(self) -> Trouble:
+        """Each turn of the peer's loop reads all results."""
+        return replace(self._scheduler.trouble(), read_boot=self._clock.boot())
+
+    def reload(self, settings: Settings) -> None:
+        self._loop.call_soon(self._scheduler.reload, settings)
+
+    def probe_now(self, names: tuple[str, ...], in_s: float = 0.0) -> None:
+        self._loop.call_soon(self._scheduler.probe_now, names, in_s)
+
+    async def run(self) -> None:
+        self._world.time.loops.append(self._loop)
+        self._loop.create_task(self._scheduler.run())
+        try:
+            await _wait_forever()
+        finally:
+            self._world.time.loops.remove(self._loop)
+            self._world.time.after(0.0, self._loop.bury)
+
+    def _send(self, result: Result) -> None:
+        self._process.loop.call_soon(self._process.peer.on_result, result)
+
     async def _probe(self, service: Service, deadline_boot: float) -> Result:
-        result = await super()._probe(service, deadline_boot)
+        result = await self._world.targets.look(self._process.name, self._clock, service, deadline_boot)
         if result.opinion is Opinion.UP:
             return result
         return replace(result, text=(f"{result.text} by {service.name}; " * 3)[:EVIDENCE_TEXT_MAX])
@@ -229,6 +271,7 @@ class LargeWorld:
             adapter.use()
             for process in self._living:
                 process.crash("the run is over")
+            self.time.run(self.time.now)  # the workers end
 
     def _phase(self, name: str, is_over: Callable[[], bool]) -> Phase:
         cores = [self.cores[one.name] for one in self._living if one.name in self.measured]

@@ -44,7 +44,7 @@ from watchtower.history.store import NoHistory
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.watchdog import Watchdog
-from watchtower.peer.parts import Parts
+from watchtower.peer.parts import Parts, ProbeScheduler
 from watchtower.peer.peer import Peer
 from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.scheduler import Scheduler
@@ -201,13 +201,7 @@ class Process:
                 cluster=self.cluster,
                 lease=self.lease,
                 vantage=vantage,
-                scheduler=Scheduler(
-                    settings,
-                    self._probe,
-                    clock,
-                    self.peer.on_result,
-                    on_unanswered=self.peer.on_unanswered,
-                ),
+                scheduler=self._scheduler(settings),
                 reference=SimReference(clock, lambda: world.has_reference(self.name), vantage.note_reference),
                 resolver=ResolverCheck(vantage.lookups, clock, partial(world.targets.look_up, self.name)),
                 history=NoHistory(),
@@ -224,6 +218,10 @@ class Process:
                 agenda=CheckedAgenda(world.history.clash),
             )
         )
+
+    def _scheduler(self, settings: Settings) -> ProbeScheduler:
+        peer = self.peer
+        return Scheduler(settings, self._probe, self.clock, peer.on_result, on_unanswered=peer.on_unanswered)
 
     def engine(self, clock: RaftTime, send: Callable[[str, RaftMessage], bool]) -> Engine:
         """The real engine on what this host's disk holds."""
