@@ -197,7 +197,7 @@ def test_the_file_is_edited_with_errors_in_place(cluster: Cluster, target: Targe
 
     assert cluster.get("a", "/api/v1/config")["status_code"] == 401
     for body, status in (
-        ({"text": "#" * (4 * 2**20 + 1)}, 413),
+        ({"text": "#" * (10 * 2**20 + 1)}, 413),
         ({}, 400),
         ({"text": cluster.file("a").read_text().replace("scope: admin", "scope: write")}, 409),
         ({"rollback": 3}, 404),
