@@ -459,7 +459,10 @@ class Listener:
         silent_until = loop.time()
         while True:
             try:
-                caller, address = await loop.sock_accept(listening)
+                caller, address = listening.accept()
+            except BlockingIOError:
+                await _until_readable(listening)
+                continue
             except OSError as error:  # too many open files: wait until some are closed
                 if loop.time() >= silent_until:
                     silent_until = loop.time() + _LOGGED_EVERY_S
@@ -518,6 +521,16 @@ class Listener:
         elif not transport.is_closing():
             self._rejections.record(f"a caller from {address}", "it did not send its request in time")
             transport.abort()
+
+
+async def _until_readable(listening: socket.socket) -> None:
+    """Wait for a caller. `loop.sock_accept` would leak one that arrives just before it is cancelled."""
+    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(listening, readable.set)
+    try:
+        await readable.wait()
+    finally:
+        loop.remove_reader(listening)
 
 
 def _sockets(host: str, port: int) -> list[socket.socket]:
