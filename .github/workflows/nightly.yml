@@ -12,7 +12,7 @@ permissions:
 jobs:
   long:
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 330
     # The tests use the servers of Debian 12, and network namespaces.
     container:
       image: python:3.11-bookworm
