@@ -146,6 +146,18 @@ def test_wrong_values_are_refused(plane: ControlPlane, values: dict[str, Any], e
     assert error in upgrade(plane, "default", **values)
 
 
+def test_an_ingress_is_not_put_in_front_of_peers_that_anyone_can_read(plane: ControlPlane) -> None:
+    prepare(plane, "open")
+    ingress = EXPOSED["ingress"]
+    assert upgrade(plane, "open") == ""
+    assert "anyone could read" in upgrade(plane, "open", ingress=ingress)
+    assert "anyone could read" in upgrade(plane, "open", ingress=ingress, http={"anonymous_read": False})
+    assert not plane.get("open", "ingresses")
+    assert upgrade(plane, "open", http={"anonymous_read": False}) == ""
+    for is_open in (False, True, False):
+        assert upgrade(plane, "open", ingress=ingress, http={"anonymous_read": is_open}) == ""
+
+
 class Release:
     """The chart in the namespace `live`, whose pods run."""
 
