@@ -22,6 +22,7 @@ from watchtower.importers.result import CannotImport, Result, check_monitor_coun
 from watchtower.importers.validation import remove_invalid
 
 _LISTED_MAX: Final = 20
+_CHAIN_MAX: Final = 8
 _HOST: Final = re.compile(r"[a-z0-9][a-z0-9_-]*(\.[a-z0-9][a-z0-9_-]*)*")
 _VALIDATION: Final = re.compile(
     r"(^|\.)(acm-validations\.aws|dkim\.amazonses\.com|dv\.googlehosted\.com|verify\.bing\.com"
@@ -121,25 +122,42 @@ def _services(
     """The name, entry and comment of each service that is missing."""
     routed = {name: group for name in hosts if (group := _routed(zone, name))}
     unprobed = routed.keys() & coverage.hosts - coverage.failovers
-    sides = _sides(zone, {name: group for name, group in routed.items() if name not in unprobed})
     missing = [name for name in hosts if name not in coverage.hosts]
-    _note(result, "Skipped as sides that a `route53:` service probes", sorted(sides.intersection(missing)))
+    stores = {name: store for name in missing if (store := _data_store(zone, name))}
+    sides = _sides(zone, {name: routed[name] for name in routed.keys() - unprobed - stores.keys()})
+    _note(result, "Skipped as sides of a `route53:` service", sorted(sides.intersection(missing)))
     _note(result, "Monitored, but only a `route53:` service would probe every side", sorted(unprobed - sides))
     urls, services = _declared_urls(zone), []
     for name in (name for name in missing if name not in sides):
         records = routed.get(name) or _address_records(zone, name)
         targets = _targets(records)
-        if name in routed:
-            service = {"route53": name}
-        elif any(map(_DATA_STORE.search, targets)):
-            result.skip("name", name, f"a database or broker ({targets[0]}); add it with its port and login")
+        if name in stores:
+            result.skip(
+                "name", name, f"a database or broker ({stores[name]}); add it with its port and login"
+            )
             continue
-        else:
+        if name not in routed:
             service = {"url": urls.get(name, f"https://{name}")}
+        elif name in urls:  # the sides are probed only over HTTP or TCP
+            service = {"route53": name, "check": urls[name].replace(f"smtp://{name}", f"tcp://{name}:25")}
+        else:
+            service = {"route53": name}
         facts = ["private"] * zone.is_private + [records[0].policy] * (records[0].policy != "simple")
         facts.append("alias" if records[0].alias else records[0].type)
         services.append((name, service, f"{' '.join(facts)}: {listed(targets, 4)}".removesuffix(": ")))
     return services
+
+
+def _data_store(zone: Zone, name: str) -> str:
+    """The endpoint of an AWS database or broker that the name leads to within the zone, or ""."""
+    names = [name]
+    for _ in range(_CHAIN_MAX):
+        names = _targets(
+            [record for one in names if one in zone.by_name for record in _address_records(zone, one)]
+        )
+        if store := next(filter(_DATA_STORE.search, names), ""):
+            return store
+    return ""
 
 
 def _routed(zone: Zone, name: str) -> Sequence[Record]:

@@ -118,7 +118,7 @@ def test_each_name_becomes_a_service_or_is_explained(aws: Account) -> None:
         '"db.shop.test": a database',
         "records: _3f2a.shop.test, k1._domainkey.shop.test, q7.shop.test.",
         "CNAME record: _ldap._tcp.shop.test.",
-        "service probes: eu.shop.test, us.shop.test.",
+        "service: eu.shop.test, us.shop.test.",
     ):
         assert text in done.stderr
     assert json.loads(imported(aws, "shop.test --json").stdout)["services"] == services(done)
@@ -189,6 +189,23 @@ def test_a_pair_is_found_across_two_pages(aws: Account) -> None:
     found = services(imported(aws, "shop.test"))
     assert sum(aws.calls()["route53:ListResourceRecordSets"].values()) == 2
     assert (len(found), found["pair.shop.test"]) == (298, {"route53": "pair.shop.test"})
+
+
+def test_a_pair_that_is_no_website_is_not_probed_as_one(aws: Account) -> None:
+    zone = aws.zone("shop.test")
+    aws.record(zone, "shop.test", "10 mail.shop.test.", Type="MX")
+    aws.record(zone, "_ldap._tcp.shop.test", "0 0 389 ldap.shop.test.", Type="SRV")
+    for side, role, address in (("eu", "PRIMARY", ONE), ("us", "SECONDARY", TWO)):
+        aws.record(zone, f"{side}.shop.test", f"main.c1.{side}-west-1.rds.amazonaws.com.", Type="CNAME")
+        aws.record(zone, "db.shop.test", f"{side}.shop.test.", Type="CNAME", Failover=role)
+        for name in ("mail", "ldap"):
+            aws.record(zone, f"{name}.shop.test", address, Failover=role)
+    done = imported(aws, "shop.test")
+    assert services(done) == {
+        "mail.shop.test": {"route53": "mail.shop.test", "check": "tcp://mail.shop.test:25"},
+        "ldap.shop.test": {"route53": "ldap.shop.test", "check": "tcp://ldap.shop.test:389"},
+    }
+    assert done.stderr.count("a database or broker") == 3
 
 
 def test_zones_of_one_name_are_told_apart(aws: Account) -> None:
