@@ -23,6 +23,7 @@ from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
+from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
 
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")
@@ -94,6 +95,8 @@ def with_service(
     if keys is not None:
         merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key) != ""}
         services[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
+    if len(services) > SERVICES_MAX:
+        raise ConfigError(f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first")
     wanted = root.content | {"services": services}
     edits = _edits(text, root, wanted)
     starts = sorted(leaf.start for leaf in root.leaves() if leaf.alias_of)

@@ -10,6 +10,7 @@ from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import mask, unmask
 from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
+from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
 from watchtower.revisions.service_edits import service_entry, with_service
 
@@ -107,3 +108,10 @@ def test_the_etag_follows_the_keys_of_the_service_alone() -> None:
     assert _entry(text).etag == _entry(same).etag
     assert _entry(text).etag != _entry(text.replace("one", "two")).etag
     assert _entry(text).etag != _entry(text, "of another cluster").etag
+
+
+def test_one_service_too_many_is_refused_with_the_limit() -> None:
+    text = "services:\n" + "".join(f"  s{number}: u\n" for number in range(SERVICES_MAX - 1))
+    full = with_service(text, "last", NEW)
+    with pytest.raises(ConfigError, match="limit of 25,000 services"):
+        with_service(full, "extra", NEW)

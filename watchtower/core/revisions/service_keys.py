@@ -35,7 +35,14 @@ def _merged(old: Any, new: Any) -> Any:
 
 
 def _differing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
-    return {key: one for key, one in keys.items() if one != written.get(key, "")}
+    return {
+        key: one for key, one in keys.items() if _meaning(key, one) != _meaning(key, written.get(key, ""))
+    }
+
+
+def _meaning(key: str, value: Any) -> Any:
+    """The command always sends these keys as lists, while a file may have a single name."""
+    return [value] if key in ("needs", "alert") and value and isinstance(value, str) else value
 
 
 def still_needed(dependents: Sequence[str]) -> str:

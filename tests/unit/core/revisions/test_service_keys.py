@@ -32,6 +32,10 @@ def test_merging_touches_only_what_is_named(keys: ServiceKeys, edit: ServiceKeys
     assert merging(WRITTEN, keys) == edit
 
 
+def test_a_single_name_equals_a_list_of_it() -> None:
+    assert replacing({"needs": "x", "alert": ["y"]}, {"needs": ["x"], "alert": "y"}) == {}
+
+
 def test_replacing_ends_a_pause_only_if_it_says_so() -> None:
     assert replacing(WRITTEN, {"url": "u"}) == {"labels": "", "needs": ""}
     assert replacing(WRITTEN, WRITTEN | {"enabled": ""}) == {"enabled": ""}
