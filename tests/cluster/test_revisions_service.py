@@ -183,6 +183,10 @@ def test_apply_marks_what_the_file_has_missed(peers: Cluster) -> None:
     plan += f"  ! undoes revision {number} by ops\n"
     assert plan in typed(peers, "apply mine.yaml --yes --no-overwrite --author jane", code=1)
     assert latest(peers) == number
+    (peers.folder / "cöpy&#.yaml").write_text(
+        peers.get("b", CONFIG, token=ADMIN_TOKEN)["text"] + "# A copy.\n"
+    )
+    assert "in force on" in typed(peers, "apply cöpy&#.yaml --yes --author jane")
     assert f"{plan}in force" in typed(peers, "apply mine.yaml --yes --author jane")
 
 

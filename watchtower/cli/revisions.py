@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import quote
 
 import click
 
@@ -86,7 +87,13 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
         if name and (cluster := peers.get("/api/v1/cluster")["cluster"]) != name:
             fail(safe_line(f"{file} is for cluster {name}, but these peers are cluster {cluster}"))
         is_joined = file.is_file() and normalized(file.read_text("utf-8")) != text
-        _change(peers, {"text": text}, source=f"{file}{' with its includes' * is_joined}", **options)
+        _change(
+            peers,
+            {"text": text},
+            file=file.name,
+            source=f"{file}{' with its includes' * is_joined}",
+            **options,
+        )
 
 
 @click.group
@@ -219,6 +226,7 @@ def _change(
     peers: Peers,
     body: dict[str, Any],
     *,
+    file: str = "",
     source: str = REVISION,
     no_overwrite: bool = False,
     dry_run: bool,
@@ -231,11 +239,14 @@ def _change(
     except NoAnswerError as error:
         fail(f"no peer accepts changes now: {error}")
     body = body | {"author": author or user_name()}
-    plan = peers.post(f"{CONFIG}/check", body, timeout_s=TIMEOUT_S)
+    query = f"?file={quote(os.fsencode(file))}" * bool(file)
+    plan = peers.post(f"{CONFIG}/check{query}", body, timeout_s=TIMEOUT_S)
     _print_plan(plan, source, err=as_json)
     # A peer of an earlier release cannot tell.
     if no_overwrite and plan.get("may_overwrite", bool(plan["changes"])) and not plan["refusal"]:
-        plan["refusal"] = "it may undo changes that were made meanwhile (--no-overwrite)"
+        plan["refusal"] = (
+            "it may undo changes that were made meanwhile; if the plan is right, omit --no-overwrite"
+        )
     if plan["refusal"] or dry_run or not plan["is_needed"]:
         if as_json:
             print_json({"plan": plan, "revision": None})
@@ -245,7 +256,7 @@ def _change(
         return
     confirm("Apply?", safe_line(plan["summary"]), yes=yes)
     started = time.monotonic()
-    revision = await_outcome(peers, _propose(peers, body | {"base": plan["base"]}))
+    revision = await_outcome(peers, _propose(peers, query, body | {"base": plan["base"]}))
     if as_json:
         print_json({"plan": plan, "revision": revision})
     _exit_if_refused(revision)
@@ -293,9 +304,9 @@ def _with_file_name(report: str, source: str) -> str:
     return re.sub(rf"(?m)^{REVISION}(?=:)", lambda _: source, report)
 
 
-def _propose(peers: Peers, body: dict[str, Any]) -> Any:
+def _propose(peers: Peers, query: str, body: dict[str, Any]) -> Any:
     try:
-        return peers.post(REVISIONS, body, timeout_s=TIMEOUT_S)
+        return peers.post(REVISIONS + query, body, timeout_s=TIMEOUT_S)
     except RefusedError:
         raise
     except NoAnswerError as error:

@@ -107,8 +107,8 @@ class ConfigEditor:
         found = await to_thread(changes, old, new, self._parse, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
-    async def plan(self, change: ChangeBody, file_by: str = "") -> Plan:
-        """Ask every peer whether it could run the change. `file_by` is the author of a whole file."""
+    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
+        """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
         state, base = self._state(), self._base(change)
         if refusal := self._refusal(change):
             return Plan(base=base, refusal=refusal)
@@ -125,9 +125,9 @@ class ConfigEditor:
         )
         local_keys = await to_thread(ignored, await self._texts.text(None), given)
         changed = await to_thread(self._changes, old, new)
-        history = state.revisions if file_by and changed else ()
+        history = state.revisions if file is not None and changed else ()
         overwritten, unmarked = await overwrites(
-            history, file_by, old, new, read=self._texts.text, parse=self._parse
+            history, by, old, new, file=file or "", read=self._texts.text, parse=self._parse
         )
         plan = Plan(
             base=base,
@@ -147,7 +147,7 @@ class ConfigEditor:
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
-    async def propose(self, change: ChangeBody, by: str, *, is_from_file: bool = False) -> Revision:
+    async def propose(self, change: ChangeBody, by: str, *, file: str | None = None) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
         # Check before any await: the caller was authorized under the current revision, not a later one.
         if refusal := self._refusal(change):
@@ -164,7 +164,7 @@ class ConfigEditor:
             by=by,
             summary=_summary(change, await to_thread(self._changes, old, new)),
             local=local,
-            is_from_file=is_from_file,
+            file=file,
             handovers=await to_thread(_handovers, snap, settings),
         )
 

@@ -1,7 +1,7 @@
 """Finds the changes of a plan that would undo what somebody else has done meanwhile.
 
-A file does not say which revision it started from. Its author is assumed to know the last file that they
-applied, and nothing since: even their own edits in the browser or by `watchtower service` never reached it.
+A file does not say which revision it started from. It is assumed to have what it had when its author last
+applied it, and nothing since: even their own edits in the browser or in a copy never reached it.
 """
 
 from __future__ import annotations
@@ -9,8 +9,10 @@ from __future__ import annotations
 import json
 from asyncio import to_thread
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from itertools import takewhile
 from typing import Any, Final
 
+from watchtower import installed
 from watchtower.config.document import Parse, as_content, parse, path_text
 from watchtower.config.masking import parsed
 from watchtower.config.sources import is_local
@@ -35,11 +37,12 @@ async def overwrites(
     old: str,
     new: str,
     *,
+    file: str,
     read: Callable[[Revision], Awaitable[str]],
     parse: Parse = parse,
 ) -> tuple[tuple[Overwrite, ...], tuple[str, ...]]:
     """What `new` from the author `by` overwrites in `old`, and a warning if the history cannot tell all."""
-    unseen = list(_unseen(revisions, by))
+    unseen = _unseen(revisions, by, file)
     planned = await to_thread(_planned, old, new, parse) if unseen else {}
     found: list[Overwrite] = []
     step: list[Revision] = []
@@ -63,13 +66,15 @@ async def overwrites(
     return tuple(found), (warning,)
 
 
-def _unseen(revisions: Revisions, by: str) -> Iterator[Revision]:
-    """The revisions since the last file of `by`, or since the local files; newest first."""
-    for one in reversed(revisions or ()):
-        if one.stage is RevisionStage.APPLIED:
-            if one.is_release or (one.is_from_file and one.by == by):
-                return
-            yield one
+def _unseen(revisions: Revisions, by: str, file: str) -> list[Revision]:
+    """The revisions since `by` last applied this file, or since the local files; newest first."""
+    applied = (one for one in reversed(revisions or ()) if one.stage is RevisionStage.APPLIED)
+    recent = list(takewhile(lambda one: not one.is_release, applied))
+    own = [one for one in recent if one.is_from_file and one.by == by]
+    same = [one for one in own if one.may_be_from(file)]
+    # A new name is taken for a renamed or temporary file, unless the peers were installed with that name.
+    known = same if same or file == installed.CONFIG.name else own
+    return recent[: recent.index(known[0])] if known else recent
 
 
 def _replaced(revisions: Revisions, revision: Revision) -> Revision | None:
@@ -122,7 +127,7 @@ def _overwritten(planned: _Planned, text: str, step: Sequence[Revision]) -> list
 
 def _is_lost(before: Any, current: Any, new: Any) -> bool:
     """Whether `new` lacks a part of the change from `before` to `current`."""
-    if not isinstance(current, list) or not isinstance(new, list):
+    if None in (current, new) or list not in (type(current), type(new)):
         return bool(before != current)
     was, now, then = (
         {json.dumps(item, sort_keys=True) for item in (one if isinstance(one, list) else [one])}

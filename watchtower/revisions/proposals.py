@@ -14,11 +14,11 @@ from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.records.revisions import (
-    FILE_ID_PREFIX,
     SUMMARY_MAX,
     Handovers,
     Revision,
     by_id,
+    file_id_prefix,
 )
 from watchtower.core.status import Clock
 from watchtower.errors import ConfigError, UnconfirmedError
@@ -49,14 +49,14 @@ class Proposer:
         summary: str,
         local: str | None,
         handovers: Handovers,
-        is_from_file: bool,
+        file: str | None,
     ) -> Revision:
         """Propose a revision, and return as soon as the ledger has it. See Revision for the arguments."""
         text = text and normalized(text)  # as masking does, so that a restored text has the same hash
         with self._texts.offering(text) as text_hash, self._texts.offering(local) as local_hash:
             now = self._clock.now()
             command = ProposeRevision(
-                id=FILE_ID_PREFIX * is_from_file + self._new_id(),
+                id=("" if file is None else file_id_prefix(file)) + self._new_id(),
                 base=base,
                 text_hash=text_hash,
                 by=by,

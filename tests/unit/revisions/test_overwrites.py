@@ -7,15 +7,21 @@ import asyncio
 import pytest
 from msgspec import UNSET
 
-from watchtower.core.records.revisions import FILE_ID_PREFIX, Revision, RevisionStage
+from watchtower.core.records.revisions import Revision, RevisionStage, file_id_prefix
 from watchtower.revisions.overwrites import COMPARED_CHARACTERS_MAX, overwrites
 from watchtower.revisions.texts import MissingTextError
 
 
 def _marks(
-    local: str, history: list[tuple[str, str]], new: str, *, dropped: int = 0, padding: int = 0
+    local: str,
+    history: list[tuple[str, str]],
+    new: str,
+    *,
+    file: str = "",
+    dropped: int = 0,
+    padding: int = 0,
 ) -> list[str]:
-    """`history` has authors and services. "jane edits" did not come from a file."""
+    """`history` has authors and services. "jane edits" did not come from a file; "jane x" is from x."""
 
     def text(services: str) -> str:
         return f"services: {{{services}}}\n" + "#" * padding
@@ -28,7 +34,7 @@ def _marks(
     revisions = tuple(
         Revision(
             number=number,
-            id=FILE_ID_PREFIX * ("edits" not in by) + str(number),
+            id=file_id_prefix(by.partition(" ")[2]) * ("edits" not in by) + str(number),
             text_hash=services,
             by=by.split()[0],
             peer="a",
@@ -40,7 +46,7 @@ def _marks(
         for number, (by, services) in enumerate(history, 1)
     )
     found, warnings = asyncio.run(
-        overwrites(revisions[dropped:], "jane", text(history[-1][1]), text(new), read=read)
+        overwrites(revisions[dropped:], "jane", text(history[-1][1]), text(new), file=file, read=read)
     )
     return [*(f"{one.path} {one.text}" for one in found), *warnings]
 
@@ -60,6 +66,8 @@ def _marks(
         ("a: u", "a: {url: u, title: t}", "a: {url: v, title: t}", ""),
         ("z: u", "z: u, a: u", "a: {url: u, title: t}", ""),
         ("a: u", "a: {url: u}", "a: u", ""),
+        ("a: {needs: x}", "a: {needs: [y]}", "a: {needs: y}", ""),
+        ("a: {needs: x}", "a: {needs: [y]}", "a: {needs: z}", "overwrites"),
     ],
 )
 def test_only_what_loses_the_other_change_is_marked(before: str, bobs: str, janes: str, verb: str) -> None:
@@ -69,6 +77,21 @@ def test_only_what_loses_the_other_change_is_marked(before: str, bobs: str, jane
 def test_only_an_own_file_shows_what_the_author_knows() -> None:
     history = [("bob", "a: u"), ("jane", "a: u, b: u"), ("jane edits", "a: u, b: u, c: u")]
     assert _marks("z: u", history, "") == ["services.c undoes revision 3 by jane"]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "file", "is_marked"),
+    [
+        ("jane prod.yaml", "jane copy.yaml", "prod.yaml", True),
+        ("ann edits", "jane copy.yaml", "watchtower.yaml", True),
+        ("jane prod.yaml", "jane prod.yaml", "prod.yaml", False),
+        ("jane tmp.1", "jane tmp.2", "tmp.3", False),
+        ("jane", "jane", "watchtower.yaml", False),
+    ],
+)
+def test_a_file_lacks_what_went_into_a_copy(first: str, second: str, file: str, is_marked: bool) -> None:
+    history = [(first, "a: u"), ("bob edits", "a: u, b: u"), (second, "a: v, b: u")]
+    assert _marks("z: u", history, "a: v", file=file) == ["services.b undoes revision 2 by bob"] * is_marked
 
 
 def test_a_history_with_gaps_says_what_it_cannot_tell() -> None:

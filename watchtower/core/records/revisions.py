@@ -5,6 +5,7 @@ The ledger names a revision's text by its hash. The text itself never enters the
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final
@@ -84,6 +85,10 @@ class Revision(Struct, frozen=True, kw_only=True):
         """True if its author has the text in a file, unlike after an edit on the peers or a rollback."""
         return self.id.startswith(FILE_ID_PREFIX)
 
+    def may_be_from(self, file: str) -> bool:
+        """Whether its file had this name, or one of the two names is unknown."""
+        return "/" not in self.id or self.id.startswith(file_id_prefix(file))
+
     @property
     def subject(self) -> str:
         """The subject of its notifications."""
@@ -148,3 +153,9 @@ def by_id(revisions: Revisions, proposal_id: str) -> Revision | None:
 def by_number(revisions: Revisions, number: int) -> Revision | None:
     """The revision with this number, if it is in the history."""
     return next((one for one in revisions or () if one.number == number), None)
+
+
+def file_id_prefix(name: str) -> str:
+    """How the id of a revision begins that was sent as a file of this name, or of none."""
+    digest = hashlib.sha256(name.encode(errors="replace")).hexdigest()
+    return FILE_ID_PREFIX + f"{digest[:8]}/" * bool(name)

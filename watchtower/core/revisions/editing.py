@@ -139,10 +139,10 @@ class Editor(Protocol):
     async def difference(self, revision: Revision, since: Revision | None) -> Difference:
         """What a revision changes against another; by default against what it replaced."""
 
-    async def plan(self, change: ChangeBody, file_by: str = "") -> Plan:
-        """Ask every peer whether it could run the change. `file_by` is the author of a whole file."""
+    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
+        """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
 
-    async def propose(self, change: ChangeBody, by: str, *, is_from_file: bool = False) -> Revision:
+    async def propose(self, change: ChangeBody, by: str, *, file: str | None = None) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
 
     async def service(self, name: str) -> ServiceEntry | None:

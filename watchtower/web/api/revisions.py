@@ -36,6 +36,10 @@ ESCAPED_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
 """This is enough for the longest text after form or JSON escaping."""
 _REVISION: Final = Param("revision", "The revision to return. The default is the one in force.", Positive)
 _SINCE: Final = Param("since", "Compare with this revision; by default with what it replaced.", Positive)
+_FILE: Final = Param(
+    "file", "The name of the file that `text` is from, to find the changes that it lacks.", str
+)
+"""This is not in the body, where earlier releases would refuse it."""
 
 
 class ConfigText(Struct, frozen=True):
@@ -86,6 +90,7 @@ class ConfigApi(Resource):
         "POST",
         CONFIG + "/check",
         Scope.ADMIN,
+        query=(_FILE,),
         body=ChangeBody,
         errors=(404, 409),
         bytes_max=ESCAPED_BYTES_MAX,
@@ -93,7 +98,7 @@ class ConfigApi(Resource):
     async def check_config(self, request: web.Request) -> Plan:
         """What a change would do, and whether every peer can run it. Changes nothing."""
         change = await json_body(request, ChangeBody)
-        return await self.plan(change, "" if change.text is None else author(request, change.author))
+        return await self.plan(change, author(request, change.author), _file(request, change))
 
     @route("GET", REVISIONS, Scope.READ)
     async def list_revisions(self, _request: web.Request) -> RevisionList:
@@ -108,6 +113,7 @@ class ConfigApi(Resource):
         REVISIONS,
         Scope.ADMIN,
         status=202,
+        query=(_FILE,),
         body=ChangeBody,
         errors=(404, 409),
         bytes_max=ESCAPED_BYTES_MAX,
@@ -115,7 +121,7 @@ class ConfigApi(Resource):
     async def propose_revision(self, request: web.Request) -> RevisionDoc:
         """Begin a revision. Poll it until its `stage` is `applied` or `refused`."""
         change = await json_body(request, ChangeBody)
-        return await self.propose(request, change, is_from_file=change.text is not None)
+        return await self.propose(request, change, file=_file(request, change))
 
     @route("GET", REVISIONS + "/{number}", Scope.READ)
     async def get_revision(self, request: web.Request) -> RevisionDoc:
@@ -132,19 +138,19 @@ class ConfigApi(Resource):
         with self.editor() as editor:
             return await editor.difference(revision, earlier)
 
-    async def plan(self, change: ChangeBody, file_by: str = "") -> Plan:
+    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
         """Check a change on every peer. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            return await editor.plan(change, file_by)
+            return await editor.plan(change, by, file)
 
     async def propose(
-        self, request: web.Request, change: ChangeBody, *, is_from_file: bool = False
+        self, request: web.Request, change: ChangeBody, *, file: str | None = None
     ) -> RevisionDoc:
         """Begin a revision in the name of the caller. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            revision = await editor.propose(change, author(request, change.author), is_from_file=is_from_file)
+            revision = await editor.propose(change, author(request, change.author), file=file)
         return revision_doc(self._snapshot(), revision)
 
     @contextmanager
@@ -205,3 +211,7 @@ def revision_doc(snap: Snapshot, revision: Revision) -> RevisionDoc:
         waiting_for=tuple(sorted(set(revision.answers) - set(running))) if is_current else (),
         unnotified=revision.unnotified,
     )
+
+
+def _file(request: web.Request, change: ChangeBody) -> str | None:
+    return None if change.text is None else request.query.get("file", "")
