@@ -443,10 +443,13 @@ def _cause(row: _Row) -> str:
     return wording.cause_or_reason(row.item.service, row.item.notice.evidence, reason)
 
 
+def _short_cause(row: _Row) -> str:
+    report = wording.last_report(row.item.service, row.item.notice.reason)
+    return wording.headline_cause(row.item.notice.evidence, _cause(row).removesuffix(report)) + report
+
+
 def _line(row: _Row) -> str:
-    item, notice = row.item, row.item.notice
-    report = wording.last_report(item.service, notice.reason)
-    cause = wording.headline_cause(notice.evidence, _cause(row).removesuffix(report)) + report
+    item, notice, cause = row.item, row.item.notice, _short_cause(row)
     level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
     line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
     line += f" ({cause})" * bool(cause) + wording.unconfirmed(notice)
@@ -513,4 +516,6 @@ def _missed_line(row: _Row, state: State, settings: Settings) -> str:
     what = f"{row.full} {wording.level_word(row.item.service, incident.level)}"
     line = f"{what} {wording.period(incident.since_wall, incident.closed_wall, settings)}"
     line += f", {row.end.lower()}" * (_ENDS.get(row.end, _RECOVERED) is not _RECOVERED)
+    if cause := _short_cause(row):
+        line += f" (was: {cause})"
     return line + ", and is failing again now" * (state.open_incident(row.item.service) is not None)
