@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 
 from simulation import configuration
@@ -10,7 +11,7 @@ from simulation.history import History
 from simulation.replay import Replay
 
 from watchtower.config.estimate import detection_s
-from watchtower.core.model import ChannelRow
+from watchtower.core.model import ChannelRow, Outcome
 
 NOTIFY_S: Final = 3.0
 CLAIM_S: Final = 60.0
@@ -48,14 +49,24 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _is_claimed(history: History, replay: Replay, channel: str) -> bool:
-    """Whether a sender has died with a message about the service, whose claim lasts into the final outage."""
+    """Whether the claim of an earlier message about the service lasts into the final outage.
+
+    Either its sender has died, or it got no answer and a restarted peer waits for the whole claim again.
+    """
     lane = {
         id_
         for id_, one in replay.items.items()
         if (one.service, one.channel) == (history.calm_service, channel)
     }
     unsettled = lane - {one.id for one in replay.settles if one.at < history.calm_at}
-    return any(
+    unanswered = {(one.id, one.attempt) for one in replay.settles if one.outcome is Outcome.AMBIGUOUS}
+    is_awaited_again = any(
+        (one.id, one.attempt) in unanswered
+        and one.at < (born := history.processes[then.boot].born) < history.calm_at < then.at < born + CLAIM_S
+        for id_ in lane
+        for one, then in pairwise(claim for claim in replay.claims if claim.id == id_)
+    )
+    return is_awaited_again or any(
         one.id in unsettled
         and history.calm_at - CLAIM_S < one.at
         and history.processes[one.boot].died < history.calm_at
