@@ -46,6 +46,10 @@ READ_SINCE_4 = """
 /map /oncall /config /experiments /status-pages
 """
 """What only releases since command version 4 have, as do the other names that end so."""
+READ_SINCE_14 = """
+/-/healthy /-/ready /cluster /api/v1/health /api/v1/config/outline /api/v1/config/services/search
+/api/v1/config/revisions/1/diff /api/v2/alerts/groups /api/v2/receivers /api/v2/status
+"""
 ACTS: tuple[tuple[str, str, object], ...] = (
     ("POST", "/api/v1/incidents/N/ack", {"by": "Jane", "note": "on it"}),
     ("DELETE", "/api/v1/incidents/N/ack", None),
@@ -99,7 +103,12 @@ class Answers:
 
     def look(self) -> Facts:
         """Everything that was ever seen."""
-        for path in (READ + READ_SINCE_4 * self._is_since_4).split():
+        paths = READ.split()
+        if self._is_since_4:
+            paths += READ_SINCE_4.split()
+        if self._shop.release.has_placement:
+            paths += READ_SINCE_14.split()
+        for path in paths:
             self._ask("GET", path)
         self._ask("GET", "/api/v1/notifications/N", number=self._notification)  # it may be delivered by now
         for item in tuple(self._shop.hook.received):

@@ -35,6 +35,7 @@ KINDS = {
     "mysql": {"url": "mysql://192.0.2.1", "tls": "true"},
     "dns": {"dns": "example.com"},
     "dns_zone": {"dns_zone": "example.com"},
+    "domain": {"domain": "example.com"},
     "route53": {"route53": "api.example.com"},
     "rds": {"rds": "shop-orders"},
     "elasticache": {"elasticache": "shop-sessions"},
@@ -67,6 +68,15 @@ OAUTH2 = {"token_url": "https://example.com/token", "client_id": "shop", "client
 BESIDE |= {
     f"services.<service>.auth.oauth2.{key}": {"auth": {"oauth2": OAUTH2}} for key in (*OAUTH2, "scope")
 }
+BESIDE |= {
+    f"routes.group_{key}": {"routes": {"group_by": "team"}} for key in ("wait", "interval", "name", "probes")
+}
+LOGIN = {
+    "user_header": "X-User",
+    "trusted_proxies": "192.0.2.1",
+    "groups": {"header": "X-Groups", "scopes": "{web: read}"},
+}
+BESIDE |= {f"http.groups.{key}": {"http": LOGIN} for key in ("header", "scopes", "separator", "logout_url")}
 """What a key needs beside it; None takes a key away."""
 FILE: dict[str, Any] = {
     "notify": {"chat": {"url": "json://192.0.2.9/"}, "mail": {"url": "json://192.0.2.8/"}},
@@ -90,6 +100,7 @@ SECTIONS: dict[str, dict[str, Any]] = {
     "routes": {"notify": "chat"},
     "maintenance": {"match": {"team": "web"}, "cron": "sunday 02:00", "for": "1h"},
     "watchdog": {"drill": {"every": "monday 10:00", "channel": "chat"}},
+    "inhibitions": {"source": "{service: db}", "target": "{team: web}"},
     "components": {"cache": {"needed_by": "db"}},
     "rotations": {"duty": {"every": "monday 09:00", "people": "chat"}},
     "status_pages": {"public": {"title": "Shop", "services": {"db": "Database"}}},
@@ -103,7 +114,7 @@ SECTIONS: dict[str, dict[str, Any]] = {
     },
 }
 """What only the keys of the same section need."""
-LISTS = ("routes", "maintenance", "escalation.oncall", "audit.accepted")
+LISTS = ("routes", "inhibitions", "maintenance", "escalation.oncall", "audit.accepted")
 """Where a list of one stands in place of the mapping."""
 NAMED = {"<peer>": "b", "<channel>": "chat", "<escalation>": "oncall", "<token>": "ops", "<service>": "web"}
 NAMED |= {"<component>": "cache", "<rotation>": "duty", "<page>": "public", "<experiment>": "trial"}
@@ -254,6 +265,7 @@ TYPICAL = (
     "[/bin/true, -w, 5]", "status == 200", "time < 1s", "exit == 0",
     "mail", "192.0.2.1", "shop-orders", "vpc-0a1b2c3d", "eu-west-1", "2024-01-01", "99.9% over 30d",
     "'#0b6bcb'", "{db: Orders}", "POST http://192.0.2.1/a", "ssh://deploy@192.0.2.1", "db is up", "1 down",
+    "team", "jane:open", "'@here'", "{web: read}", "https://example.com", "';'",
 )  # fmt: skip
 
 
@@ -308,9 +320,11 @@ def recorded(manual: str, earlier: Facts) -> Facts:
 def _conditions(manual: str) -> Facts:
     """For each field in the manual's table of conditions, one condition with the kinds that take it."""
     facts: Facts = {}
-    for row in FIELD.finditer(manual.partition("\n## Conditions\n")[2].partition("\n## ")[0]):
+    table = manual.partition("<!-- generated: fields -->")[2].partition("<!-- end generated -->")[0]
+    assert table, "the manual has no table of fields"
+    for row in FIELD.finditer(table):
         field = re.sub(r"<\w+>", "a", row["field"])
-        values = (f"== {value}" for value in re.findall(r"`(\w+)`", manual[row.end() :].partition("|")[0]))
+        values = (f"== {value}" for value in re.findall(r"`(\w+)`", table[row.end() :].partition("|")[0]))
         kinds = [kind for kind in KINDS if {kind, kind.removesuffix("s")} & set(row["kinds"].split())]
         for comparison in (*values, *COMPARISONS):
             if found := true_of([(f"{SERVICE}expect: {field} {comparison}", kind) for kind in kinds]):

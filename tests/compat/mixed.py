@@ -53,6 +53,8 @@ rotations: {web: {people: [hook], every: monday 09:00}}
 status_pages: {public: {title: Shop, services: {web: Web}}}
 prometheus: {labels: [team]}
 """
+SHARED = tuple(f"shared{number}" for number in range(8))
+"""Services that one peer probes. Each peer computes which, so all releases must come to the same result."""
 
 
 class Mixed(Cluster):
@@ -68,10 +70,15 @@ class Mixed(Cluster):
         self.lost.status = 500
         self.hook.__enter__()
         jobs = "\n".join(f"job{number}: {{heartbeat: 1d}}" for number in range(JOBS))
+        self._shared = SHARED if release.has_placement else ()
+        shared = "\n".join(
+            f"{name}: {{url: 'tcp://127.0.0.1:{self.target.port}', confirm: {{peers: 1}}}}"
+            for name in self._shared
+        )
         super().__init__(
             folder,
             services=f"web: {{url: {self.target.url}, interval: 2s, timeout: 2s}}\n"
-            f"lost: {{url: {self.lost.url}, interval: 2s, timeout: 2s, alert: oncall}}\n{jobs}",
+            f"lost: {{url: {self.lost.url}, interval: 2s, timeout: 2s, alert: oncall}}\n{jobs}\n{shared}",
             notify=f"hook: json://127.0.0.1:{self.hook.port}/\nbob: json://127.0.0.1:{self.hook.port}/bob",
             extra=SECTIONS + SECTIONS_SINCE_4 * release.has_revisions,
         )
@@ -125,6 +132,12 @@ class Mixed(Cluster):
         """Until every peer is ready and every vote counts."""
         self.wait_ready(timeout_s=90)
         wait_for(lambda: all(row["eligible"] for row in self.rows()), 60, "all votes count")
+        wait_for(lambda: all(map(self.is_placed_alike, self._shared)), 60, "all peers choose the same prober")
+
+    def is_placed_alike(self, service: str) -> bool:
+        """True when all peers name the same one to probe the service."""
+        answers = (stored.ask(self, peer, f"/api/v1/services/{service}") for peer in self.names)
+        return len({vote["peer"] for answer in answers for vote in answer["votes"]}) == 1
 
     def rows(self) -> list[dict[str, Any]]:
         """The peers as the first of them sees them."""

@@ -22,6 +22,18 @@ EXTENDING = "docs/internals/extending.md"
 """It tells programmers what to use, so every name on this page counts with its parameters and members."""
 WHOLE_MODULES = ("watchtower.breaker",)
 """The manual describes what these do without naming their parts."""
+ALSO_USED = (
+    "watchtower.cli.main:main",
+    "watchtower.core.settings:BreakerSettings",
+    "watchtower.core.settings:ProbeSettings",
+)
+ALSO_POINTED = (
+    "watchtower.core.verdicts.quorum:_level",
+    "watchtower.notify.slack.blocks:_blocks",
+    "watchtower.peer.peer:Peer.on_result",
+    "watchtower.probes.votes:Vantage.take",
+)
+"""The patterns below do not find these two groups."""
 IMPORT = re.compile(r"^ *from (watchtower[\w.]*) import (.+)$", re.MULTILINE)
 POINTER = re.compile(r"`(watchtower/[\w/]+)\.py::([A-Za-z]\w*)`")
 FILE = re.compile(r"`(watchtower/[\w/]+)\.py`")
@@ -88,7 +100,8 @@ def shown(home: Path) -> Facts:
         used |= {f"{module}:{name}" for module in defined[name] & named or elsewhere}
     pointed = [(_module(file), name) for file, name in POINTER.findall(manual)]
     facts: Facts = {f"{PREFIX}{module}:{name}": set() for module, name in pointed if module in defined[name]}
-    for name in used:
+    facts |= {PREFIX + name: set() for name in ALSO_POINTED}
+    for name in (*used, *ALSO_USED):
         facts |= dict(_with_members(name))
     return facts
 

@@ -22,7 +22,7 @@ from compat.routes import declared_metrics, routes
 KEYS = Path("docs/reference/config.md")
 RUNS = 3
 POLLS = 10
-LATE = re.compile(r"checkpoint|slo:object|vantage:doubt|=DEGRADED|tone=warning")
+LATE = re.compile(r"checkpoint|slo:object|vantage:doubt|=DEGRADED|tone=warning|health counts|/results$")
 """Subjects and words that appear only when the runs take long, as all of them do on a busy machine."""
 
 

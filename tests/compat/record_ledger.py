@@ -31,6 +31,13 @@ from watchtower.core.model import Note, State
 from watchtower.core.records.oncall import Swap
 
 SOURCE = "tests/unit/core"
+OPTIONS = (
+    *("-q", "-rf", "--tb=no", "--timeout=0", "-Wignore::pytest.PytestAssertRewriteWarning"),
+    # Hypothesis takes a test that ENTRIES_MAX ends for a failure, and tries to shrink its example.
+    *("-m", "not slow and not hypothesis"),
+)
+INCIDENTS_MAX = 250
+"""Enough to see pruning. To hash the state of a larger storm after each entry takes minutes."""
 ENTRIES_MAX = 400
 """Of each test. Longer ones take minutes and repeat themselves, in renewals of the lease above all."""
 STATE_BYTES_MAX = 50_000
@@ -92,7 +99,7 @@ class Collector:
     def apply(self, state: State, entry: Entry) -> tuple[State, Answer]:
         """Apply the entry, and append it to the log that led to `state`, or to a new one."""
         self._applied += 1
-        if self._applied > ENTRIES_MAX:
+        if self._applied > ENTRIES_MAX or len(state.incidents) > INCIDENTS_MAX:
             pytest.xfail("the rest is not recorded")
         after, answer = self._apply(state, entry)
         if not self.logs or self.logs[-1].last is not state:
@@ -107,9 +114,7 @@ def logs_of_tests() -> list[Log]:
     collector, apply = Collector(), state_machine.apply
     state_machine.apply = collector.apply
     try:
-        code = pytest.main(
-            ["-q", "-rf", "--timeout=0", "-Wignore::pytest.PytestAssertRewriteWarning", SOURCE], [collector]
-        )
+        code = pytest.main([*OPTIONS, SOURCE], [collector])
     finally:
         state_machine.apply = apply
     assert code in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED), code
@@ -132,7 +137,8 @@ def samples() -> Iterator[Log]:
     """The release's sample of each command, and what its tests do without the log."""
     swap = Swap(id="1", rotation="web", person="bob", starts_wall=WALL, ends_wall=WALL + 60, reason="dentist")
     swapped = [c.AddSwap(swap=swap, at_wall=WALL), c.EndSwap(id="1", at_wall=WALL + 30)]
-    for commands in (swapped, *([command] for command in SAMPLES)):
+    edited = [command for command in SAMPLES if isinstance(command, (c.AddPost, c.EditPost))]
+    for commands in (swapped, edited, *([command] for command in SAMPLES)):
         book = upgraded()
         log = Log("sample", book.state)
         log.entries = [book.entry("a", command) for command in commands]

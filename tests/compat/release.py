@@ -41,6 +41,11 @@ class Release:
         """True if it stores revisions, and with them posts, swaps, Prometheus alerts, runs and uptime."""
         return self.command_version >= 4
 
+    @property
+    def has_placement(self) -> bool:
+        """True if its data has placement, incident history, groups, edited posts and unconfirmed alerts."""
+        return self.command_version >= 14
+
     def note(self, **about: object) -> None:
         """Add to `about`, while the release is recorded."""
         before = self.about if self._about.exists() else {}

@@ -5,6 +5,7 @@ Runs the watchtower that this process has imported: today's in tests, a release'
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -16,7 +17,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from compat.release import Release
-from support.cluster.processes import TESTS, Cluster
+from support.cluster.processes import ADMIN_TOKEN, TESTS, Cluster
 from support.sinks.http import HttpSink
 from support.sinks.records import Received
 
@@ -75,11 +76,9 @@ class Shop(Cluster):
         self.site.mode_of = dict.fromkeys((f"/{name}" for name in services), "500")
 
     def notified(self) -> list[str]:
-        """What users receive, one line a message: `chat: checkout DOWN`."""
-        return [
-            f"{item.path[1:]}: {subject_of(item)} {item.json['state']}"
-            for item in without_slow_peers(self.hook.received)
-        ]
+        """What users receive, in lines such as `chat: checkout DOWN`."""
+        messages = without_slow_peers(self.hook.received)
+        return [f"{item.path[1:]}: {line}" for item in messages for line in lines_of(item)]
 
     def link(self, service: str) -> str:
         """The path by which whoever was notified of `service` may act on it."""
@@ -105,6 +104,13 @@ class Shop(Cluster):
         done = self.verb("cluster", "restore", str(backup), "--yes", "--peer", "a")
         assert done.returncode == 0, done.stderr
 
+    def patch(self, peer: str, path: str, body: object) -> None:
+        """Change something as an administrator."""
+        headers = {"Authorization": f"Bearer {ADMIN_TOKEN}", "Content-Type": "application/json"}
+        url = f"http://127.0.0.1:{self.http[peer]}{path}"
+        request = urllib.request.Request(url, json.dumps(body).encode(), headers, method="PATCH")
+        urllib.request.urlopen(request, timeout=30).close()  # noqa: S310 - it begins with http
+
     def beat(self, peer: str, path: str, words: str = "") -> None:
         """A job calls; `path` is the service, and what else it says."""
         url = f"http://127.0.0.1:{self.http[peer]}{PING}/{path}"
@@ -112,10 +118,24 @@ class Shop(Cluster):
             assert answer.status == 200
 
 
+def lines_of(item: Received) -> Iterator[str]:
+    """Subject and state of a message. A notice has a line per subject, as chance decides which share one."""
+    members = item.json["members"] if item.json["kind"] == "notice" else []
+    for member in members:
+        yield f"{without_fingerprint(member['service'])} {member['state']} (notice)"
+    if not members or "has a majority again" in item.json["title"]:
+        yield f"{subject_of(item)} {item.json['state']}"
+
+
+def without_fingerprint(service: str) -> str:
+    """`alert/NAME` for an alert from Prometheus. Other subjects stay as they are."""
+    return "/".join(service.split("/")[:2])
+
+
 def subject_of(item: Received) -> str:
     """The service of a message, `alert/NAME` for an alert from Prometheus, or else the kind of message."""
     incident = item.json["incident"]
-    return "/".join(incident["service"].split("/")[:2]) if incident else str(item.json["kind"])
+    return without_fingerprint(incident["service"]) if incident else str(item.json["kind"])
 
 
 def without_slow_peers(received: list[Received]) -> Iterator[Received]:

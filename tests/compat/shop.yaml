@@ -2,6 +2,7 @@
 cluster:
   name: shop
   secret: Vb7QzT2mK9xLr4NcW8yHs3JfPd6GuE5a
+  without_quorum: {notify: ops}
   peers:
     a: {raft: "127.0.0.1:${RAFT_A}", http: "http://127.0.0.1:${HTTP_A}", zone: east}
     b: {raft: "127.0.0.1:${RAFT_B}", http: "http://127.0.0.1:${HTTP_B}", zone: west}
@@ -13,6 +14,12 @@ notify:
   ann: json://127.0.0.1:${HOOK}/ann
   bob: json://127.0.0.1:${HOOK}/bob
   customers: json://127.0.0.1:${HOOK}/customers
+  ops: json://127.0.0.1:${HOOK}/ops
+  batch: json://127.0.0.1:${HOOK}/batch
+
+routes:
+  - {match: {team: ops}, notify: ops, repeat: never}
+  - {match: {team: batch}, notify: batch, repeat: never, group_by: [team], group_wait: 3s, group_interval: 30m}
 
 escalation:
   oncall:
@@ -30,6 +37,9 @@ services:
   invoices: {url: "http://127.0.0.1:${SITE}/invoices", alert: oncall}
   search: {url: "http://127.0.0.1:${SITE}/search", expect: status == 200}
   reports: {url: "http://127.0.0.1:${SITE}/reports", severity: warning}
+  login: {url: "http://127.0.0.1:${SITE}/login", labels: {team: ops}}
+  wiki: {url: "http://127.0.0.1:${SITE}/wiki", labels: {team: ops}, confirm: {peers: 2}}
+  intranet: {url: "http://127.0.0.1:${SITE}/intranet", labels: {team: ops}, confirm: {peers: [east]}}
   nightly: {heartbeat: 1d, grace: 1h}
   export: {heartbeat: 1d, grace: 1h, labels: {team: data}}
 

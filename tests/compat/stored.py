@@ -18,10 +18,16 @@ KEPT = {
     "services": ("name", "last_beat_at", "last_words"),
 }
 """What these answers about the past say for ever; the rest of them is about now. Others are kept whole."""
+KEPT_WHEN_RESOLVED = ("open", "closed_at", "evidence", "timeline")
 ABOUT_NOW = ("running_on", "waiting_for")
 """Fields of the other answers that say which peers are there."""
 ALERT = {"labels": {"alertname": "DiskFull", "team": "data"}, "annotations": {"summary": "97 % used"}}
 ALERT_ENDS = "2099-01-01T00:00:00Z"
+
+
+def alert(name: str, team: str, ends: str = ALERT_ENDS) -> dict[str, Any]:
+    """An alert as Prometheus posts it."""
+    return {"labels": {"alertname": name, "team": team}, "endsAt": ends}
 
 
 def ask(cluster: Cluster, peer: str, path: str) -> Any:
@@ -93,6 +99,10 @@ def lost(cluster: Cluster, peer: str, answers: dict[str, Any]) -> list[str]:
     found: list[str] = []
     for path, before in answers.items():
         now = ask(cluster, peer, path)
+        if path == "/api/v2/alerts":  # an alert that was posted without a majority joins the list later
+            now = [one for one in now if one["labels"]["alertname"] != "LinkDown"]
+        if path.startswith("/api/v1/incidents/") and not before["open"]:
+            found += differences({name: before[name] for name in KEPT_WHEN_RESOLVED}, now, f"{path} ")
         if (names := KEPT.get(path.split("/")[3])) is None:
             found += differences(before, now, f"{path} ")
         else:

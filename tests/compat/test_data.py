@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -15,31 +16,38 @@ from typing import Any
 import pytest
 from compat import stored
 from compat.release import RELEASES, Release
-from compat.shop import Shop
+from compat.shop import Shop, without_fingerprint
 from support.cluster.processes import wait_for
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.parametrize("release", RELEASES, ids=str)]
+pytestmark = pytest.mark.timeout(600)
 
 HOUR_S = 3_600.0
 DAY_S = 86_400.0
+AGES_S = {"an hour later": HOUR_S, "months later": 200 * DAY_S, "a year later": 360 * DAY_S}
 
 
-@pytest.mark.parametrize(
-    "age_s",
-    [HOUR_S, 200 * DAY_S, pytest.param(360 * DAY_S, marks=pytest.mark.full)],
-    ids=["an hour later", "months later", "a year later"],
-)
+def at_each_age() -> Iterator[object]:
+    """Every release at every age. Without `--full`, each is opened once."""
+    for release in RELEASES:
+        usual = "months later" if release is RELEASES[0] else "an hour later"
+        for name, age_s in AGES_S.items():
+            marks = () if name == usual else pytest.mark.full
+            yield pytest.param(release, age_s, id=f"{name}-{release}", marks=marks)
+
+
+@pytest.mark.parametrize(("release", "age_s"), list(at_each_age()))
 def test_three_peers_go_on(release: Release, tmp_path: Path, age_s: float) -> None:
     """Nothing is sent twice; what became due is sent once, and earlier alerts are resolved."""
     known = release.unpack_data(tmp_path)
     with Shop(tmp_path, release, ahead_s=known["at_wall"] + age_s - time.time()) as shop:
-        go_on(shop, known, known["answers"])
+        go_on(shop, known, known["answers"], is_restored=False)
         days = round(age_s / DAY_S) + 1
         for peer in shop.names:
             (window,) = stored.ask(shop, peer, f"/api/v1/services/invoices/uptime?window={days}d")["windows"]
             assert window["down_s"] > 0, "the probe results of the release are lost"
 
 
+@pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_backup_is_restored(release: Release, tmp_path: Path) -> None:
     """One peer begins anew with it, and everything that the release put into it is as before."""
     known = release.unpack_data(tmp_path)
@@ -47,10 +55,10 @@ def test_a_backup_is_restored(release: Release, tmp_path: Path) -> None:
     answers = {path: answer for path, answer in known["answers"].items() if path not in left_out}
     with Shop(tmp_path / "other", release, ahead_s=known["at_wall"] + HOUR_S - time.time()) as shop:
         shop.restore(tmp_path / "shop.backup")
-        go_on(shop, known, answers, "a")
+        go_on(shop, known, answers, is_restored=True)
 
 
-def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *peers: str) -> None:
+def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *, is_restored: bool) -> None:
     """Start the peers while some services still fail and one is repaired, then repair the others."""
     due = ["chat: export STILL", "chat: payments STILL", "boss: payments DOWN", "chat: invoices RECOVERED"]
     ends = [
@@ -59,20 +67,34 @@ def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *peers: st
     if shop.release.has_revisions:
         due.append("chat: alert/DiskFull STILL")
         ends.append("chat: alert/DiskFull RESOLVED")
-    shop.fails("checkout", "payments", "reports")
-    shop.start(*peers)
+    if shop.release.has_placement:
+        due.append("batch: alert/JobLate FIRING")
+        ends.append("ops: intranet RECOVERED")
+    failing = ["checkout", "payments", "reports", "intranet"]
+    has_unconfirmed = shop.release.has_placement and not is_restored
+    if has_unconfirmed:
+        # The ledger knows nothing of these alerts. Only the file of peer a does.
+        failing.append("login")
+        due += ["ops: notice RECOVERED", "ops: wiki RECOVERED (notice)"]
+        ends += ["ops: login RECOVERED", "ops: alert/LinkDown RESOLVED"]
+    shop.fails(*failing)
+    shop.start(*(["a"] if is_restored else shop.names))
     shop.wait_ready(timeout_s=90)
     until_notified(shop, due)
     look_back(shop, answers)
+    if shop.release.has_placement:
+        check_group(shop, known["waiting"])
+        check_placement(shop)
+    if has_unconfirmed:
+        wait_for(lambda: {"login", "alert/LinkDown"} <= settled(shop), 60, "the ledger takes the alerts over")
+        resolve(shop, "LinkDown")
     shop.act("a", known["link"], {"by": "Joe"})
     number = known["link"].split("/")[2]
     assert stored.ask(shop, "a", f"/api/v1/incidents/{number}")["ack"]["by"] == "Joe (by link)"
     shop.fails()
     shop.beat("a", "export")
     if shop.release.has_revisions:
-        (alert,) = answers["/api/v2/alerts"]
-        ended = datetime.fromtimestamp(time.time() + shop.ahead_s, UTC).isoformat()
-        shop.act("a", "/api/v2/alerts", [{**stored.ALERT, "startsAt": alert["startsAt"], "endsAt": ended}])
+        resolve(shop, "DiskFull")
     until_notified(shop, [*due, *ends])
     shop.fails("search")
     until_notified(shop, [*due, *ends, "chat: search DOWN"])
@@ -80,6 +102,35 @@ def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *peers: st
     assert stored.ask(shop, "a", "/api/v1/services/search")["incident"] > max(numbers), (
         "a number is used again"
     )
+
+
+def resolve(shop: Shop, name: str) -> None:
+    """End a firing alert as Prometheus does."""
+    (alert,) = (one for one in stored.ask(shop, "a", "/api/v2/alerts") if one["labels"]["alertname"] == name)
+    posted = {field: alert[field] for field in ("labels", "annotations", "startsAt")}
+    ended = datetime.fromtimestamp(time.time() + shop.ahead_s, UTC).isoformat()
+    shop.act("a", "/api/v2/alerts", [{**posted, "endsAt": ended}])
+
+
+def settled(shop: Shop) -> set[str]:
+    """The subjects that have a finished notification in the ledger."""
+    notifications = stored.ask(shop, "a", "/api/v1/notifications")["notifications"]
+    return {without_fingerprint(one["service"]) for one in notifications if one["settled_at"]}
+
+
+def check_group(shop: Shop, waiting_id: str) -> None:
+    """The notification that waited was sent, in a message that lists the earlier alerts of its group."""
+    (message,) = (item.json for item in shop.hook.received if item.path == "/batch")
+    assert message["delivery"]["id"] == waiting_id
+    for name in ("JobLate", "JobSlow", "JobStuck"):
+        assert name in message["message"]
+
+
+def check_placement(shop: Shop) -> None:
+    """The one peer that probes the intranet keeps its incident open."""
+    intranet = stored.ask(shop, "a", "/api/v1/services/intranet")
+    assert [vote["peer"] for vote in intranet["votes"]] == ["a"]
+    assert intranet["incident"]
 
 
 def until_notified(shop: Shop, lines: list[str]) -> None:
