@@ -21,11 +21,17 @@ from support.sinks.http import HttpSink
 
 from watchtower.cli.main import main
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.parametrize("release", RELEASES, ids=str)]
+pytestmark = pytest.mark.timeout(900)
 
 OUTAGE = ["web DOWN", "web RECOVERED"]
 
 
+def full_except(usual: Release) -> list[object]:
+    """All releases as the parameters of a test, which runs without `--full` only for `usual`."""
+    return [one if one is usual else pytest.param(one, marks=pytest.mark.full) for one in RELEASES]
+
+
+@pytest.mark.parametrize("release", full_except(RELEASES[-1]), ids=str)
 def test_an_upgrade_peer_by_peer(release: Release, tmp_path: Path, full: bool) -> None:
     """Led by the first new peer, then by the last old one; each time somebody of the other release alerts."""
     with Mixed(tmp_path, release, old="abc", full=full) as cluster:
@@ -46,6 +52,7 @@ def test_an_upgrade_peer_by_peer(release: Release, tmp_path: Path, full: bool) -
             assert stored.lost(cluster, peer, answers) == []
 
 
+@pytest.mark.parametrize("release", full_except(RELEASES[0]), ids=str)
 def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tmp_path: Path) -> None:
     """In a pipe it asks only for what is not up, with a filter that 0.1.0 does not know."""
     with contextlib.closing(Target()) as target, HttpSink() as sink:
@@ -62,6 +69,7 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("release", RELEASES, ids=str)
 @pytest.mark.parametrize("old", ["ab", "c"], ids=["two old", "one old"])
 @pytest.mark.parametrize("is_led_by_old", [True, False], ids=["old leads", "new leads"])
 @pytest.mark.parametrize("is_alerted_by_old", [True, False], ids=["old alerts", "new alerts"])
