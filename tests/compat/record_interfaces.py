@@ -15,7 +15,7 @@ from compat.command_line import command_line
 from compat.configuration import recorded
 from compat.facts import Facts, common, merged, missing, written
 from compat.promised import offered
-from compat.python_names import shown
+from compat.python_names import listed
 from compat.release import Release
 from compat.routes import declared_metrics, routes
 
@@ -32,7 +32,7 @@ def main(release: Release) -> None:
     with ProcessPoolExecutor(RUNS) as pool:
         runs = pool.map(_run, [release] * RUNS)
         keys = recorded(KEYS.read_text(), earlier)
-        declared = merged(command_line(), keys, routes(), declared_metrics(), shown(Path.cwd()))
+        declared = merged(command_line(), keys, routes(), declared_metrics(), listed(Path.cwd()))
         release.interfaces.write_text(written(missing(merged(declared, answers(runs)), earlier)))
 
 

@@ -11,10 +11,11 @@ import pytest
 from compat.command_line import command_line
 from compat.configuration import configuration
 from compat.promised import INTENDED, INTENDED_LINES, about, is_recorded, keep, offered
-from compat.python_names import python_names
+from compat.python_names import PREFIX, listed, python_names
 from compat.release import ROOT
 from compat.routes import declared_metrics, routes
 
+IMPORT = re.compile(r"^ *from (watchtower[\w.]*) import (.+)$", re.MULTILINE)
 QUOTE = re.compile(r"^  > (.+)$", re.MULTILINE)
 
 
@@ -41,9 +42,29 @@ def test_the_metrics() -> None:
 
 
 def test_the_python_names() -> None:
-    """Every function and class that a manual showed can be imported, and called as before."""
+    """Every function and class that a release made public can be imported, and called as before."""
     names = about("python", offered())
     keep(names, python_names(names))
+
+
+def test_every_listed_python_name_exists() -> None:
+    public = listed(ROOT)
+    assert python_names(public).keys() == public.keys()
+
+
+def test_the_list_has_the_python_names_of_every_release() -> None:
+    public = listed(ROOT)
+    for name, parameters in about("python", offered()).items():
+        assert name in public
+        assert public[name] or not parameters, f"{name} belongs in the first table"
+
+
+def test_the_examples_of_the_manual_import_only_public_names() -> None:
+    manual = "\n".join(path.read_text() for path in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")))
+    imports = IMPORT.findall(manual)
+    assert imports
+    imported = {f"{PREFIX}{module}:{name}" for module, names in imports for name in names.split(", ")}
+    assert imported <= listed(ROOT).keys()
 
 
 def test_intended_changes_are_documented() -> None:
