@@ -45,8 +45,13 @@ finish() {
 trap finish EXIT
 trap 'exit 1' HUP INT TERM
 echo "Installing watchtower in $home ..."
+# --constraint does not reach the tools that build a package. Which variable does depends on the version of pip.
+# pip splits both at spaces, which the path of the checkout may have.
+cp "$source/requirements.txt" "$wheels"
+export PIP_CONSTRAINT="$wheels/requirements.txt" PIP_BUILD_CONSTRAINT="$wheels/requirements.txt"
 # What needs the network is done while a peer still runs.
-pip wheel --constraint "$source/requirements.txt" --wheel-dir "$wheels" "${source}[all]"
+# Without --use-pep517, Debian 12's pip builds pysyncobj with a setuptools that cannot make wheels.
+pip wheel --use-pep517 --wheel-dir "$wheels" "${source}[all]"
 # If the rest fails, these come back. pip replaces files, so links to the old ones keep their content.
 rm -rf "$home/previous" && mkdir "$home/previous"
 cp -al "$home/bin" "$home/lib" "$home/previous"
@@ -58,7 +63,7 @@ if systemctl is-active --quiet watchtower 2>/dev/null; then
   systemctl stop watchtower
 fi
 pip install --no-index "$wheels"/*.whl
-# Two commits may have the same version, and then pip has kept the old one.
+# A checkout with local changes has the version that is installed, and then pip has kept the old code.
 pip install --no-index --no-deps --force-reinstall "$wheels"/watchtower_ha-*.whl
 "$home/bin/watchtower" --version
 previous=
