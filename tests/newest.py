@@ -25,8 +25,9 @@ from packaging.version import Version
 ROOT = Path(__file__).resolve().parent.parent
 GROUPS = ("quick", "rest")
 PROJECT, LOCK = ROOT / "pyproject.toml", ROOT / "requirements.txt"
-EXTRAS = ("amqp", "grpc", "docs", "test", "lint")
-BOUND = re.compile(r'"(?P<name>[\w.-]+)~=[^";]+')
+EXTRAS = ("amqp", "aws", "grpc", "docs", "test", "lint")
+BOUND = re.compile(r"(?P<name>[\w.-]+)(?:~=[\d.]+|>=(?P<floor>[\d.]+),<(?P<ceiling>[\d.]+))")
+LOCKED = re.compile(r"^([\w.-]+)==([\w.+!-]+)", re.MULTILINE)
 
 
 def main() -> int:
@@ -79,8 +80,8 @@ class Bench:
             *("--no-annotate", "--custom-compile-command", "python -m tests.newest"),
             *("--output-file", str(LOCK), str(self._folder / "wanted.in")),
         )
-        text, locked = PROJECT.read_text(encoding="utf-8"), versions(LOCK.read_text(encoding="utf-8"))
-        PROJECT.write_text(BOUND.sub(lambda found: bound(found, locked), text), encoding="utf-8")
+        moved = with_moved_bounds(PROJECT.read_text(encoding="utf-8"), LOCK.read_text(encoding="utf-8"))
+        PROJECT.write_text(moved, encoding="utf-8")
 
     def failed(self, groups: Iterable[str], *, again: bool = False) -> list[str]:
         """Those groups of tests/run that fail; `again` runs only the tests that failed the first time."""
@@ -106,21 +107,40 @@ def unbounded(project: dict[str, object]) -> Iterator[str]:
     for line in (*project["dependencies"], *(one for extra in EXTRAS for one in extras[extra])):
         wanted = Requirement(line)
         if wanted.name != project["name"]:
-            yield re.sub("~=[^;]+", "", line)
+            yield BOUND.sub(r"\g<name>", line)
 
 
-def bound(found: re.Match[str], locked: dict[str, str]) -> str:
-    """A line of pyproject.toml at the locked minor version."""
-    version = locked.get(canonicalize_name(found["name"]))
-    if version is None:
+def with_moved_bounds(text: str, lock: str) -> str:
+    """pyproject.toml with each range at its locked version. That of the build system stays."""
+    build_system, heading, project = text.partition("[project]")
+    return build_system + heading + BOUND.sub(lambda found: bound(found, lock), project)
+
+
+def bound(found: re.Match[str], lock: str) -> str:
+    """A requirement that begins at the locked version, and reaches as far beyond it as it did before."""
+    name = found["name"]
+    # The lock may have several versions, for different Pythons.
+    locked = [numbers(version) for one, version in LOCKED.findall(lock) if one == canonicalize_name(name)]
+    if not locked:
         return found[0]
-    release = (*Version(version).release, 0, 0)[:3]
-    return f'"{found["name"]}~={".".join(map(str, release))}'
+    floor = ".".join(map(str, min(locked)))
+    if not found["ceiling"]:
+        return f"{name}~={floor}"
+    place = found["ceiling"].count(".")
+    reach = numbers(found["ceiling"])[place] - numbers(found["floor"])[place]
+    newest = max(locked)
+    ceiling = ".".join(map(str, (*newest[:place], newest[place] + reach)))
+    return f"{name}>={floor},<{ceiling}"
+
+
+def numbers(version: str) -> tuple[int, ...]:
+    """Major, minor and patch number."""
+    return (*Version(version).release, 0, 0)[:3]
 
 
 def versions(lock: str) -> dict[str, str]:
     """The packages of a lock by their names."""
-    return dict(re.findall(r"^([\w.-]+)==([\w.+!-]+)", lock, re.MULTILINE))
+    return dict(LOCKED.findall(lock))
 
 
 if __name__ == "__main__":

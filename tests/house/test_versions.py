@@ -10,12 +10,17 @@ from collections.abc import Iterator
 from importlib.metadata import packages_distributions
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 from support.repo.source import ROOT, python_files, refuse, text_of, tree_of, where
 
+from tests.newest import numbers, unbounded, versions, with_moved_bounds
+
 PROJECT = tomllib.loads(text_of(ROOT / "pyproject.toml"))["project"]
 LOCKED = re.compile(r"(?P<name>[\w.-]+)==(?P<version>[\w.]+)( ; .+)?")
+TIGHT = {"aiohttp", "apprise", "msgspec", "pysyncobj", "requests", "ruamel.yaml", "urllib3"}
+"""We rely on more than their public interface; pyproject.toml says on what."""
 BY_HAND = "mutation"
 """The one extra that is not locked: no test and no container has it."""
 
@@ -53,6 +58,38 @@ def test_the_lock_fits_the_project() -> None:
     )
 
 
+def test_only_tight_dependencies_exclude_their_next_minor_version() -> None:
+    """Most libraries publish a security fix only for their newest version."""
+    locked = versions(text_of(ROOT / "requirements.txt"))
+
+    def is_tight(wanted: Requirement) -> bool:
+        major, minor, _ = numbers(locked[canonicalize_name(wanted.name)])
+        return f"{major}.{minor + 1}" not in wanted.specifier
+
+    assert {one.name for one in asked_for("amqp", "aws", "grpc") if is_tight(one)} == TIGHT
+
+
+@pytest.mark.parametrize(
+    ("before", "lock", "after"),
+    [
+        ("a.b~=1.2.3", "a-b==1.4", "a.b~=1.4.0"),
+        ("a>=1.2.3,<2; python_version < '3.14'", "a==1.5.0", "a>=1.5.0,<2; python_version < '3.14'"),
+        ("a>=51.0.1,<54", "a==53.0.0", "a>=53.0.0,<56"),
+        ("a>=8.5.1,<8.7", "a==9.0.2", "a>=9.0.2,<9.2"),
+        ("a>=9.0.4,<10", "a==9.0.4\na==10.1.0", "a>=9.0.4,<11"),
+        ("a==1.0", "a==2.0", "a==1.0"),
+        ("a~=1.2.3", "b==2.0", "a~=1.2.3"),
+    ],
+)
+def test_a_range_moves_with_the_lock(before: str, lock: str, after: str) -> None:
+    assert with_moved_bounds(f'"{before}" [project] "{before}"', lock) == f'"{before}" [project] "{after}"'
+
+
+def test_only_an_exact_pin_holds_back_the_search_for_newer_releases() -> None:
+    wanted = map(Requirement, unbounded(PROJECT))
+    assert [one.name for one in wanted if "9999" not in one.specifier] == ["pysyncobj"]
+
+
 def test_every_imported_package_is_declared() -> None:
     """No module relies on a package that is only a transitive dependency."""
     brought_by = packages_distributions()
@@ -69,3 +106,14 @@ def test_every_imported_package_is_declared() -> None:
         },
         "imports of packages that pyproject.toml does not name",
     )
+
+
+def test_the_installer_and_the_image_build_with_the_lock() -> None:
+    """Tests that run them offer only the locked wheels, ready built, and so would not notice."""
+    installer = text_of(ROOT / "deploy" / "install.sh")
+    for variable in ("PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"):
+        assert re.search(rf'^export .*{variable}="\S+/requirements.txt"', installer, re.MULTILINE)
+    assert "pip wheel --use-pep517 " in installer
+    commands = re.findall(r"pip (?:install|wheel) .*", text_of(ROOT / "deploy" / "Dockerfile"))
+    assert commands
+    assert all("--constraint requirements.txt" in one or "--no-index" in one for one in commands)
