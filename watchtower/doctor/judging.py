@@ -205,7 +205,7 @@ def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
 
 
 def _versions(seen: Evidence) -> Iterator[Finding]:
-    """Report mixed versions. Builds with the same number may still differ in routes and commands."""
+    """Report mixed versions. Many releases report 0.2.0.dev0; their routes and commands tell them apart."""
 
     def version(one: PeerReport) -> str:
         same = [other for other in seen.reports.values() if other.version == one.version]

@@ -110,6 +110,14 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ({"c": Why.TIMEOUT}, "warn nothing was tested from c (timeout). *"),
     ({"c": SHOWN | {"trouble": Why.OLD}}, "warn mixed versions: a and b run 1.0; c runs an older build *"),
     ({"a": {"command_version": 10}, "bc": {"command_version": 11}}, "warn mixed versions: a runs an older*"),
+    (
+        {
+            "a": {"version": "0.2.0.dev0", "command_version": 4},
+            "b": {"version": "0.2.0.dev0", "command_version": 14},
+            "c": {"version": "0.2.0", "command_version": 14},
+        },
+        "warn mixed versions: a runs an older build of 0.2.0.dev0; b runs 0.2.0.dev0; c runs 0.2.0. *",
+    ),
     ({"c": {"offset_s": 3.0}}, "warn the clock of c is 3 s ahead of a and b. *"),
     ({"c": {"offset_s": 3.0, "error_s": 3.0}}, ""),
     (
