@@ -308,9 +308,11 @@ def test_stop_ends_open_streams_at_once(monkeypatch: pytest.MonkeyPatch) -> None
             aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as http,
             http.get("/api/v1/events") as stream,
         ):
-            await stream.content.readline()
+            greeting = await stream.content.readuntil(b"\n\n")
+            assert greeting.startswith(b"retry: ")
+            assert not stream.content.at_eof()
             async with asyncio.timeout(30):
                 await server.stop()
-            assert await stream.content.read() is not None
+                assert await stream.content.read() == b""
 
     asyncio.run(main())

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
-import msgspec
 import pytest
 from support.cli.config_files import load_text
 
@@ -47,7 +45,6 @@ def test_a_list_becomes_a_program_with_arguments(tmp_path: Path) -> None:
     assert target.env == (("A", Secret("hunter2")), ("B", Secret("2")))
     assert services["queue"].kind == "exec"
     assert "hunter2" not in repr(services["queue"])
-    assert msgspec.structs.fields(ExecTarget)[0].name == "program"
 
 
 def test_what_was_put_into_arguments_is_hidden(tmp_path: Path) -> None:
@@ -109,7 +106,11 @@ def test_what_is_missing_here_is_reported(tmp_path: Path) -> None:
         f"services.c: {plain} is not executable for this user; its results will be unknown.",
         f"services.d: {tmp_path} is not a file; its results will be unknown.",
     ]
-    assert os.access(fine, os.X_OK)
+    fine.chmod(0o644)
+    assert missing_programs(load_text(tmp_path, text)) == [
+        f"services.a: {fine} is not executable for this user; its results will be unknown.",
+        *warnings,
+    ]
 
 
 def test_many_missing_programs_are_summed_up(tmp_path: Path) -> None:
