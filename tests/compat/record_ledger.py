@@ -33,11 +33,11 @@ from watchtower.core.records.oncall import Swap
 SOURCE = "tests/unit/core"
 OPTIONS = (
     *("-q", "-rf", "--tb=no", "--timeout=0", "-Wignore::pytest.PytestAssertRewriteWarning"),
-    # Hypothesis takes a test that ENTRIES_MAX ends for a failure, and tries to shrink its example.
+    # These take long, and the walks below already give random commands.
     *("-m", "not slow and not hypothesis"),
 )
 INCIDENTS_MAX = 250
-"""Enough to see pruning. To hash the state of a larger storm after each entry takes minutes."""
+"""Enough to see pruning. The state is hashed after each entry, which is slow in a larger storm."""
 ENTRIES_MAX = 400
 """Of each test. Longer ones take minutes and repeat themselves, in renewals of the lease above all."""
 STATE_BYTES_MAX = 50_000

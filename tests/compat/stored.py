@@ -25,9 +25,9 @@ ALERT = {"labels": {"alertname": "DiskFull", "team": "data"}, "annotations": {"s
 ALERT_ENDS = "2099-01-01T00:00:00Z"
 
 
-def alert(name: str, team: str, ends: str = ALERT_ENDS) -> dict[str, Any]:
+def alert(name: str, team: str) -> dict[str, Any]:
     """An alert as Prometheus posts it."""
-    return {"labels": {"alertname": name, "team": team}, "endsAt": ends}
+    return {"labels": {"alertname": name, "team": team}, "endsAt": ALERT_ENDS}
 
 
 def ask(cluster: Cluster, peer: str, path: str) -> Any:

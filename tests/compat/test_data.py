@@ -74,9 +74,10 @@ def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *, is_rest
     has_unconfirmed = shop.release.has_placement and not is_restored
     if has_unconfirmed:
         # The ledger knows nothing of these alerts. Only the file of peer a does.
-        failing.append("login")
-        due += ["ops: notice RECOVERED", "ops: wiki RECOVERED (notice)"]
-        ends += ["ops: login RECOVERED", "ops: alert/LinkDown RESOLVED"]
+        # Both services still fail: before the first election, several peers may each send a recovery.
+        failing += ["login", "wiki"]
+        due.append("ops: notice RECOVERED")
+        ends += ["ops: login RECOVERED", "ops: wiki RECOVERED", "ops: alert/LinkDown RESOLVED"]
     shop.fails(*failing)
     shop.start(*(["a"] if is_restored else shop.names))
     shop.wait_ready(timeout_s=90)
@@ -86,7 +87,8 @@ def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *, is_rest
         check_group(shop, known["waiting"])
         check_placement(shop)
     if has_unconfirmed:
-        wait_for(lambda: {"login", "alert/LinkDown"} <= settled(shop), 60, "the ledger takes the alerts over")
+        unconfirmed = {"login", "wiki", "alert/LinkDown"}
+        wait_for(lambda: unconfirmed <= settled(shop), 60, "the ledger takes the alerts over")
         resolve(shop, "LinkDown")
     shop.act("a", known["link"], {"by": "Joe"})
     number = known["link"].split("/")[2]
