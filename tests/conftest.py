@@ -11,6 +11,8 @@ import os
 import re
 import signal
 import sys
+import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -28,7 +30,9 @@ settings.load_profile("same")
 
 SYSTEM_FOLDERS = ("cluster", "compat", "readme", "e2e", "contract")
 """Their tests are `system` unless they are marked `quick`. Those with the longest tests come first."""
-LONG_TIMEOUT_S = 3 * 3_600
+LONG_TIMEOUT_S = 3_600
+COSTLIEST_SHOWN = 10
+CPU_AT_START_S = pytest.StashKey[float]()
 ALLOWED_SKIP = re.compile(r"\bkernel\b|terraform is missing")
 LEFT_OUT = """\
 Left out: the tests that need servers, a browser or root, and the slow ones. To run them: .ci/run
@@ -40,8 +44,9 @@ gc.set_threshold(20_000)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add --full."""
+    """Add --full and --cpu-table."""
     parser.addoption("--full", action="store_true", help="add the long tests, and run all at full length")
+    parser.addoption("--cpu-table", type=Path, help="write the CPU time of each test to this file")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -50,6 +55,8 @@ def pytest_configure(config: pytest.Config) -> None:
         del os.environ[name]
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(Report(config))
+        if config.option.cpu_table:
+            config.pluginmanager.register(CpuTable(config.option.cpu_table))
         # CI systems cancel with SIGTERM. As after Ctrl-C, pytest then cleans up and prints its summary.
         signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -104,10 +111,25 @@ def _place(item: pytest.Item) -> int:
     return (*SYSTEM_FOLDERS, _folder(item)).index(_folder(item))
 
 
+def _cpu_s() -> float:
+    """The CPU time of this process, and of the descendants whose parents have waited for their end."""
+    times = os.times()
+    return time.process_time() + times.children_user + times.children_system
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    """Note the CPU time before the test's fixtures start."""
+    item.stash[CPU_AT_START_S] = _cpu_s()
+    return (yield)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     """Fail a test that left loopback, or that was skipped for something that can be installed."""
     report = yield
+    # Only the report reaches the main process.
+    report.cpu_s = _cpu_s() - item.stash[CPU_AT_START_S]
     if report.skipped and not hasattr(report, "wasxfail") and not ALLOWED_SKIP.search(report.longrepr[2]):
         report.outcome, report.longrepr = "failed", f"{report.longrepr[2]}; .ci/run installs what tests need"
     if loopback.REFUSED and not report.failed:
@@ -147,6 +169,31 @@ class Report:
     def _print(self, text: str) -> None:
         if terminal := self._config.pluginmanager.get_plugin("terminalreporter"):
             terminal.write(f"{text}\n", flush=True)
+
+
+class CpuTable:
+    """Writes what each test has cost, with its fixtures, and prints the most expensive ones."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._cpu_s = Counter[str]()
+        self._wall_s = Counter[str]()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Keep the times."""
+        self._wall_s[report.nodeid] += report.duration
+        if report.when == "teardown":
+            self._cpu_s[report.nodeid] = report.cpu_s
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        """Write the table, and print its first rows."""
+        rows = ["cpu_s\twall_s\ttest\n"]
+        for test, cpu_s in self._cpu_s.most_common():
+            rows.append(f"{cpu_s:.3f}\t{self._wall_s[test]:.3f}\t{test}\n")
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        self._file.write_text("".join(rows), encoding="utf-8")
+        terminalreporter.section(f"{self._cpu_s.total():.0f} s of CPU: {self._file}")
+        terminalreporter.write("".join(rows[: 1 + COSTLIEST_SHOWN]))
 
 
 @pytest.fixture(scope="session")

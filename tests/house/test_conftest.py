@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import os
 import re
 import signal
@@ -85,6 +86,21 @@ def test_loopback(): socket.getaddrinfo("127.0.0.9", 80)
         "lookup": "FAILED",
         "loopback": "PASSED",
     }
+
+
+def test_the_table_has_the_cpu_time_of_a_test_and_its_children(start, tmp_path):
+    text = """
+import subprocess, sys, time
+def test_waits(): time.sleep(0.3)
+def test_child(): subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.4: pass"])
+"""
+    output, _ = start({"tests/unit/test_a.py": text}, "-n1", "--cpu-table=build/cpu.tsv").communicate()
+    table = (tmp_path / "build/cpu.tsv").read_text()
+    child, waits = csv.DictReader(table.splitlines(), delimiter="\t")
+    assert child["test"] == "tests/unit/test_a.py::test_child"
+    assert float(child["cpu_s"]) > 0.3
+    assert float(waits["cpu_s"]) < 0.3 <= float(waits["wall_s"])
+    assert table in output
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
