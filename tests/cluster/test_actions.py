@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from support.cli.commands import Done, watchtower
+from support.cli.commands import Done, in_process
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
@@ -59,7 +59,7 @@ def _incident(cluster: Cluster, peer: str, service: str) -> dict[str, Any]:
 def _run(cluster: Cluster, *verb: str) -> Done:
     """The command line, asking the peers in their order; the first may be dead."""
     urls = [f"--url=http://127.0.0.1:{cluster.http[name]}" for name in cluster.names]
-    return watchtower(*verb, *urls, "--token", ADMIN_TOKEN, timeout_s=120.0)
+    return in_process(*verb, *urls, "--token", ADMIN_TOKEN)
 
 
 def _post(url: str, body: dict[str, Any]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.cli.commands import refusing_address, watchtower
+from support.cli.commands import refusing_address, in_process
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, wait_for
 
 pytestmark = pytest.mark.timeout(300)
@@ -37,10 +37,9 @@ def peers(tmp_path: Path) -> Iterator[Cluster]:
 
 def typed(peers: Cluster, line: str, code: int | None = 0) -> str:
     """Standard output and then error of a command on the host of peer a."""
-    done = watchtower(
+    done = in_process(
         *line.split(),
         cwd=peers.folder,
-        timeout_s=120,
         WATCHTOWER_CONFIG="a.yaml",
         WT_HTTP=f"127.0.0.1:{peers.http['a']}",
         WT_DISK=str(peers.disk("a")),

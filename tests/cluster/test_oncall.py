@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from support.cli.commands import watchtower
+from support.cli.commands import in_process
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
@@ -33,7 +33,7 @@ def test_the_right_person_is_notified_once(tmp_path: Path) -> None:
 
         def run(*arguments: str) -> str:
             url = f"--url=http://127.0.0.1:{cluster.http[peer]}"
-            done = watchtower("oncall", *arguments, url, WATCHTOWER_TOKEN=ADMIN_TOKEN)
+            done = in_process("oncall", *arguments, url, WATCHTOWER_TOKEN=ADMIN_TOKEN)
             assert done.returncode == 0, done.stderr
             return done.stdout
 

@@ -6,15 +6,16 @@ import json
 import re
 import signal
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support.cli.commands import refusing_address, watchtower
+from support.cli.commands import Done, in_process, refusing_address, watchtower
 from support.cluster.processes import ADMIN_TOKEN, Cluster, running, wait_for
 
 pytestmark = pytest.mark.timeout(300)
@@ -39,10 +40,14 @@ def peers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             assert "hunter2" not in made.log(peer)
 
 
-def typed(peers: Cluster, line: str, code: int = 0, at: str = "a") -> str:
+in_parallel = partial(watchtower, timeout_s=200)
+"""A command that runs beside other work needs a process of its own."""
+
+
+def typed(peers: Cluster, line: str, code: int = 0, at: str = "a", run: Callable[..., Done] = in_process) -> str:
     """Standard output and then error of a command that has only a token and the addresses of `at`."""
     urls = (f"--url=127.0.0.1:{peers.http[peer]}" for peer in at)
-    done = watchtower(*line.split(), *urls, cwd=peers.folder, timeout_s=200, WATCHTOWER_TOKEN=ADMIN_TOKEN)
+    done = run(*line.split(), *urls, cwd=peers.folder, WATCHTOWER_TOKEN=ADMIN_TOKEN)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
@@ -192,7 +197,7 @@ def test_apply_marks_what_the_file_has_missed(peers: Cluster) -> None:
 
 def test_twenty_commands_at_once_all_succeed(peers: Cluster) -> None:
     def add(number: int) -> str:
-        return typed(peers, f"service add job-{number} --set heartbeat=1d", at="abc"[number % 3])
+        return typed(peers, f"service add job-{number} --set heartbeat=1d", at="abc"[number % 3], run=in_parallel)
 
     with ThreadPoolExecutor(20) as pool:
         said = "".join(pool.map(add, range(20)))
@@ -219,7 +224,7 @@ def test_a_waiting_request_ends_with_its_token_or_its_client(peers: Cluster) -> 
 def test_the_command_outlives_the_peer_that_took_it(peers: Cluster) -> None:
     with ThreadPoolExecutor() as pool:
         with frozen_follower(peers) as (other, dying):
-            adding = pool.submit(typed, peers, "service add survivor --set heartbeat=1d", at=dying + other)
+            adding = pool.submit(typed, peers, "service add survivor --set heartbeat=1d", at=dying + other, run=in_parallel)
             wait_for(lambda: "survivor" in str(peers.get(other, f"{CONFIG}/revisions")), 60, "the proposal")
             peers.kill(dying)
         peers.start(dying)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.cli.commands import FOREIGN
+from support.cli.commands import FOREIGN, in_process
 from support.cluster.arrivals import from_hook
 from support.cluster.processes import ADMIN_TOKEN, NO_WORKER, Target, wait_for
 from support.cluster.small_disk import SmallDisk
@@ -68,15 +68,7 @@ class Single:
 
     def verb(self, cwd: Path, *arguments: str) -> str:
         """What `watchtower ARGUMENTS` prints in `cwd`, having succeeded."""
-        done = subprocess.run(
-            [*WATCHTOWER, *arguments],
-            cwd=cwd,
-            env={**ENVIRON, "WATCHTOWER_TOKEN": ADMIN_TOKEN},
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
+        done = in_process(*arguments, cwd=cwd, WATCHTOWER_TOKEN=ADMIN_TOKEN)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 

@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from support.cli.commands import watchtower
+from support.cli.commands import in_process
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 from support.sinks.mail import MailSink
@@ -65,7 +65,7 @@ def _response(cluster: Cluster, peer: str, path: str, method: str = "GET") -> st
 
 def _run(cluster: Cluster, *arguments: str) -> str:
     urls = [f"--url=http://127.0.0.1:{port}" for port in cluster.http.values()]
-    done = watchtower(*arguments, *urls, WATCHTOWER_TOKEN=ADMIN_TOKEN, SUDO_USER="planted")
+    done = in_process(*arguments, *urls, WATCHTOWER_TOKEN=ADMIN_TOKEN, SUDO_USER="planted")
     assert done.returncode == 0, done.stderr
     return done.stdout
 

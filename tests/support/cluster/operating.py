@@ -19,11 +19,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from support.cli.commands import FOREIGN
-from support.cluster.processes import BUSY_FACTOR, Cluster, wait_for
+from support.cli.commands import FOREIGN, Done, in_process, watchtower
+from support.cluster.processes import Cluster, wait_for
 from support.ports import free_ports
 
 SERVICES = "web: {{url: {url}, interval: 1s, timeout: 1s}}"
+AS_PROCESS = (("cluster", "restore"), ("cluster", "rescue"), ("cluster", "bootstrap"), ("chaos", "run"))
+"""These commands write a data folder or handle signals, so the end of their process is part of the test."""
 
 
 class Operated(Cluster):
@@ -89,18 +91,16 @@ class Operated(Cluster):
         doc = self.get(peer, "/readyz")
         return str(doc["body"]) if isinstance(doc, dict) and "body" in doc else ""
 
-    @contextmanager
-    def begin(self, *arguments: str, peer: str = "a", name: bool = False) -> Iterator[subprocess.Popen[str]]:
-        """`watchtower ARGUMENTS --config FILE` on the host of `peer`; with `--peer` when `name`.
+    def _variables(self, peer: str) -> dict[str, str]:
+        return {"WT_HTTP": f"{self.host[peer]}:{self.http[peer]}", "WT_DISK": str(self.disk(peer))}
 
-        It is killed at the end of the block.
-        """
+    @contextmanager
+    def begin(self, *arguments: str, peer: str = "a") -> Iterator[subprocess.Popen[str]]:
+        """`watchtower ARGUMENTS --config FILE` as a process, which is killed at the end of the block."""
         environ = {key: value for key, value in os.environ.items() if key not in FOREIGN}
-        environ |= {"WT_HTTP": f"{self.host[peer]}:{self.http[peer]}", "WT_DISK": str(self.disk(peer))}
-        who = ["--peer", peer] if name else []
         with subprocess.Popen(
-            [sys.executable, "-m", "watchtower", *arguments, "--config", str(self.file(peer)), *who],
-            env=environ,
+            [sys.executable, "-m", "watchtower", *arguments, "--config", str(self.file(peer))],
+            env=environ | self._variables(peer),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -111,11 +111,11 @@ class Operated(Cluster):
             finally:
                 process.kill()
 
-    def verb(self, *arguments: str, peer: str = "a", name: bool = False) -> subprocess.CompletedProcess[str]:
-        """Like `begin`, but wait for the command to exit."""
-        with self.begin(*arguments, peer=peer, name=name) as process:
-            printed = process.communicate(timeout=60 * BUSY_FACTOR)
-        return subprocess.CompletedProcess(process.args, process.returncode, *printed)
+    def verb(self, *arguments: str, peer: str = "a", name: bool = False) -> Done:
+        """Run `watchtower ARGUMENTS --config FILE` on the host of `peer`; with `--peer` when `name`."""
+        run = watchtower if arguments[:2] in AS_PROCESS else in_process
+        who = ["--peer", peer] if name else []
+        return run(*arguments, "--config", str(self.file(peer)), *who, **self._variables(peer))
 
     def must(self, *arguments: str, peer: str = "a", name: bool = False) -> str:
         """Run a command that must succeed, and return its output."""
