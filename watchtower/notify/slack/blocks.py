@@ -196,17 +196,14 @@ def slack_text(text: str, limit: int = UNLIMITED) -> str:
     The three characters are all of Slack's control sequences (`<!channel>`, `<@U1>`, `<url|label>`):
     https://docs.slack.dev/messaging/formatting-message-text
     """
-    escapes = {"&": "&amp;", "<": "&lt;", ">": "&gt;"}
-    shown: list[str] = []
-    left = limit
-    for char in text:
-        piece = escapes.get(char, char)
-        # Slack does not say how it counts. In UTF-16, an emoji is two characters.
-        left -= 2 if ord(char) > 0xFFFF else len(piece)
-        if left < 0:
-            break
-        shown.append(piece)
-    return "".join(shown)
+    escaped = text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+    limit = max(limit, 0)
+    shown = escaped[:limit]
+    # Slack does not say how it counts. In UTF-16, an emoji is two characters.
+    while (excess := len(shown.encode("utf-16-le", "surrogatepass")) // 2 - limit) > 0:
+        shown = shown[: -max(excess // 2, 1)]
+    before, ampersand, rest = shown.rpartition("&")
+    return before if ampersand and ";" not in rest else shown
 
 
 def _slack_url(url: str) -> str:
