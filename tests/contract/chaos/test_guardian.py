@@ -145,7 +145,8 @@ def test_a_restore_is_repeated_until_the_check_passes(bench: _Bench) -> None:
 def test_a_step_has_a_time_limit(bench: _Bench, monkeypatch) -> None:
     monkeypatch.setattr(guardian, "STEP_S", 1)
     with pytest.raises(FaultError, match="killed after 1 s"):
-        bench.inject(action=sh("sleep 100"))
+        # The default restore names a folder such as pytest-1, and the parts of arguments are masked.
+        bench.inject(action=sh("sleep 100"), restore=sh("true"))
 
 
 def test_a_daemon_of_the_restore_outlives_the_guardian(bench: _Bench) -> None:
