@@ -18,6 +18,7 @@ from support.repo.source import (
     functions,
     imports,
     module_of,
+    nodes_of,
     python_files,
     refuse,
     text_files,
@@ -70,11 +71,12 @@ def test_a_broad_except_says_why() -> None:
 
 def unexplained_handlers(path: Path) -> Iterator[str]:
     """Places of broad handlers whose own line has no comment, or one without a reason."""
-    said = dict(comments(path))
-    for node in ast.walk(tree_of(path)):
+    if "except" not in text_of(path):
+        return
+    for node in nodes_of(path):
         if not isinstance(node, ast.ExceptHandler) or not is_broad(node):
             continue
-        if not has_reason(said.get(node.lineno, "")):
+        if not has_reason(comments(path).get(node.lineno, "")):
             yield where(path, node.lineno)
 
 
@@ -84,7 +86,8 @@ def test_every_ignore_carries_a_reason() -> None:
         (
             f"{where(path, line)}: {comment}"
             for path in python_files("watchtower", "tests")
-            for line, comment in comments(path)
+            if IGNORE.search(text_of(path))
+            for line, comment in comments(path).items()
             if IGNORE.search(comment) and not has_reason(comment)
         ),
         "ignores without a reason",
@@ -156,7 +159,7 @@ def test_one_method_is_replicated() -> None:
     found = [
         where(path, node.lineno)
         for path in python_files("watchtower")
-        for node in ast.walk(tree_of(path))
+        for node in nodes_of(path)
         if isinstance(node, ast.FunctionDef)
         and any("replicated" in ast.unparse(d) for d in node.decorator_list)
     ]

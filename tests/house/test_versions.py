@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
-from support.repo.source import ROOT, python_files, refuse, text_of, tree_of, where
+from support.repo.source import ROOT, nodes_of, python_files, refuse, text_of, where
 
 from tests.newest import numbers, unbounded, versions, with_moved_bounds
 
@@ -36,7 +36,7 @@ def asked_for(*extras: str) -> list[Requirement]:
 
 def imported(path: Path) -> Iterator[str]:
     """The first part of each module that a file imports, anywhere in it."""
-    for node in ast.walk(tree_of(path)):
+    for node in nodes_of(path):
         names = [node.module or ""] if isinstance(node, ast.ImportFrom) else []
         names += [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
         yield from (name.partition(".")[0] for name in names)

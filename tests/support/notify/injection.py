@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import cache
 from html.parser import HTMLParser
 from typing import Any
 
@@ -71,6 +72,7 @@ def hostile_message(text: str) -> Message:
     return render(item, made.state(), replace(settings, services={"shop": titled}))
 
 
+@cache
 def hostile_messages(text: str) -> list[Message]:
     """Like `hostile_message`, for every kind of message."""
     evidence = (Evidence(peer="a", opinion=Opinion.DOWN, text=text),)

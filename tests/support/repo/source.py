@@ -65,6 +65,7 @@ def is_hidden(path: Path) -> bool:
     return any(part.startswith(".") or part == "__pycache__" for part in path.parts)
 
 
+@cache
 def python_files(*trees: str) -> tuple[Path, ...]:
     """The Python files below the given folders of the project."""
     roots = [ROOT / tree for tree in trees]
@@ -90,16 +91,21 @@ def tree_of(path: Path) -> ast.Module:
     return ast.parse(text_of(path), filename=str(path))
 
 
-def comments(path: Path) -> Iterator[tuple[int, str]]:
-    """Line number and text of every comment of a Python file; strings are not comments."""
-    for token in tokenize.generate_tokens(io.StringIO(text_of(path)).readline):
-        if token.type == tokenize.COMMENT:
-            yield token.start[0], token.string
+@cache
+def nodes_of(path: Path) -> tuple[ast.AST, ...]:
+    return tuple(ast.walk(tree_of(path)))
+
+
+@cache
+def comments(path: Path) -> dict[int, str]:
+    """The comments of a Python file by line number; strings are not comments."""
+    tokens = tokenize.generate_tokens(io.StringIO(text_of(path)).readline)
+    return {token.start[0]: token.string for token in tokens if token.type == tokenize.COMMENT}
 
 
 def functions(path: Path) -> Iterator[Function]:
     """Every function and method of a Python file, nested ones too."""
-    for node in ast.walk(tree_of(path)):
+    for node in nodes_of(path):
         if isinstance(node, FunctionNode):
             place = f"{where(path, node.lineno)} {node.name}"
             yield Function(place, node, nesting_of(node.body))
@@ -113,7 +119,7 @@ def module_of(path: Path) -> str:
 
 def imports(path: Path, known: frozenset[str]) -> Iterator[str]:
     """Modules among `known` that a file imports, anywhere in it."""
-    for node in ast.walk(tree_of(path)):
+    for node in nodes_of(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names if alias.name in known)
         elif isinstance(node, ast.ImportFrom) and node.module:
