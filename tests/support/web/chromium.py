@@ -6,18 +6,22 @@ Speaks the protocol over a WebSocket, so that tests need no driver program and n
 from __future__ import annotations
 
 import asyncio
+import atexit
 import base64
 import contextlib
 import os
 import shutil
 import signal
+import subprocess
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import aiohttp
+from support.cluster.processes import wait_for
 
 FLAGS = (
     "--headless",
@@ -30,6 +34,8 @@ FLAGS = (
     "--disable-sync",
     # Whatever the other flags say, it looks up hosts of Google.
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*, EXCLUDE localhost",
+    # The toolbar of each window would be a web page too, which doubles the cost of a tab.
+    "--disable-features=InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton",
     "--hide-scrollbars",
     "--remote-debugging-port=0",
 )
@@ -114,46 +120,46 @@ class Tab:
 
 @asynccontextmanager
 async def chromium(size: tuple[int, int] = (1280, 1000)) -> AsyncIterator[Tab]:
-    """A browser with one tab; it ends, with all its children, when the block does."""
-    program = chromium_path()
-    assert program is not None
-    folder = tempfile.mkdtemp()
-    process = await asyncio.create_subprocess_exec(
-        program,
-        *FLAGS,
-        f"--user-data-dir={folder}",
-        f"--window-size={size[0]},{size[1]}",
-        "about:blank",
-        stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.DEVNULL,
-        start_new_session=True,
-    )
-    try:
-        port = await _port(Path(folder) / "DevToolsActivePort")
-        async with aiohttp.ClientSession() as session:
-            async with session.get(f"http://127.0.0.1:{port}/json/list") as answer:
-                pages = [page for page in await answer.json() if page["type"] == "page"]
-            address = pages[0]["webSocketDebuggerUrl"]
-            async with session.ws_connect(address, max_msg_size=64 * 1024 * 1024) as socket:
+    """A tab with cookies, storage, cache and connections of its own, which end with the block."""
+    port, path = _browser()
+    address = f"ws://127.0.0.1:{port}"
+    async with aiohttp.ClientSession() as session, session.ws_connect(address + path) as control:
+        browser = Tab(control)
+        context = await browser.call("Target.createBrowserContext")
+        try:
+            target = await browser.call(
+                "Target.createTarget", url="about:blank", width=size[0], height=size[1], **context
+            )
+            page = f"{address}/devtools/page/{target['targetId']}"
+            async with session.ws_connect(page, max_msg_size=64 * 1024 * 1024) as socket:
                 tab = Tab(socket)
                 for domain in ("Page", "Runtime", "Log"):
                     await tab.call(f"{domain}.enable")
                 yield tab
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
-        shutil.rmtree(folder, ignore_errors=True)
+        finally:
+            await browser.call("Target.disposeBrowserContext", **context)
 
 
-async def _port(file: Path) -> int:
-    """The port that Chromium wrote down once it listened."""
-    async with asyncio.timeout(30):
-        while (port := _written(file)) is None:  # noqa: ASYNC110 - the browser sends no event
-            await asyncio.sleep(0.05)  # noqa: TID251 - paces the look at a condition with a deadline
-    return port
+@cache
+def _browser() -> tuple[str, str]:
+    """The port and the path of this process's browser. Starting one costs more than most tests."""
+    program = chromium_path()
+    assert program is not None
+    folder = Path(tempfile.mkdtemp())
+    process = subprocess.Popen(
+        [program, *FLAGS, f"--user-data-dir={folder}", "about:blank"],
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    atexit.register(_end, process, folder)
+    file = folder / "DevToolsActivePort"
+    port, path = wait_for(lambda: file.exists() and file.read_text().split(), 30, "Chromium listens")
+    return port, path
 
 
-def _written(file: Path) -> int | None:
-    text = file.read_text() if file.exists() else ""
-    return int(text.split()[0]) if text.strip() else None
+def _end(process: subprocess.Popen[bytes], folder: Path) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+    shutil.rmtree(folder, ignore_errors=True)
