@@ -68,11 +68,21 @@ def is_quick_run(config: pytest.Config) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Spare the quick run the imports of files in which it would select nothing."""
-    if not is_quick_run(config) or collection_path.suffix != ".py":
+    """Spare each worker of `tests/run` the imports of files in which it would select nothing."""
+    if not collection_path.match("test_*.py"):
         return None
     is_system = collection_path.relative_to(config.rootpath).parts[1] in SYSTEM_FOLDERS
-    return (is_system and b"mark.quick" not in collection_path.read_bytes()) or None
+    if is_system and is_quick_run(config):
+        return b"mark.quick" not in collection_path.read_bytes() or None
+    if not is_system and config.option.markexpr == "system or slow":
+        return not re.search(rb"mark\.(system|slow)", collection_path.read_bytes()) or None
+    return None
+
+
+def pytest_collection_finish() -> None:
+    """Modules and collected tests live until the end, so the garbage collector need not scan them."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

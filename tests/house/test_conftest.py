@@ -54,7 +54,7 @@ def start(tmp_path):
     ("arguments", "expected"),
     [
         ((), {"plain", "quick"}),
-        (("-m", "slow or system"), {"slow", "system"}),
+        (("-m", "system or slow"), {"slow", "system"}),
         (("tests/cluster",), {"system", "quick"}),
         (("--full",), {"plain", "slow", "full", "timing", "system", "quick"}),
     ],
@@ -92,7 +92,8 @@ def test_the_table_has_the_cpu_time_of_a_test_and_its_children(start, tmp_path):
     text = """
 import subprocess, sys, time
 def test_waits(): time.sleep(0.3)
-def test_child(): subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.4: pass"])
+def test_child():
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.4: pass"])
 """
     output, _ = start({"tests/unit/test_a.py": text}, "-n1", "--cpu-table=build/cpu.tsv").communicate()
     table = (tmp_path / "build/cpu.tsv").read_text()
