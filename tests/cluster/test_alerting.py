@@ -98,7 +98,8 @@ def _state(subject: str) -> str:
     return subject.partition("[")[2].partition("]")[0]
 
 
-def test_a_refusing_channel_gets_exactly_one_message_afterwards(tmp_path: Path, full: bool) -> None:
+@pytest.mark.full
+def test_a_refusing_channel_gets_exactly_one_message_afterwards(tmp_path: Path) -> None:
     """A sink that answers 500 for a while gets one message when it is well; a hanging one delays no other."""
     target = Target()
     with HttpSink() as bad, HttpSink() as good:
@@ -117,7 +118,7 @@ def test_a_refusing_channel_gets_exactly_one_message_afterwards(tmp_path: Path, 
             bad.set_mode("500")
             target.close()
             good.log.wait_for(1, 60)
-            wait_for(lambda: len(kinds("500")) >= (5 if full else 2), 70, "repeated refusals")
+            wait_for(lambda: len(kinds("500")) >= 5, 70, "repeated refusals")
             bad.set_mode("ok")
             wait_for(lambda: kinds("ok"), 45, "the alert")
             target.open()
@@ -165,6 +166,7 @@ def test_restarting_a_killed_sender_does_not_delay_its_message(tmp_path: Path, i
         assert again.at_wall - killed_wall <= 20
 
 
+@pytest.mark.full
 def test_a_restart_of_all_between_firing_and_resolved_loses_nothing(tmp_path: Path) -> None:
     """When all three peers restart during an incident, resolved is sent once, with the whole downtime."""
     target = Target()

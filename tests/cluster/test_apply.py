@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.cli.commands import refusing_address, in_process
+from support.cli.commands import in_process, refusing_address
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, wait_for
 
 pytestmark = pytest.mark.timeout(300)

@@ -13,6 +13,7 @@ from support.sinks.http import HttpSink
 SERVICES = "orders: {rds: orders, region: us-east-1, warn: replicas >= 1, interval: 2s, timeout: 2s}"
 
 
+@pytest.mark.full
 @pytest.mark.timeout(400)
 def test_a_lost_standby_is_notified(tmp_path: Path) -> None:
     """While the database is still available; and so is its return."""

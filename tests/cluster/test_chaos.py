@@ -160,6 +160,7 @@ def test_an_app_with_a_breaker_degrades_with_one_alert(site: Site) -> None:
     assert run["id"] in site.ask("chaos", "list").stdout
 
 
+@pytest.mark.full
 def test_an_app_without_one_falls_and_the_run_names_the_cause(site: Site) -> None:
     """The plan predicts it, and afterwards the audit knows it."""
     assert "login DOWN" in site.ask("chaos", "plan", "sessions-down").stdout
@@ -179,7 +180,13 @@ def test_an_app_without_one_falls_and_the_run_names_the_cause(site: Site) -> Non
 
 
 @pytest.mark.parametrize(
-    "victims", ["runner", pytest.param("alerter", marks=pytest.mark.full), "runner+alerter", "ssh"]
+    "victims",
+    [
+        pytest.param("runner", marks=pytest.mark.full),
+        pytest.param("alerter", marks=pytest.mark.full),
+        "runner+alerter",
+        pytest.param("ssh", marks=pytest.mark.full),
+    ],
 )
 def test_the_fault_is_gone_after_a_kill(site: Site, victims: str, is_timed: bool) -> None:
     """Within the deadline and 5 s, with one alert or a marked repeat."""
@@ -205,7 +212,7 @@ def test_the_fault_is_gone_after_a_kill(site: Site, victims: str, is_timed: bool
     assert all("may be a repeat" in json.dumps(one) for one in repeats)
 
 
-@pytest.mark.parametrize("how", ["signal", "command"])
+@pytest.mark.parametrize("how", [pytest.param("signal", marks=pytest.mark.full), "command"])
 def test_an_abort_restores(site: Site, how: str) -> None:
     """By a signal to the runner, or through the ledger."""
     with site.in_the_middle() as runner:
@@ -219,6 +226,7 @@ def test_an_abort_restores(site: Site, how: str) -> None:
     assert site.last_run()["summary"].startswith("Stopped by")
 
 
+@pytest.mark.full
 def test_a_restore_that_fails_three_times_pages_until_it_is_repeated(site: Site) -> None:
     """`chaos restore` resolves the alert only when it succeeds."""
     assert site.ask("chaos", "run", "stuck").returncode == 2  # production, and not confirmed
@@ -233,6 +241,7 @@ def test_a_restore_that_fails_three_times_pages_until_it_is_repeated(site: Site)
     site.wait_alert("[RECOVERED]")
 
 
+@pytest.mark.full
 def test_a_restore_that_succeeds_without_effect_is_not_believed(site: Site) -> None:
     """The probes are the check of a command that has none."""
     done = site.ask("chaos", "run", "wrong-restore")

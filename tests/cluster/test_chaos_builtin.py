@@ -59,6 +59,7 @@ def kinds(sink: HttpSink, prefix: str) -> list[str]:
     return [one.json["kind"] for one in sink.received if one.json["incident"]["service"].startswith(prefix)]
 
 
+@pytest.mark.full
 def test_kill_alerter_fails_when_the_alert_is_late(tmp_path: Path) -> None:
     """The receiver alone takes longer than guarantee 14 allows."""
     with peers(tmp_path) as (cluster, sink):
@@ -75,7 +76,12 @@ def test_kill_alerter_fails_when_the_alert_is_late(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["kill-alerter", pytest.param("kill-peer", marks=pytest.mark.full), "cut-network"]
+    "name",
+    [
+        "kill-alerter",
+        pytest.param("kill-peer", marks=pytest.mark.full),
+        pytest.param("cut-network", marks=pytest.mark.full),
+    ],
 )
 def test_the_loss_of_a_peer_is_survived(tmp_path: Path, name: str, is_timed: bool) -> None:
     """Two alerts and two recoveries arrive, and nothing else. The experiment itself also judges times."""
@@ -88,7 +94,8 @@ def test_the_loss_of_a_peer_is_survived(tmp_path: Path, name: str, is_timed: boo
         assert len(sink.received) == 4
 
 
-@pytest.mark.parametrize("has_fallback", [pytest.param(False, marks=pytest.mark.full), True])
+@pytest.mark.full
+@pytest.mark.parametrize("has_fallback", [False, True])
 def test_a_broken_channel_loses_nothing(tmp_path: Path, *, has_fallback: bool) -> None:
     """The alert goes to the fallback, and to the channel once it is repaired."""
     with peers(tmp_path, has_fallback=has_fallback) as (cluster, sink):
@@ -116,6 +123,7 @@ def test_a_real_alert_repairs_the_channel_without_a_runner(tmp_path: Path) -> No
         )
 
 
+@pytest.mark.full
 def test_a_frozen_peer_thaws_when_everything_else_is_dead(tmp_path: Path) -> None:
     """There is no runner, and the other peers are killed."""
     with peers(tmp_path) as (cluster, _):
@@ -127,6 +135,7 @@ def test_a_frozen_peer_thaws_when_everything_else_is_dead(tmp_path: Path) -> Non
         wait_for(lambda: cluster.is_true(frozen, "/livez"), 35, "the peer is back")
 
 
+@pytest.mark.full
 def test_an_abort_waits_for_the_frozen_peer(tmp_path: Path) -> None:
     """That it is not back at once is no failed restore, and pages nobody."""
     with peers(tmp_path) as (cluster, sink), ThreadPoolExecutor() as pool:

@@ -86,6 +86,7 @@ def test_a_revision_that_changes_a_running_experiment_is_refused(tmp_path: Path)
         )
 
 
+@pytest.mark.full
 def test_another_peer_undoes_what_a_killed_alerter_has_scheduled(tmp_path: Path, is_timed: bool) -> None:
     """The first run holds. In the second, runner and alerter die together."""
     chaos = (

@@ -15,7 +15,7 @@ from support.sinks.http import HttpSink
 pytestmark = pytest.mark.timeout(600)
 
 
-@pytest.mark.parametrize("name", ["a", "c"])
+@pytest.mark.parametrize("name", [pytest.param("a", marks=pytest.mark.full), "c"])
 def test_another_peer_of_the_same_name_is_notified(tmp_path: Path, name: str) -> None:
     """The others call a, and c calls the others: either is found out, and users learn where it runs."""
     target = Target()

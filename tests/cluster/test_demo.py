@@ -100,6 +100,7 @@ def test_the_pair_fails_over_and_back(demo: Callable[..., Done]) -> None:
     assert json.loads(demo("repair", "--json").stdout)["text"] == "nothing is broken"
 
 
+@pytest.mark.full
 def test_every_part_can_be_broken(demo: Callable[..., Done]) -> None:
     """Each is noticed, and one `repair` ends it all."""
     for part in ("shop", "database", "www", "nightly-backup"):
@@ -111,6 +112,7 @@ def test_every_part_can_be_broken(demo: Callable[..., Done]) -> None:
     assert repaired.stdout.count("is repaired") == 6
 
 
+@pytest.mark.full
 @pytest.mark.skipif(sys.platform != "linux", reason="addresses a thread by its id")
 def test_the_demo_stops_whichever_thread_gets_the_signal(tmp_path: Path) -> None:
     """The kernel may choose any thread, and that does not wake the one that waits for commands."""

@@ -83,6 +83,7 @@ def consecutive_ports() -> list[int]:
     return ports
 
 
+@pytest.mark.full
 @needs_proc
 def test_two_demos_at_once(tmp_path: Path) -> None:
     """Both get ready. One has chosen ports and nothing of Linux, and its pair fails over all the same."""
@@ -148,6 +149,7 @@ def test_a_chosen_port_that_is_taken_is_named(which: int, tmp_path: Path) -> Non
         Sandbox(tmp_path, ports[0])
 
 
+@pytest.mark.full
 def test_the_start_survives_a_handover_just_after_the_cluster_was_ready(tmp_path: Path) -> None:
     class HandingOver(Sandbox):
         """The real gap lasts 20 ms, which is too short to hit."""

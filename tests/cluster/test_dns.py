@@ -16,6 +16,7 @@ www: {dns: www.good.test, servers: authoritative, expect: [answers == 192.0.2.10
 zone: {dns_zone: secure.test, warn: [signatures.expires > 7d, serial.lag < 10m]}"""
 
 
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_different_answers_and_a_dead_nameserver(tmp_path: Path) -> None:
     """The first is said while it lasts; the second is notified as a warning that names the server."""

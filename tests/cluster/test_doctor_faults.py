@@ -37,9 +37,9 @@ LINES = {
 """How the line about each fault begins."""
 TOGETHER = (
     ("later", "port-dropped+clock+channel+full-disk+only-a-in-reach"),
-    ("first", "port-rejected+slow-disk+slow-resolver"),
-    ("first", "secret+large-packets"),
-    ("first", "latest-release+proxy"),
+    pytest.param("first", "port-rejected+slow-disk+slow-resolver", marks=pytest.mark.full),
+    pytest.param("first", "secret+large-packets", marks=pytest.mark.full),
+    pytest.param("first", "latest-release+proxy", marks=pytest.mark.full),
 )
 ALONE = [
     pytest.param(when, name, marks=pytest.mark.full)

@@ -11,6 +11,7 @@ from support.servers.registry import Registry
 from support.sinks.http import HttpSink
 
 
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_an_expiry_is_notified_once_and_outlasts_a_restart(tmp_path: Path) -> None:
     """Each peer asks once, also with several workers, and needs no registry to know it again."""

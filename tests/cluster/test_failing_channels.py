@@ -126,7 +126,8 @@ def test_slack_is_down_for_good(rig: Rig) -> None:
     assert "404" in why
 
 
-@pytest.mark.parametrize("fault", ["503", pytest.param("cut", marks=pytest.mark.full)])
+@pytest.mark.full
+@pytest.mark.parametrize("fault", ["503", "cut"])
 def test_slack_is_down_for_a_while(rig: Rig, fault: str, is_timed: bool, measured: Measured) -> None:
     """Mail within the limit of a critical alert, each service once; one summary on Slack when it is back."""
     slack_down(rig, fault)

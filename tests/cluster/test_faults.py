@@ -36,7 +36,7 @@ def notified_of(sink: HttpSink, service: str, since: float) -> list[dict[str, An
     return [b for b in firings(sink) if b["incident"]["service"] == service and b["arrived"] >= since]
 
 
-@pytest.mark.parametrize("fault", ["stopped", "blocked"])
+@pytest.mark.parametrize("fault", [pytest.param("stopped", marks=pytest.mark.full), "blocked"])
 def test_a_hanging_peer_stops_counting_and_is_notified(tmp_path: Path, fault: str, is_timed: bool) -> None:
     """A peer that is stopped, or whose app loop is blocked with Raft alive, does not count after 15 s."""
     target = Target()
@@ -175,6 +175,7 @@ def test_a_heartbeat_survives_restarts(tmp_path: Path) -> None:
             assert not cluster.is_true("c", "/ping/wrong-key-0123456789abcdef/job")
 
 
+@pytest.mark.full
 def test_a_single_peer_needs_no_cluster(tmp_path: Path) -> None:
     """A file without `cluster:` runs as one peer with the same alerts."""
     target, port = Target(), free_port()

@@ -52,7 +52,14 @@ def crowd(cluster: Cluster, count: int, said: bytes) -> Iterator[None]:
 
 @pytest.mark.parametrize(
     ("count", "said"),
-    [(SILENT, b""), (UNFINISHED, b"POST /login HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nt")],
+    [
+        (SILENT, b""),
+        pytest.param(
+            UNFINISHED,
+            b"POST /login HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nt",
+            marks=pytest.mark.full,
+        ),
+    ],
     ids=["silent", "unfinished"],
 )
 def test_users_are_notified_while_a_crowd_says_nothing(

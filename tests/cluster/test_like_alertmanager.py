@@ -221,9 +221,7 @@ class Comparison:
         assert ours.muted() == theirs.muted()
 
 
-@pytest.mark.parametrize(
-    "seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(3, 31))]
-)
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 31))])
 def test_same_alerts_in_the_same_groups(seed: int, tmp_path: Path) -> None:
     """The files differ only in the address of the receivers."""
     with (

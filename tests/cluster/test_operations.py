@@ -244,6 +244,7 @@ def gates(cluster: Operated) -> dict[str, int]:
     return {peer: doc["gate"] for peer, doc in docs.items() if doc is not None}
 
 
+@pytest.mark.full
 def test_an_upgrade_changes_the_log_when_all_are_through(apart: tuple[Operated, Target, HttpSink]) -> None:
     """Before the last one the old version reads everything; after it an old peer stops and says why."""
     mixed, _, sink = apart

@@ -58,7 +58,7 @@ def test_timeouts_count_while_the_main_loop_keeps_lagging(tmp_path: Path) -> Non
         wait_for(is_open_after_a_lag, 20, "an incident")
 
 
-@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("workers", [pytest.param(0, marks=pytest.mark.full), 1])
 def test_a_host_that_stands_still_during_a_probe_reports_no_outage(tmp_path: Path, workers: int) -> None:
     """The probe's time is over when its process runs again, and the peer says that it was late."""
     with watching(tmp_path, workers=workers) as (cluster, target):

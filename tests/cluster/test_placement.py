@@ -19,10 +19,7 @@ pytestmark = pytest.mark.timeout(300)
 
 PEERS = tuple("abcde")
 SITES = tuple(f"site{number}" for number in range(100))
-PAIRS = [
-    pytest.param(pair, id="".join(pair), marks=() if pair == ("a", "b") else pytest.mark.full)
-    for pair in combinations(PEERS, 2)
-]
+PAIRS = list(combinations(PEERS, 2))
 
 
 @contextlib.contextmanager
@@ -68,7 +65,8 @@ def next_probes(server: Server, rounds: int) -> list[tuple[str, str]]:
     return server.requests[begin:end]
 
 
-@pytest.mark.parametrize("killed", PAIRS)
+@pytest.mark.full
+@pytest.mark.parametrize("killed", PAIRS, ids="".join)
 def test_three_of_five_probe_and_any_two_may_die(tmp_path: Path, killed, measured) -> None:
     with five_peers(tmp_path, dict.fromkeys(SITES, "")) as (cluster, server, sink):
         # A peer that was unhealthy while five started on a busy machine has substitutes for a while.
@@ -99,6 +97,7 @@ def test_three_of_five_probe_and_any_two_may_die(tmp_path: Path, killed, measure
     measured(f"shares {shown}; {len(failing)} alerts within {took_s:.1f} s of killing {' and '.join(killed)}")
 
 
+@pytest.mark.full
 def test_named_peers_are_never_replaced(tmp_path: Path) -> None:
     with five_peers(tmp_path, {"intranet": "confirm: {peers: [office]}"}) as (cluster, server, sink):
         cluster.stop("e")
@@ -121,6 +120,7 @@ def test_named_peers_are_never_replaced(tmp_path: Path) -> None:
         assert {peer for peer, _ in server.requests} == {"d", "e"}
 
 
+@pytest.mark.full
 def test_without_a_majority_the_rest_cover_what_they_may(tmp_path: Path) -> None:
     services = dict.fromkeys(SITES[:20], "") | {
         "intranet": "confirm: {peers: [office]}",

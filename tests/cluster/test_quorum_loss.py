@@ -136,6 +136,7 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
             assert (recipients.count("BLIND"), recipients.count("has a majority again")) == (1, 1)
 
 
+@pytest.mark.full
 def test_with_hold_users_learn_only_that_there_is_no_majority(tmp_path: Path) -> None:
     """And it finds the fallback when its channel takes nothing."""
     with HttpSink() as chat, HttpSink() as mail, watched() as (web, _, services):
@@ -190,6 +191,7 @@ def test_peers_that_cannot_reach_each_other_report_it_once_each(tmp_path: Path, 
             recipients.wait_for("web", *["firing"] * 3, "resolved")
 
 
+@pytest.mark.full
 def test_who_is_cut_off_alone_leaves_the_rest_to_the_majority(tmp_path: Path) -> None:
     """It notifies what it sees; the end of that is notified once, after its return."""
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, db, services):

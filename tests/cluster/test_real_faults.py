@@ -44,16 +44,16 @@ IDLE_S = (1.0, 4.0)
 
 
 @pytest.mark.early
-@pytest.mark.parametrize("half", [0, pytest.param(1, marks=pytest.mark.full)])
+@pytest.mark.parametrize("quarter", [0, *(pytest.param(one, marks=pytest.mark.full) for one in (1, 2, 3))])
 def test_nothing_is_lost_or_notified_twice_whatever_breaks(
-    tmp_path: Path, full: bool, half: int, measured: Callable[[str], None]
+    tmp_path: Path, full: bool, quarter: int, measured: Callable[[str], None]
 ) -> None:
     """Every incident is notified and resolved, once and in order, or marked as a possible repeat.
 
-    The long plan is cut in two, for two clusters that may run side by side (`-n 2`).
+    The long plan is cut in four, and two clusters may run side by side (`-n 2`).
     """
     with Rig(tmp_path, seed=SEED, is_long=full) as rig:
-        judgement = carry_out(rig, long_plan(rig)[half::2] if full else SHORT)
+        judgement = carry_out(rig, long_plan(rig)[quarter::4] if full else SHORT)
     measured(f"{len(rig.faults)} faults\n{table(judgement.rows)}")
     demand(judgement)
     assert sum(row.incidents for row in judgement.rows) >= (150 if full else 20)
@@ -87,7 +87,7 @@ def test_a_frozen_alerter_is_replaced_in_the_promised_time(
 @pytest.mark.parametrize(
     ("names", "witnesses", "plan"),
     [
-        (("a", "b", "c", "d", "e"), (), (kill_minority, lose_majority)),
+        pytest.param(("a", "b", "c", "d", "e"), (), (kill_minority, lose_majority), marks=pytest.mark.full),
         (("a", "b", "w"), ("w",), (cut_sites, kill_alerter)),
     ],
     ids=["five peers", "two sites and a witness"],

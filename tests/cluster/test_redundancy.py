@@ -13,6 +13,7 @@ from support.servers.redis import redis
 from support.sinks.http import HttpSink
 
 
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_the_last_replica_is_notified_again(tmp_path: Path) -> None:
     """The level stays degraded, but there is now no failure to spare."""

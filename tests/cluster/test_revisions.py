@@ -263,6 +263,7 @@ def test_a_wiped_peer_fetches_a_long_text_and_restarts_on_it_without_a_majority(
     assert cluster.log("c")[before:].count("this peer runs") == 1, "no older revision while the log replays"
 
 
+@pytest.mark.full
 def test_a_peer_that_is_down_gets_the_revision_when_it_is_back(cluster: Revised) -> None:
     """It counts as away after 30 s."""
     cluster.kill("c")
@@ -275,6 +276,7 @@ def test_a_peer_that_is_down_gets_the_revision_when_it_is_back(cluster: Revised)
     cluster.wait_well()
 
 
+@pytest.mark.full
 def test_a_peer_that_cannot_run_its_revision_any_more_starts_and_says_why(cluster: Revised) -> None:
     """It runs its local file until the missing file is back, without the tokens that the revision lacks."""
     token = cluster.folder / "token"
@@ -303,6 +305,7 @@ def test_a_peer_that_cannot_run_its_revision_any_more_starts_and_says_why(cluste
     cluster.write(*PEERS)
 
 
+@pytest.mark.full
 def test_earlier_revisions_outlast_the_hosts_that_accepted_them(cluster: Revised) -> None:
     """Each host in turn is replaced by one that never runs the earlier revision."""
     text = cluster.text_with("earlier")
@@ -404,6 +407,7 @@ def test_a_new_base_path_waits_for_a_restart_and_locks_nobody_out(cluster: Revis
     assert cluster.get("a", "/api/v1/cluster")["waits_for_start"] == []
 
 
+@pytest.mark.full
 def test_the_longest_text_causes_no_election(cluster: Revised, is_timed: bool) -> None:
     """Nearly 10 MiB cross the Raft links within one term."""
     term = cluster.get("a", "/api/v1/cluster")["term"]

@@ -9,8 +9,8 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from http.client import HTTPConnection
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -44,7 +44,9 @@ in_parallel = partial(watchtower, timeout_s=200)
 """A command that runs beside other work needs a process of its own."""
 
 
-def typed(peers: Cluster, line: str, code: int = 0, at: str = "a", run: Callable[..., Done] = in_process) -> str:
+def typed(
+    peers: Cluster, line: str, code: int = 0, at: str = "a", run: Callable[..., Done] = in_process
+) -> str:
     """Standard output and then error of a command that has only a token and the addresses of `at`."""
     urls = (f"--url=127.0.0.1:{peers.http[peer]}" for peer in at)
     done = run(*line.split(), *urls, cwd=peers.folder, WATCHTOWER_TOKEN=ADMIN_TOKEN)
@@ -195,9 +197,12 @@ def test_apply_marks_what_the_file_has_missed(peers: Cluster) -> None:
     assert f"{plan}in force" in typed(peers, "apply mine.yaml --yes --author jane")
 
 
+@pytest.mark.full
 def test_twenty_commands_at_once_all_succeed(peers: Cluster) -> None:
     def add(number: int) -> str:
-        return typed(peers, f"service add job-{number} --set heartbeat=1d", at="abc"[number % 3], run=in_parallel)
+        return typed(
+            peers, f"service add job-{number} --set heartbeat=1d", at="abc"[number % 3], run=in_parallel
+        )
 
     with ThreadPoolExecutor(20) as pool:
         said = "".join(pool.map(add, range(20)))
@@ -224,7 +229,9 @@ def test_a_waiting_request_ends_with_its_token_or_its_client(peers: Cluster) -> 
 def test_the_command_outlives_the_peer_that_took_it(peers: Cluster) -> None:
     with ThreadPoolExecutor() as pool:
         with frozen_follower(peers) as (other, dying):
-            adding = pool.submit(typed, peers, "service add survivor --set heartbeat=1d", at=dying + other, run=in_parallel)
+            adding = pool.submit(
+                typed, peers, "service add survivor --set heartbeat=1d", at=dying + other, run=in_parallel
+            )
             wait_for(lambda: "survivor" in str(peers.get(other, f"{CONFIG}/revisions")), 60, "the proposal")
             peers.kill(dying)
         peers.start(dying)

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.timeout(400)
 PATH = "/route53/primary/failed"
 
 
-@pytest.mark.parametrize("loses_majority", [False, True])
+@pytest.mark.parametrize("loses_majority", [pytest.param(False, marks=pytest.mark.full), True])
 def test_only_a_majority_says_failed(tmp_path: Path, loses_majority: bool) -> None:
     """The answer holds while the alerter dies, ends without a majority, and returns with one."""
     primary = Target()

@@ -148,6 +148,7 @@ def test_a_deleted_data_folder_is_written_anew(single: tuple[Single, HttpSink]) 
         assert "service=web" in peer.verb(peer.folder, "silence", "list", "--url", peer.url)
 
 
+@pytest.mark.full
 def test_a_full_disk_is_named_in_the_notice(single: tuple[Single, HttpSink]) -> None:
     """A single peer whose disk takes nothing cannot judge; users are notified why."""
     peer, sink = single

@@ -92,7 +92,7 @@ def _public(cluster: Cluster, peer: str) -> dict[str, str]:
     return texts | served
 
 
-@pytest.mark.parametrize("mode", ["ok", "refuse"])
+@pytest.mark.parametrize("mode", ["ok", pytest.param("refuse", marks=pytest.mark.full)])
 def test_customers_get_posts_once_and_nothing_internal(tmp_path: Path, mode: str) -> None:
     """During an outage, after the alerter was killed, and without a majority."""
     with ExitStack() as stack:

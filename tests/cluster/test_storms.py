@@ -150,11 +150,12 @@ def recover(storm: Storm, cluster: Cluster, measured: Measured, notified: int) -
 SIZES = [60, pytest.param(TIMED_COUNT, marks=pytest.mark.timing)]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("count", SIZES)
-def test_a_dead_dependency(count: int, tmp_path: Path, full: bool, measured: Measured) -> None:
+def test_a_dead_dependency(count: int, tmp_path: Path, measured: Measured) -> None:
     """The cause is notified first, its dependents are grouped under it, nothing is lost with the alerter."""
     with storm_of(count, tmp_path, needs=True) as storm:
-        assert "[DOWN] db " in run(storm, measured, kill_when="accepted", recovers=full).json["text"]
+        assert "[DOWN] db " in run(storm, measured, kill_when="accepted", recovers=True).json["text"]
 
 
 @pytest.mark.parametrize("count", SIZES)
@@ -166,7 +167,10 @@ def test_services_that_fail_at_once(count: int, tmp_path: Path, full: bool, meas
 
 @pytest.mark.parametrize(
     ("count", "needs"),
-    [(60, False), *(pytest.param(TIMED_COUNT, needs, marks=pytest.mark.timing) for needs in (True, False))],
+    [
+        pytest.param(60, False, marks=pytest.mark.full),
+        *(pytest.param(TIMED_COUNT, needs, marks=pytest.mark.timing) for needs in (True, False)),
+    ],
 )
 def test_the_alerter_dies_while_it_sends(count: int, needs: bool, tmp_path: Path, measured: Measured) -> None:
     """What was on its way is notified again by another peer, with everything that came since."""

@@ -120,6 +120,7 @@ def test_all_peers_print_the_same_also_after_the_alerter_lost_its_disk(
     assert "did you mean `shop`" in printed(cluster, dead, "shp")
 
 
+@pytest.mark.full
 def test_a_peer_whose_clock_is_set_back_does_not_rewrite_the_past(cluster: Cluster) -> None:
     """Nobody was watching an hour ago, and it stays so."""
     wait_for(lambda: agreed(cluster, cluster.names)["windows"]["1h"]["up_s"], 90, "some uptime", 0.25)
@@ -130,6 +131,7 @@ def test_a_peer_whose_clock_is_set_back_does_not_rewrite_the_past(cluster: Clust
     assert earlier["windows"]["1h"]["no_data_s"] == 3_600
 
 
+@pytest.mark.full
 def test_time_without_a_majority_has_no_data_and_the_history_outlives_all_peers(cluster: Cluster) -> None:
     """The last peer still answers, and does not count its own probes as uptime."""
     wait_for(lambda: agreed(cluster, cluster.names)["windows"]["1h"]["up_s"], 90, "some uptime", 0.25)

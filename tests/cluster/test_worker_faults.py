@@ -160,6 +160,7 @@ def children(pid: int) -> list[int]:
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
+@pytest.mark.full
 def test_a_worker_that_never_runs_is_notified(tmp_path: Path) -> None:
     """From the first start on: the two others judge, and say which peer sees nothing and why."""
     target = Target()

@@ -11,20 +11,17 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from support.year.walk import STEPS, Year, new_year, steps_of
+from support.year.walk import Year, new_year, steps_of
 
 SEED = 13
 WEEKS = 52
 
 
-@pytest.mark.early
-@pytest.mark.timeout(1_800)
-def test_no_change_lets_in_locks_out_or_loses(
-    tmp_path: Path, full: bool, measured: Callable[[str], None]
-) -> None:
+@pytest.mark.full
+def test_no_change_lets_in_locks_out_or_loses(tmp_path: Path, measured: Callable[[str], None]) -> None:
     """Alerts, access, faults and history are checked after every step."""
     seed = int(os.environ.get("YEAR_SEED", SEED))
-    count = int(os.environ.get("YEAR_STEPS", WEEKS if full else len(STEPS)))
+    count = int(os.environ.get("YEAR_STEPS", WEEKS))
     steps, began = steps_of(seed, count), time.monotonic()
     print(f"\nYEAR_SEED={seed} YEAR_STEPS={count}, files and logs in {tmp_path}")
     with new_year(tmp_path, seed) as year:

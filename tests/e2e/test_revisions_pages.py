@@ -116,6 +116,7 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
     asyncio.run(browse())
 
 
+@pytest.mark.full
 def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Target) -> None:
     async def browse() -> None:
         async with chromium() as tab:
@@ -136,6 +137,7 @@ def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Ta
     asyncio.run(browse())
 
 
+@pytest.mark.full
 def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Target) -> None:
     count = "document.body.innerText.split('leave the status unchecked').length - 1"
 

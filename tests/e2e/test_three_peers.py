@@ -82,7 +82,10 @@ async def follow_outage(tab: Tab, sandbox: Sandbox, url: str) -> str:
     return f"one card after {failed_s:.1f} s; resolved {resolved_s:.1f} s after the kill and the repair"
 
 
-@pytest.mark.parametrize("proxy", ["nginx", "haproxy", pytest.param("demo", marks=pytest.mark.full)])
+@pytest.mark.parametrize(
+    "proxy",
+    [pytest.param("nginx", marks=pytest.mark.full), "haproxy", pytest.param("demo", marks=pytest.mark.full)],
+)
 def test_the_page_outlives_its_peer(sandbox: Sandbox, proxy: str, measured: Callable[[str], None]) -> None:
     sandbox.wait_until_ready()
 
@@ -99,6 +102,7 @@ def test_the_page_outlives_its_peer(sandbox: Sandbox, proxy: str, measured: Call
         measured(asyncio.run(main(url)))
 
 
+@pytest.mark.full
 def test_haproxy_leaves_a_peer_that_hangs(sandbox: Sandbox, measured: Callable[[str], None]) -> None:
     """The peer's port still accepts connections, so only the health check can tell."""
     sandbox.wait_until_ready()

@@ -72,7 +72,7 @@ def test_every_command_prints_what_the_page_shows(shell: Shell, tmp_path: Path) 
     assert count == PAGE.count("\n$ ") > 0
 
 
-@pytest.mark.parametrize("start", ["python3 shop.py", "node shop.mjs"])
+@pytest.mark.parametrize("start", ["python3 shop.py", pytest.param("node shop.mjs", marks=pytest.mark.full)])
 def test_the_breaker_opens_while_redis_hangs(shell: Shell, tmp_path: Path, start: str) -> None:
     """The shop answers all the time, also when Redis is gone."""
     if start.startswith("node"):

@@ -317,8 +317,7 @@ def test_the_newest_rabbitmq(trusted: Authority, measured: Callable[[str], None]
     measured(str(result.facts["server"]))
 
 
-@pytest.mark.early
-@pytest.mark.timeout(600)
+@pytest.mark.full
 def test_a_cluster_loses_a_node(trusted: Authority) -> None:
     """Two of three members work, but would not survive another failure. Two mirrored copies would."""
     with rabbitmq(trusted) as a, rabbitmq(trusted, a) as b, rabbitmq(trusted, a) as c:
