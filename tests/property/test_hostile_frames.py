@@ -12,6 +12,7 @@ import tracemalloc
 import zlib
 from typing import Any, Final
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.cpu import cpu_at_most
@@ -120,6 +121,7 @@ KNOWN: Final[Message] = {
 """With this, entries from the non-member are accepted."""
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(STEPS, st.booleans(), st.booleans())
 @cpu_at_most(2.0)
@@ -174,6 +176,7 @@ def hear(border: Border, peer: str, said: Message) -> None:
     border.guard.received(peer, arrived)
 
 
+@pytest.mark.slow
 def test_a_flood_of_frames_takes_no_memory() -> None:
     """An endless snapshot and a flood of proposals use no more memory than the snapshot limit."""
     part = {"type": "append_entries", "term": 1, "commit_index": 1}

@@ -52,6 +52,7 @@ def outcome(one: Loader, revision):
         return str(error)
 
 
+@pytest.mark.slow
 @settings(max_examples=50, derandomize=True, deadline=None)
 @given(st.lists(st.tuples(CHANGES, st.booleans()), min_size=6, max_size=12))
 def test_nothing_goes_stale(steps):

@@ -19,28 +19,38 @@ pytestmark = pytest.mark.timeout(600)
 SEEDS = {
     "lease": (600, 1_200),
     "claims": (60, 200),
-    "protocol": (120, 20_000),
-    "protocol-calm": (50, 250),
-    "protocol-stormy": (120, 20_000),
+    "protocol": (60, 20_000),
+    "protocol-calm": (20, 250),
+    "protocol-stormy": (60, 20_000),
     "digests": (20, 400),
     "digests-stormy": (20, 600),
-    "digests-silenced": (120, 500),
+    "digests-silenced": (40, 500),
     "digests-bad-channel": (20, 200),
-    "muting": (10, 50),
-    "quorum-loss": (50, 200),
-    "quorum-loss-of-five": (50, 200),
-    "quorum-loss-impaired": (30, 200),
+    "muting": (4, 50),
+    "quorum-loss": (20, 200),
+    "quorum-loss-of-five": (8, 200),
+    "quorum-loss-impaired": (12, 200),
 }
-"""How many seeds each walk gets, without and with --full."""
+"""How many seeds each walk gets, in .ci/run and in the long run."""
+SHARES = 8
+"""The seeds of the long run take over an hour of CPU time, so they are divided among several tests."""
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", WALKS)
-def test_invariants_hold(name: str, full: bool) -> None:
+def test_invariants_hold(name: str) -> None:
     """The module of each walk lists its invariants."""
-    violation = search(WALKS[name], range(SEEDS[name][full]))
+    violation = search(WALKS[name], range(SEEDS[name][0]))
     assert violation is None, str(violation)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("share", range(SHARES))
+def test_invariants_hold_for_more_seeds(share: int) -> None:
+    for name, walk in WALKS.items():
+        violation = search(walk, range(share, SEEDS[name][1], SHARES))
+        assert violation is None, f"{name}, {violation}"
 
 
 @pytest.mark.parametrize("seed", [129, 171])
@@ -60,6 +70,7 @@ def test_a_new_outage_is_sent_after_a_peer_has_ended_the_alert_of_the_ledger() -
     WALKS["quorum-loss"](135).run()
 
 
+@pytest.mark.slow
 def test_an_alert_without_answers_is_repeated_after_five_minutes() -> None:
     """This is the only case in which the muting walk converges late."""
     events = [Event(at_s=5, what="loses answers", subject="mail"), Event(at_s=5, what="fails", subject="db")]

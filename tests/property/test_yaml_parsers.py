@@ -51,6 +51,7 @@ def texts(draw):
     return text
 
 
+@pytest.mark.slow
 @settings(max_examples=500, derandomize=True, deadline=None)
 @given(texts())
 @example("a: b\n \tc")

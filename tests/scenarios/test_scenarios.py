@@ -20,18 +20,50 @@ from watchtower.core.model import Arrival, Stage
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.observer import Observer
 
-SLOW_FROM_S = 200
+SLOW_FROM_S = 70
 """The cost of a script grows with the time that it covers."""
-
-
-@pytest.mark.parametrize(
-    "path",
-    [
-        pytest.param(one, marks=[pytest.mark.slow] * (read(one).until_s >= SLOW_FROM_S))
-        for one in index.SCRIPTS
-    ],
-    ids=lambda path: f"{path.parent.name}/{path.stem}",
+FURTHER_VARIANTS = (
+    "channels/channel_is_back_and_hears_what_it_missed",
+    "channels/channel_that_works_by_turns",
+    "channels/dead_channel_before_the_end",
+    "channels/fallback_of_a_fallback",
+    "channels/misconfigured_channel_and_the_ends",
+    "channels/misconfigured_channel_with_one_alert",
+    "drills/clock_ahead_of_a_drill",
+    "drills/drill_by_hand_and_the_schedule",
+    "drills/drill_is_missed_and_then_the_channel_breaks",
+    "drills/drill_is_not_proven_from_afar",
+    "drills/drill_is_told_in_maintenance",
+    "drills/drill_on_a_channel_that_refuses",
+    "drills/drill_on_another_channel",
+    "drills/drill_soon_after_another",
+    "escalation/escalation_after_a_clock_ahead",
+    "escalation/escalation_begins_when_it_worsens",
+    "escalation/escalation_ends_by_itself",
+    "escalation/reminders_by_route",
+    "escalation/reminders_of_what_is_folded",
+    "flapping/flapping_in_silence",
+    "flapping/flapping_settles_down",
+    "flapping/flapping_was_told_down",
+    "muting/maintenance_across_autumn",
+    "muting/maintenance_across_spring",
+    "muting/maintenance_ends_with_the_cause_down",
+    "muting/maintenance_once",
+    "muting/silence_ends_after_the_fallback_told",
+    "verdicts/heartbeat_instead_of_probe",
+    "verdicts/one_unjudged_service_hides_no_others",
 )
+"""These are left to the long run: each takes seconds, and a script of the same topic shows the basic rule."""
+
+
+def case_of(path: Path):
+    name = f"{path.parent.name}/{path.stem}"
+    if name in FURTHER_VARIANTS:
+        return pytest.param(path, id=name, marks=pytest.mark.full)
+    return pytest.param(path, id=name, marks=pytest.mark.slow if read(path).until_s >= SLOW_FROM_S else ())
+
+
+@pytest.mark.parametrize("path", [case_of(path) for path in index.SCRIPTS])
 def test_scenario(path: Path, full: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """The script gives its golden trace and keeps the delivery guarantees; so do full passes."""
     script = read(path)

@@ -226,7 +226,8 @@ def _without_safety_net(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agenda, "ALL_EVERY_S", 1e9)
 
 
-@pytest.mark.parametrize("first", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (4, 8, 12))])
+@pytest.mark.slow
+@pytest.mark.parametrize("first", [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in (4, 8, 12))])
 def test_each_pass_equals_the_full_one(first: int) -> None:
     """Statuses, commands and their order are equal, so no reminder or escalation is even one pass late."""
     proposed: set[type] = set()
@@ -237,6 +238,7 @@ def test_each_pass_equals_the_full_one(first: int) -> None:
     assert proposed >= {c.Open, c.Shift, c.Close, c.Mute, c.Enqueue, c.Drop, c.Coalesce, c.Flush, c.Batch}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_an_agenda_that_is_behind_forgets_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """With room for one subject of each queue, enough passes leave nothing for a full one."""

@@ -64,6 +64,7 @@ def test_an_escalation_is_on_time_in_a_storm() -> None:
     assert storm.got("boss", NoticeKind.ESCALATION)["shop"] - storm.got("other")["shop"] == 10.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", [Rate(), Rate(every_s=0.0)])
 def test_all_are_notified_in_few_entries_and_messages(rate: Rate) -> None:
     """This holds even if the channel claims its next message before the digest reaches the log."""
@@ -80,6 +81,7 @@ def test_all_are_notified_in_few_entries_and_messages(rate: Rate) -> None:
     assert storm.book.state.shed == 0
 
 
+@pytest.mark.slow
 def test_nothing_is_shed_if_each_service_has_several_channels() -> None:
     """Incidents open only as fast as digests make room."""
     storm = Storm(many(1_500, alert=("chat", "other", "boss")))
@@ -106,6 +108,7 @@ def test_a_pass_examines_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) 
     assert seen == storm.got("other").keys() == {"shop"}
 
 
+@pytest.mark.slow
 def test_dependents_that_are_too_many_to_probe_at_once_get_time_to_recover() -> None:
     """Their votes follow those on the cause within one interval. Only what stays down is notified."""
     storm, (stays, *others) = Storm(many(2_100, needs=DB)), names(2_100)

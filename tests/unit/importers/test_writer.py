@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
@@ -16,6 +17,7 @@ from watchtower.importers.writer import write
 TEXTS = st.text(max_size=40) | st.text("a1 :#'\"\\${}[],\n-", max_size=12)
 
 
+@pytest.mark.slow
 @given(TEXTS)
 @example("a\uffff\u2028b: c")
 @example("0b1")

@@ -154,6 +154,7 @@ def test_a_digest_that_is_too_large_arrives_in_parts() -> None:
     assert (len(accepted), len(set().union(*accepted))) == (32, 128)
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_channel_that_refuses_all_is_not_flooded_after_its_repair(ending: Ending) -> None:
     bench, _ = storm(128, lambda _named: True, attempts=200, refusal=ending)
@@ -183,6 +184,7 @@ def test_a_digest_is_split_whatever_has_happened_to_it(ending: Ending, before: S
     assert left.arrival is (Arrival.MAYBE if LOST in before else Arrival.NO)
 
 
+@pytest.mark.slow
 def test_a_digest_is_not_given_up_while_the_halving_pauses() -> None:
     refused = {f"s{number}" for number in (*range(12), 40)}
     _, accepted = storm(64, lambda named: bool(named & refused), attempts=400)

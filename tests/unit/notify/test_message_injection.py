@@ -136,6 +136,7 @@ def _assert_limits(payload: dict[str, object]) -> None:
         assert len(block.get("elements", ())) <= 10
 
 
+@pytest.mark.slow
 @given(MESSAGES)
 @settings(max_examples=80, deadline=None)
 def test_no_message_makes_a_payload_beyond_the_limits_of_slack(message: Message) -> None:
@@ -143,6 +144,7 @@ def test_no_message_makes_a_payload_beyond_the_limits_of_slack(message: Message)
     _assert_limits(slack_bare(message, is_bot=True))
 
 
+@pytest.mark.slow
 @given(MESSAGES, st.sampled_from([1, 67, 160, 240, 512, 1_024, 2_000, 4_096, 7_800]))
 @settings(max_examples=80, deadline=None)
 def test_no_format_is_longer_than_it_may_be(message: Message, limit: int) -> None:

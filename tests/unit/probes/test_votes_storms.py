@@ -87,6 +87,7 @@ def move(watch: Watch, dice: random.Random) -> None:
     pick(moves)()
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 def test_the_row_is_that_of_a_pass_over_all_services(seed: int) -> None:
 

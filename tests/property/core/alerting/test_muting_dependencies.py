@@ -6,6 +6,7 @@ are delivered at once. The guarantees are checked after every pass.
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import settings as effort
 from hypothesis import strategies as st
@@ -110,6 +111,7 @@ class Story:
         return [one.kind for one in mine]
 
 
+@pytest.mark.slow
 @given(stories)
 @effort(max_examples=60, deadline=None)
 def test_an_incident_is_grouped_or_notified_in_time(story: list[tuple[int, str, Opinion]]) -> None:

@@ -102,6 +102,7 @@ class Storm:
                 return
 
 
+@pytest.mark.slow
 def test_five_hundred_at_once_are_few_messages() -> None:
     """The first alert is immediate and the rest take seconds. Each service is alerted and resolved once."""
     storm = Storm()
@@ -146,6 +147,7 @@ def test_ninety_outages_after_a_busy_hour_are_all_notified(full: bool) -> None:
     assert len(storm.messages) <= count * 6.5 / 45.0 + 3
 
 
+@pytest.mark.slow
 def test_two_thousand_that_wait_cost_little() -> None:
     """The channel is failing. The backlog is merged into digests, so passes and steps stay fast."""
     storm = Storm(2_000)

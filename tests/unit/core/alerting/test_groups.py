@@ -20,6 +20,8 @@ from watchtower.core.records.oncall import Swap
 from watchtower.notify.render import render
 from watchtower.notify.text_formats import plain
 
+pytestmark = pytest.mark.slow
+
 FILE = """
 notify:
   chat: json://chat.test

@@ -24,6 +24,8 @@ from watchtower.notify.quorum_loss import describe
 from watchtower.notify.webhook import webhook_body
 from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, Posted, Seal
 
+pytestmark = pytest.mark.slow
+
 ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)
 WELL = ClusterStatus(leader="b", links={"b": True, "c": True}, had_quorum=True)
 FILE = """
