@@ -1,4 +1,4 @@
-# The long tests, the promised times, the planted faults and fresh seeds.
+# The long tests, the promised times, the planted faults and fresh seeds: a job for each part of tests/long-parts.txt.
 name: nightly
 
 on:
@@ -10,9 +10,26 @@ permissions:
   contents: read
 
 jobs:
-  long:
+  parts:
     runs-on: ubuntu-24.04
-    timeout-minutes: 330
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "names=$(tests/run parts | jq -cnR '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  long:
+    needs: parts
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     # The tests use the servers of Debian 12, and network namespaces.
     container:
       image: python:3.11-bookworm
@@ -28,4 +45,4 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run long
+      - run: .ci/run long ${{ matrix.part }}
