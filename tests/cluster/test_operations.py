@@ -68,10 +68,22 @@ def notified(sink: HttpSink) -> list[str]:
     return [f"{item.json['incident']['service']} {item.json['state']}" for item in sink.received]
 
 
+def wait_one_leader(cluster: Operated, *, other_than: str = "") -> None:
+    """The peer that a command asks may learn of an election a moment after the others."""
+
+    def is_agreed() -> bool:
+        leaders = {cluster.get(peer, "/api/v1/cluster")["leader"] for peer in cluster.processes}
+        has_majority = all(cluster.is_true(peer, "/quorum") for peer in cluster.processes)
+        return has_majority and len(leaders) == 1 and leaders.isdisjoint((None, "", other_than))
+
+    wait_for(is_agreed, 5, "one leader for all peers")
+
+
 def test_leadership_goes_where_it_is_sent(well: Operated) -> None:
     """And stays away from who is none; the verb says who leads."""
     for peer in ("b", "c"):
         well.must("cluster", "transfer", peer)
+        wait_one_leader(well)
         assert well.must("cluster", "leader").startswith(f"{peer} (term ")
     refused = well.verb("cluster", "transfer", "z")
     assert (refused.returncode, "z is not one of the other members" in refused.stderr) == (1, True)
@@ -82,9 +94,11 @@ def test_a_drained_peer_hands_over_and_comes_back(well: Operated, sink: HttpSink
     before = len(notified(sink))
     chosen = well.alerter()
     well.must("cluster", "transfer", chosen)
+    wait_one_leader(well)
     doc = json.loads(well.must("drain", "--for", "10m", "--json", peer=chosen, name=True))
     assert doc["draining"]
     wait_for(lambda: well.alerter() != chosen, 5, "another alerter")
+    wait_one_leader(well, other_than=chosen)
     assert not well.must("cluster", "leader").startswith(chosen)
     assert '"output":"draining"' in well.why_not_ready(chosen)
     well.stop(chosen)

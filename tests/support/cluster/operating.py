@@ -24,8 +24,8 @@ from support.cluster.processes import Cluster, wait_for
 from support.ports import free_ports
 
 SERVICES = "web: {{url: {url}, interval: 1s, timeout: 1s}}"
-AS_PROCESS = (("cluster", "restore"), ("cluster", "rescue"), ("cluster", "bootstrap"), ("chaos", "run"))
-"""These commands write a data folder or handle signals, so the end of their process is part of the test."""
+AS_PROCESS = ("cluster restore", "cluster rescue", "cluster bootstrap", "cluster resize", "chaos run")
+"""A recovery or an experiment is tested with a real process, which holds its own locks and signals."""
 
 
 class Operated(Cluster):
@@ -113,7 +113,7 @@ class Operated(Cluster):
 
     def verb(self, *arguments: str, peer: str = "a", name: bool = False) -> Done:
         """Run `watchtower ARGUMENTS --config FILE` on the host of `peer`; with `--peer` when `name`."""
-        run = watchtower if arguments[:2] in AS_PROCESS else in_process
+        run = watchtower if " ".join(arguments[:2]) in AS_PROCESS else in_process
         who = ["--peer", peer] if name else []
         return run(*arguments, "--config", str(self.file(peer)), *who, **self._variables(peer))
 
