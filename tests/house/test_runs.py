@@ -12,7 +12,7 @@ import pytest
 from host_faults.table import ROWS
 from support.repo.source import ROOT, refuse, text_of
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 COLLECT = """
 import json, pathlib, sys, pytest
