@@ -408,9 +408,13 @@ class Confirm(Struct, frozen=True, kw_only=True):
     """How many consecutive failures make a vote down, and how soon to probe again."""
 
     failures: Annotated[int, Key(count(1, 100), "failed probes in a row before a peer votes *down*")] = 2
-    recheck_s: Annotated[float, Key(duration(0.1, 300), "pause before the next probe after a failed one")] = (
-        1.0
-    )
+    recheck_s: Annotated[
+        float,
+        Key(
+            duration(0.1, 300),
+            "longest pause after a failed probe; a regular probe that comes sooner counts too",
+        ),
+    ] = 1.0
     partial_after_s: Annotated[
         float,
         Key(duration(0, 86_400), "how long a minority of the peers must see it down before it is *partial*"),
