@@ -309,7 +309,8 @@ class QuorumLossNotices:
             for channel in outgoing.channels:
                 self._loss.tries(outgoing, channel)
                 await self._save()
-                outcome = await self._dispatcher.notify(channel, outgoing, is_wanted)
+                message = self._loss.for_channel(outgoing, channel)
+                outcome = await self._dispatcher.notify(channel, message, is_wanted)
                 log.warning(
                     "no majority: notification %s to %s %s: %s",
                     outgoing.id,

@@ -31,6 +31,7 @@ RETRACTED_MAX: Final = 500
 """The limit of ids in one command, so that it fits into an entry."""
 CROSSES_S: Final = 5.0
 """A message that was settled this shortly before a recovery may have arrived after it."""
+_AGAIN: Final = "-again-"
 
 
 def replaced(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
@@ -86,9 +87,14 @@ def second_recovery(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert |
     subjects = tuple(dict.fromkeys(item.service for item in items))
     named = hashlib.sha256("\x1f".join(sorted(subjects)).encode()).hexdigest()[:8]
     again = replace(
-        alert, id=f"{alert.id}-again-{named}", key=alert.thread, maybe_delivered=(alert.taken_by,)
+        alert, id=f"{alert.id}{_AGAIN}{named}", key=alert.thread, maybe_delivered=(alert.taken_by,)
     )
     return replace(again, subjects=subjects, ending=subjects, replaces=())
+
+
+def is_second_recovery(alert: UnconfirmedAlert) -> bool:
+    """True if `second_recovery` made the record. A search cannot find the first one under its new id."""
+    return _AGAIN in alert.id
 
 
 def is_listed_again(state: State, alert: UnconfirmedAlert) -> bool:

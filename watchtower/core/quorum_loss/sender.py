@@ -93,7 +93,7 @@ class QuorumLossSender:
         self._groups = LocalGroups()
         self.posted = AlertBuffer()
         self._incidents = LocalIncidents()
-        self._ledger = LedgerAlerts(State(), frozenset())
+        self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
         self._state = State()
         self._turns = SenderTurns(me, away_s)
         self._has_outdated_alerts = False
@@ -263,7 +263,12 @@ class QuorumLossSender:
                 context.state, replace(alert, may_cross=True) if is_listed else alert
             ):
                 self._alerts.setdefault(again.id, again)
-        self._ledger = LedgerAlerts(context.state, retraction.replaced(self._alerts.values()))
+        of_alertmanager = {
+            name for name, channel in context.settings.channels.items() if channel.is_alertmanager
+        }
+        self._ledger = LedgerAlerts(
+            context.state, retraction.replaced(self._alerts.values()), of_alertmanager
+        )
         context, own = self._with_posted(context, own)
         primary = unconfirmed.primary_channel(context)
         if not (primary and status.had_quorum):
@@ -314,6 +319,16 @@ class QuorumLossSender:
         if not self._has_quorum:
             self.posted.note_expired(verdicts, state, now.wall)
         return Context(known, context.settings, context.view, now), with_posted(own, verdicts)
+
+    def for_channel(self, message: Outgoing, channel: str) -> Outgoing:
+        """The message, marked as a repeat if it falls back to a channel that may have one of its alerts."""
+        if message.content is not Content.DOWN or channel == message.channels[0] or channel in self._pagers:
+            return message
+        step = message.alerts[0].step
+        others = (alert for alert in self._alerts.values() if alert.id != message.id and alert.step >= step)
+        received = (alert for alert in others if channel in (alert.taken_by, *alert.maybe_delivered))
+        known = {subject for alert in received for subject in alert.subjects}
+        return message if known.isdisjoint(message.subjects) else replace(message, is_again=True)
 
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
@@ -571,8 +586,16 @@ class QuorumLossSender:
             step.context, Content.RESOLVED, about, tuple(dict.fromkeys(subject for _, subject in pairs))
         )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
+        may_be_second = any(
+            retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
+            for alert, subject in pairs
+        )
         return replace(
-            message, is_confirmed=self._has_quorum, channels=(channel, *others), is_apart=bool(group)
+            message,
+            is_confirmed=self._has_quorum,
+            channels=(channel, *others),
+            is_apart=bool(group),
+            is_again=may_be_second,
         )
 
     def _would_cross_again(self, alert: UnconfirmedAlert, subject: str) -> bool:

@@ -58,7 +58,7 @@ class SenderTurns:
         self.without_s = 0.0
         self._following_boot, self._applied_boot = math.inf, -math.inf
         """Since when entries of the log keep arriving, and when the latest did."""
-        self.is_refused = self._is_reserve = False
+        self.is_refused = self._is_reserve = self._is_due = False
         self._refused_boot = -math.inf
         self._entries = 0
 
@@ -177,8 +177,14 @@ class SenderTurns:
         }
         if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
             return boot - self._able_boot >= HANDOVER_S and self._me < min(able)
+        if self._leaves_to_first(rivals):
+            return False
         reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
         return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
+
+    def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
+        """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
+        return not self._is_due and any(peer < self._me for peer in rivals)
 
     def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
         """True if there has been no majority for `after_s`, and it is this peer's turn to send."""
@@ -236,9 +242,9 @@ class SenderTurns:
             self._unanswered = frozenset(cluster.peer_names) - {self._me}
         elif boot - self.back_boot > ASK_FOR_S:
             self._unanswered = frozenset()
-        is_due = self.has_quorum or self.without_s >= cluster.without_quorum.after_s - HANDOVER_S
+        self._is_due = self.has_quorum or self.without_s >= cluster.without_quorum.after_s - HANDOVER_S
         has_ledger = status.had_quorum and not status.quarantine
-        is_fit = is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
+        is_fit = self._is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
         self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
         self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
 
