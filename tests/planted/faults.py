@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from itertools import chain
+from itertools import chain, islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ from watchtower.core.alerting import (
     incidents,
     muting,
     queue,
+    routing,
 )
 from watchtower.core.alerting import digests as digest_rules
 from watchtower.core.commands import Answer, ClaimLease, Release
@@ -49,6 +50,7 @@ from watchtower.core.model import (
 from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
+from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.placement import AdoptedVotes
 from watchtower.core.quorum_loss.sender import QuorumLossSender
@@ -265,7 +267,7 @@ def _(patch):
     patch(Lease, "step", faulty_step)
 
 
-@fault("trusts-leader", Seed("ideal", 0))
+@fault("trusts-leader", Seed("ideal", 30))
 def _(patch):
     """The lease never expires on the Raft leader."""
     honest = Lease.valid_until.fget
@@ -288,7 +290,7 @@ def _(patch):
     patch(Dispatcher, "_may_send", lambda *_: True)
 
 
-@fault("claim-is-no-fence", Seed("ideal", 0))
+@fault("claim-is-no-fence", Seed("ideal", 34))
 def _(patch):
     """The claim is not checked before the first byte."""
     patch(Claims, "may_send", lambda *_: True)
@@ -304,7 +306,7 @@ def _(patch):
     patch(Claims, "may_send", may_send)
 
 
-@fault("lease-is-no-fence", Seed("ideal", 5))
+@fault("lease-is-no-fence", Seed("ideal", 0))
 def _(patch):
     """A peer goes on sending after its lease has expired."""
     patch(Lease, "has_run_out", lambda *_: False)
@@ -363,7 +365,7 @@ def _(patch):
     patch(Dispatcher, "_search", faulty_search)
 
 
-@fault("retry-after-kept", Seed("ideal", 24))
+@fault("retry-after-kept", Seed("ideal", 68))
 def _(patch):
     """The Retry-After of a channel is not replicated."""
     recorded, learned = outbox._recorded, outbox._with_channel
@@ -929,6 +931,13 @@ def _(patch):
     patch(muting, "_by_acknowledgement", lambda *_: None)
 
 
+@fault("first-recipient-only", Seed("ideal", 0))
+def _(patch):
+    """Only the first of a service's channels is notified, so the ledger knows of no missing message."""
+    recipients = routing._recipients
+    patch(routing, "_recipients", lambda *arguments: islice(recipients(*arguments), 1))
+
+
 # ---- groups and inhibition
 
 
@@ -1445,6 +1454,42 @@ def _(patch):
 def _(patch):
     """A peer that could not report without a majority counts as dead when it is back."""
     patch(views, "STILL_S", float("inf"))
+
+
+@fault(
+    "second-recovery-unmarked",
+    UnitTest("simulation.test_marked_repeats", "test_a_second_recovery_on_a_channel_that_can_be_searched"),
+)
+def _(patch):
+    """A second recovery is not marked as a repeat if a search does not find its new id."""
+    patch(retraction, "is_second_recovery", lambda _alert: False)
+
+
+@fault(
+    "claimed-recovery-unmarked",
+    UnitTest("simulation.test_marked_repeats", "test_after_a_recovery_that_the_ledger_could_not_record"),
+)
+def _(patch):
+    """A recovery is not marked as a repeat, although the ledger may have sent it."""
+    patch(LedgerAlerts, "may_have_ended", lambda *_: False)
+
+
+@fault("last-resort-unmarked", PlanFile("last-resort-has-the-alert"))
+def _(patch):
+    """A channel gets an alert by its route and as a last resort, both times as new."""
+    patch(QuorumLossSender, "for_channel", lambda _self, message, _channel: message)
+
+
+@fault("all-send-early-recoveries", PlanFile("restart-with-an-unconfirmed-alert"))
+def _(patch):
+    """Until a peer says that it can notify, every peer that knows of an alert sends its recovery."""
+    patch(turns.SenderTurns, "_leaves_to_first", lambda *_: False)
+
+
+@fault("summary-ends-nothing", PlanFile("acknowledged-in-two-threads"))
+def _(patch):
+    """An unconfirmed alert stands for the confirmed one, although a summary has resolved it since."""
+    patch(LedgerAlerts, "_note_summary", lambda *_: None)
 
 
 # ---- the guard around pysyncobj

@@ -45,7 +45,7 @@ def find(fault: Fault, finder: Finder) -> str:
             return _in_walks(fault, name, (known, *range(WALK_SEEDS)))
         case Seed(level, known):
             seeds = (known, *range(SIMULATION_SEEDS[level]))
-            return _in_simulation(fault, level, (plans.draw_plan(seed, 3, level) for seed in seeds))
+            return _in_simulation(fault, level, (plans.short_plan(seed, 3, level) for seed in seeds))
         case PlanFile(name):
             return _in_simulation(fault, name, plans.tries(plans.load(SEEDS / f"{name}.txt")))
         case Scenario(name):

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from msgspec import Struct
+from msgspec.structs import replace
 from simulation import configuration
 from simulation.grouping import SOURCE_OF
-from simulation.history import History
-from simulation.plans import NODES, PODS, names
+from simulation.plans import NODES, PODS, Shape, names
 from simulation.prometheus import SEND_EVERY_S
 
-from watchtower.config.estimate import detection_s
+from watchtower.config.estimate import detection_s, refusal_s
 from watchtower.core.schema.routes import Route
-from watchtower.core.settings import Settings
+from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Confirm, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 
 
@@ -36,31 +38,62 @@ class Promise(Struct, frozen=True, kw_only=True):
     released_s: float = 0.0
 
 
-def settings_of(history: History) -> Settings:
-    """The initial settings of the run."""
-    return configuration.settings("a", names(3), configuration.VERSIONS[0], history.shape)
+@cache
+def settings_of(shape: Shape, peers: int = 3) -> Settings:
+    """The settings of a run, with the service that only its second version has."""
+    probed = replace(shape, heartbeat="")
+    return configuration.settings("a", names(peers), configuration.VERSIONS[-1], probed)
 
 
-def promises(history: History) -> list[Promise]:
-    settings, found = settings_of(history), []
+def found_s(shape: Shape, name: str) -> float:
+    """The longest time in which healthy peers find that a service, job or pod has failed or recovered."""
+    service = settings_of(shape).services.get(name)
+    if service is None:
+        return SEND_EVERY_S
+    if isinstance(service.target, HeartbeatTarget):
+        return service.target.period_s + service.target.grace_s
+    return max(detection_s(service, service.voters), _recovery_s(service))
+
+
+def _recovery_s(service: Service) -> float:
+    """A probe that hangs must time out before the successes begin."""
+    confirm = Confirm(failures=service.recover.successes, recheck_s=service.recover.recheck_s)
+    return service.timeout_s + refusal_s(replace(service, confirm=confirm), service.voters)
+
+
+def round_s(shape: Shape, name: str) -> float:
+    """How long one peer alone needs to change its vote. The checkers' constants include short timers."""
+    service = settings_of(shape).services.get(name)
+    if service is None or shape.timers == "short":
+        return 0.0
+    alone = replace(service, voters=("a",))
+    return max(detection_s(alone, alone.voters), _recovery_s(alone))
+
+
+def slowest_s(shape: Shape) -> float:
+    """The longest `found_s` of all services, unless the timers are short."""
+    if shape.timers == "short":
+        return 0.0
+    return max(found_s(shape, service.name) for service in settings_of(shape).watched)
+
+
+@cache
+def promises(shape: Shape) -> tuple[Promise, ...]:
+    """One for each service and each of its recipients."""
+    settings, found = settings_of(shape), []
     for service in settings.watched:
-        if service.name == history.shape.heartbeat:
+        if service.name == shape.heartbeat:
             continue
-        target = service.target
-        is_job = isinstance(target, HeartbeatTarget)
-        found_s = target.period_s + target.grace_s if is_job else detection_s(service, service.voters)
+        hold_s = settings.alerting.hold_s * len(service.needs)
         for after_s, name in _steps(service.alert or (), settings):
             found.append(
                 Promise(
                     service=service.name,
                     channels=_channels(name, settings),
-                    found_s=found_s
-                    + history.slower_s
-                    + after_s
-                    + settings.alerting.hold_s * len(service.needs),
+                    found_s=found_s(shape, service.name) + after_s + hold_s,
                     is_step=after_s > 0,
                     cause=service.needs[0].names[0] if service.needs else "",
-                    is_probed=not is_job,
+                    is_probed=not isinstance(service.target, HeartbeatTarget),
                 )
             )
     for route in settings.routes:
@@ -70,8 +103,7 @@ def promises(history: History) -> list[Promise]:
                 Promise(
                     service=name,
                     channels=_channels(channel, settings),
-                    found_s=(detection_s(service, service.voters) if service else SEND_EVERY_S)
-                    + history.slower_s,
+                    found_s=found_s(shape, name),
                     is_probed=True,
                     wait_s=route.group_wait_s,
                     held_s=max(route.group_wait_s, route.group_interval_s),
@@ -80,7 +112,18 @@ def promises(history: History) -> list[Promise]:
                 )
                 for channel in route.notify
             ]
-    return found
+    return tuple(found)
+
+
+@cache
+def listeners(shape: Shape, subject: str) -> frozenset[str]:
+    """The channels of a service, a pod, a peer or the cluster, and their fallbacks."""
+    if subject == CLUSTER_SUBJECT:
+        return frozenset(configuration.channels(Shape()))
+    if subject.startswith(PEER_PREFIX):
+        return frozenset((configuration.FIRST_CHANNEL,))
+    own = (promise for promise in promises(replace(shape, heartbeat="")) if promise.service == subject)
+    return frozenset(channel for promise in own for channel in promise.channels)
 
 
 def _is_routed(name: str, route: Route) -> bool:

@@ -16,10 +16,9 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import combinations
 
 from msgspec import Struct
-from simulation import outcome, placement, plans, together
+from simulation import exemptions, outcome, placement, plans, together
 from simulation.outcome import Outcome
 
-CHUNK = 4
 SHARES = (0.5, 0.9, 0.99)
 
 
@@ -57,6 +56,7 @@ class Campaign(Struct, kw_only=True):
         met = Counter(pair for one in self.outcomes for pair in one.pairs)
         for one, other in combinations(together.FEATURES, 2) if met else ():
             yield f"  {one} + {other}: met in {met[f'{one} + {other}']} seeds"
+        yield from exemptions.report([one.exemptions for one in self.outcomes])
         counts = Counter(checker for one in self.bad for checker in one.checkers)
         for checker, count in counts.most_common():
             yield f"  VIOLATED {checker}: {count} seeds"
@@ -84,7 +84,7 @@ def run(
         outcomes = _collected(map(outcome.run, drawn))
     else:
         with ProcessPoolExecutor(jobs, initializer=gc.freeze) as pool:
-            outcomes = _collected(pool.map(outcome.run, drawn, chunksize=CHUNK))
+            outcomes = _collected(pool.map(outcome.run, drawn))
     return Campaign(name=name, outcomes=outcomes, took_s=time.monotonic() - began)
 
 

@@ -59,6 +59,11 @@ class Receipt(Struct, frozen=True, kw_only=True):
     mode: str
     about: tuple[tuple[str, str], ...] = ()
 
+    @property
+    def is_confirmed(self) -> bool:
+        """True if the message is a notification of the ledger."""
+        return self.attempt > 0
+
 
 class Amended(Struct, frozen=True, kw_only=True):
     """A reply or an edit that a bot's channel accepted. `first_id`: the original message."""
@@ -142,6 +147,9 @@ class Claims(Protocol):
 
     def swallowed(self, receipt: Receipt) -> None:
         """A message was neither delivered nor answered."""
+
+    def rejected(self, receipt: Receipt) -> None:
+        """A message was answered with an error."""
 
     def unsearched(self, delivery_id: str) -> None:
         """A search was not answered."""
@@ -328,6 +336,8 @@ class SimTransport:
             channel.refused += 1
             if mode in ("swallows", "drops packets"):
                 self._sender.swallowed(self._receipt(channel.name, message, mode))
+            else:
+                self._sender.rejected(self._receipt(channel.name, message, mode))
         else:
             self._sender.delivered(replace(attempt.requests[0], at=self._time.now))
             if attempt.is_first_request:

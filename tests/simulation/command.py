@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import secrets
 import sys
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 from msgspec.structs import replace
-from simulation import campaign, outcome, placement, plans, recording, shrink, together
+from simulation import campaign, exemptions, outcome, placement, plans, recording, sabotage, shrink, together
 from simulation.campaign import Campaign
 from simulation.coverage import Coverage
 from simulation.plans import Plan
@@ -33,6 +36,15 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--trace", action="store_true", help="with --seed or --plan: every line of it")
     parser.add_argument("--plan", type=Path, help="a fault plan in a file")
     parser.add_argument("--without", action="append", default=[], help="plant this fault of tests/planted")
+    parser.add_argument(
+        "--deny",
+        action="append",
+        default=[],
+        choices=exemptions.BY_LABEL,
+        metavar="EXEMPTION",
+        help="with --seed or --plan: check without this exemption",
+    )
+    parser.add_argument("--sabotage", type=int, metavar="SEEDS", help="test the checkers on so many seeds")
     parser.add_argument("--record", type=Path, metavar="FOLDER", help="write down all that leaves the peers")
     parser.add_argument("--jobs", type=int, default=campaign.cores())
     arguments = parser.parse_args()
@@ -44,8 +56,12 @@ def main(parser: argparse.ArgumentParser) -> int:
     if arguments.record:
         recording.write(arguments.record)
         return 0
+    if arguments.sabotage:
+        return _sabotage(arguments)
     if arguments.plan is not None or arguments.seed is not None:
-        return _one(_plan(arguments), with_trace=arguments.trace)
+        return _one(_plan(arguments), arguments.deny, with_trace=arguments.trace)
+    if not (arguments.seeds > 0 or arguments.ideal > 0 or arguments.full):
+        parser.error("no seed would run: give a number with --seeds or --ideal")
     return _many(arguments)
 
 
@@ -59,13 +75,27 @@ def _plan(arguments: argparse.Namespace) -> Plan:
     return replace(plan, without=(*plan.without, *arguments.without))
 
 
-def _one(plan: Plan, *, with_trace: bool) -> int:
-    result = outcome.run(plan, keeps_trace=with_trace)
+def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:
+    result = outcome.run(plan, keeps_trace=with_trace, denied=denied)
     _say(result.trace)
     _say([plan.text()])
+    _say(exemptions.report([result.exemptions]))
     _say(f"{one.checker}: {one.text}" for one in result.violations)
     _say([f"trace {result.trace_hash}, {len(result.violations)} violations, CPU {result.cpu_s:.2f} s"])
     return 0 if result.is_good else 1
+
+
+def _sabotage(arguments: argparse.Namespace) -> int:
+    """A seed may lack a kind of message, so up to twice as many are run."""
+    table = sabotage.Table(arguments.sabotage)
+    seeds = iter(range(arguments.base, arguments.base + 2 * arguments.sabotage))
+    with ProcessPoolExecutor(arguments.jobs, initializer=gc.freeze) as pool:
+        while batch := list(islice(seeds, table.lacking)):
+            for trials in pool.map(sabotage.trials, batch):
+                table.add(trials)
+    _say(table.lines())
+    _say(["noticed often enough" if table.is_good else "NOT GOOD"])
+    return 0 if table.is_good else 1
 
 
 def _many(arguments: argparse.Namespace) -> int:

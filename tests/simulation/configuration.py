@@ -1,8 +1,7 @@
 """The configuration that every simulated cluster runs: peers, services, channels, in two versions.
 
 The second version is what the `config` fault rolls out, host by host; a host may also have a file of its own.
-Times are short, so that what takes minutes in production fits into one minute; nothing else differs from what
-users configure.
+Times are short, so that what takes minutes in production fits into one minute; timers.py can replace them.
 """
 
 from __future__ import annotations
@@ -10,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec.structs import replace
-from simulation import grouping, placement
-from simulation.plans import NODES, Shape, names
+from simulation import grouping, placement, timers
+from simulation.plans import LONG_OUTAGES, NODES, Shape
 from support.core.builders import NEVER_FLAPS
 
 from watchtower.core.model import Matcher
@@ -22,7 +21,6 @@ from watchtower.core.schema.routes import Route
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
-    CLUSTER_SUBJECT,
     PEER_PREFIX,
     PROFILES,
     Alerting,
@@ -57,6 +55,7 @@ SCHEMAS: Final = {
 """Both Slack channels are bots; `chat` lacks the scope to read."""
 FIRST_CHANNEL: Final = "chat"
 ROTATION: Final = "on-call"
+ON_CALL: Final = ("pager", "standby")
 FALLBACKS: Final = {"mail": "pager"}
 VERSIONS: Final = ("v1", "v2")
 MOVED_CHANNEL: Final = "hook"
@@ -109,7 +108,21 @@ def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Set
     found = _plain(me, peers, version, shape)
     found = _with_all_features(found) if shape.features else found
     found = grouping.with_groups(found) if shape.has_groups else found
+    found = _with_long_outages(found) if shape.outages == "long" else found
+    found = found if shape.timers == "short" else timers.with_timers(found, shape.timers)
     return placement.with_placement(found, shape) if shape.placed else found
+
+
+def _with_long_outages(plain: Settings) -> Settings:
+    """The added services alert every kind of channel."""
+    single, cause, dependent = LONG_OUTAGES
+    web = replace(plain.services["web"], interval_s=6.0, alert=("pager", "chat"))
+    added = (
+        replace(web, name=single, alert=("hook", "mail")),
+        replace(web, name=cause),
+        replace(web, name=dependent, needs=(Need(names=(cause,)),)),
+    )
+    return replace(plain, services=plain.services | {service.name: service for service in added})
 
 
 def _with_all_features(plain: Settings) -> Settings:
@@ -132,7 +145,7 @@ def _with_all_features(plain: Settings) -> Settings:
         routes=(Route(match=(Matcher(label="pod", patterns=("*",)),), notify=("pager", "hook")),),
         escalations={"duty": steps},
         status_pages={"pub": StatusPage(name="pub", title="Shop", services=(("db", plain.config_hash),))},
-        rotations={ROTATION: Rotation(people=("pager", "standby"), weekday=0, minute=0, timezone="UTC")},
+        rotations={ROTATION: Rotation(people=ON_CALL, weekday=0, minute=0, timezone="UTC")},
     )
 
 
@@ -178,15 +191,6 @@ def _plain(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Setti
             for one in (*_watched(voters, shared(version), shape.partial), *_peers(peers, voters))
         },
     )
-
-
-def listeners(service: str) -> frozenset[str]:
-    """The channels of a service, or of the cluster, and their fallbacks."""
-    if service == CLUSTER_SUBJECT:
-        return frozenset(channels(Shape()))
-    watched = (*_watched((), VERSIONS[-1], 0), *_peers(names(5), ()))
-    alert = next(one.alert or () for one in watched if one.name == service)
-    return frozenset((*alert, *(FALLBACKS[name] for name in alert if name in FALLBACKS)))
 
 
 def _watched(voters: tuple[str, ...], version: str, partial_after_s: float) -> list[Service]:

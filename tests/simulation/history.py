@@ -9,16 +9,17 @@ from __future__ import annotations
 import zlib
 from collections import Counter
 from collections.abc import Callable
+from itertools import groupby, pairwise
 
 from msgspec import Struct
 from simulation.channels import Amended, Receipt
+from simulation.exemptions import Exemptions, Span
 from simulation.plans import Shape
 from simulation.receivers import Delivery
 
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.ledger import state_machine as ledger_apply
 from watchtower.core.model import Incident, Level, State
-from watchtower.core.quorum_loss.turns import ASK_EVERY_S
 
 
 def cell(current: Level | None, verdict: Level) -> str:
@@ -80,14 +81,13 @@ class Outage(Struct, frozen=True, kw_only=True):
 
     The service `cluster` is the monitoring itself, which fails when nobody has a majority; `peer/a` fails
     when peer a runs another file than the alerter. `notifiers`: peers that probe it, know the cluster and
-    reach one of its channels. `reason`: why the incident is muted; "" when it is not. `untroubled`: when
-    nobody can notify, the places that still look healthy (signs.py).
+    reach one of its channels. `untroubled`: when nobody can notify, the places that still look healthy
+    (signs.py).
     """
 
     at: float
     service: str
     notifiers: tuple[str, ...]
-    reason: str
     untroubled: tuple[str, ...] = ()
 
 
@@ -152,13 +152,12 @@ class History:
         self.amended: list[Amended] = []
         self.deliveries: list[Delivery] = []
         self.seconds: list[Second] = []
-        self.hindered_at = float("inf")
-        """When the first fault struck a peer, a wire or a channel."""
+        self.accepted_unconfirmed: list[tuple[float, str, str]] = []
+        """What peers recorded as accepted outside the ledger: when, by which channel, and the delivery id."""
+        self.exemptions = Exemptions()
         self.lets: list[Let] = []
         self.spells: list[Spell] = []
         self.outages: list[Outage] = []
-        self.unended: list[Outage] = []
-        """Each second in which a service is up and its alert is not resolved."""
         self.processes: dict[str, LifeSpan] = {}
         self.truth: list[tuple[float, str, str]] = []
         """Each actual change of a service: the time, the service and its new condition."""
@@ -166,8 +165,9 @@ class History:
         """Who saw which service wrongly, from when to when."""
         self.swallowed: list[Receipt] = []
         """Messages that were not delivered, although their senders cannot know that."""
-        self.unsearched: set[tuple[str, str]] = set()
-        """(process, delivery id) of searches that a channel did not answer."""
+        self.rejected: list[Receipt] = []
+        self.unsearched: list[tuple[float, str, str]] = []
+        """(time, process, delivery id) of searches that a channel did not answer."""
         self.asked: list[tuple[float, str, str, float]] = []
         """A channel asked to wait: when, which process, for which delivery, for how long."""
         self.members: tuple[str, ...] = ()
@@ -234,35 +234,52 @@ class History:
         """Whether such a spell lasted at that time."""
         return any(spell.since <= at <= spell.until for spell in self.of(what, who))
 
-    def started_with_wrong_clock(self, process: LifeSpan) -> bool:
-        """Whether the wall clock of its host was wrong when the process started."""
-        return self.is_during("clock", process.peer, process.born)
+    def spans(self, what: str, *who: str) -> list[Span]:
+        """The times of such spells of these peers, channels or services; if none is named, of all."""
+        spells = (spell for spell in self.spells if spell.what == what)
+        return [(spell.since, spell.until) for spell in spells if not who or spell.who in who]
 
-    def is_forgotten(self, service: str, at: float) -> bool:
-        """Not guaranteed: the sender of the last message lost its disk before the others queried it."""
-        last = self._last_if_unconfirmed(service, at)
-        return last is not None and any(
-            0 <= one.since - last.at <= ASK_EVERY_S + self.slower_s for one in self.of("wiped", last.peer)
-        )
+    def when(self, holds: Callable[[Second], object]) -> list[Span]:
+        """The times in which something was true of each second."""
+        runs = groupby(self.seconds, lambda second: bool(holds(second)))
+        periods = (list(seconds) for is_true, seconds in runs if is_true)
+        return [(seconds[0].at, seconds[-1].at) for seconds in periods]
 
-    def awaits_its_sender(self, service: str, at: float) -> bool:
-        """Whether the last message is unconfirmed, and its sender has no majority but answers over HTTP."""
-        last = self._last_if_unconfirmed(service, at)
-        if last is None:
-            return False
-        awake = {peer for peer in self.running(at) if not self.is_during("paused", peer, at)}
-        majority = {peer for peer in awake if not self.is_during("no quorum", peer, at)}
-        return last.peer in awake - majority and any(
-            not self._is_cut(last.peer, peer, at) for peer in majority
-        )
+    def hindrances(self, *channels: str) -> list[Span]:
+        """The faults of peers, links and these channels."""
+        return self.spans("fault", "", *channels)
 
-    def _is_cut(self, peer: str, other: str, at: float) -> bool:
-        return self.is_during("cut", f"{peer} {other}", at) or self.is_during("cut", f"{other} {peer}", at)
+    def cuts(self, peer: str, other: str) -> list[Span]:
+        """The times in which packets between two peers were lost, in either direction."""
+        return self.spans("cut", f"{peer} {other}", f"{other} {peer}")
 
-    def _last_if_unconfirmed(self, service: str, at: float) -> Receipt | None:
-        about = (one for one in self.receipts if one.at <= at and service in dict(one.about))
-        last = max(about, key=lambda one: one.at, default=None)
-        return last if last and last.kind == "notice" else None
+    def is_cut(self, peer: str, other: str, at: float) -> bool:
+        """Whether packets between two peers were lost then."""
+        return any(since <= at <= until for since, until in self.cuts(peer, other))
+
+    def absences(self, peer: str) -> list[Span]:
+        """The times between the processes of a peer."""
+        lives = [life for life in self.processes.values() if life.peer == peer]
+        return [(life.died, following.born) for life, following in pairwise(lives)]
+
+    def starts_with_wrong_clock(self, *processes: str) -> list[Span]:
+        """From the start of these processes, or of any, under a wrong clock until that was set right."""
+        lives = [self.processes[name] for name in processes or self.processes]
+        return [
+            (life.born, until)
+            for life in lives
+            for since, until in self.spans("clock", life.peer)
+            if since <= life.born <= until
+        ]
+
+    def wrong_clocks(self) -> list[Span]:
+        """The times in which a host had a wrong clock, or a peer still went by one."""
+        return [*self.spans("clock"), *self.spans("wrong time")]
+
+    def permanent_errors(self, *channels: str) -> list[Span]:
+        """The moments at which one of the channels answered with an error that a person must mend."""
+        errors = (answer for answer in self.rejected if answer.mode == "forbids")
+        return [(answer.at, answer.at) for answer in errors if answer.channel in channels]
 
     def running(self, at: float) -> set[str]:
         """The peers that had a process then."""
@@ -283,9 +300,10 @@ class History:
                 spans.append((at, float("inf")))
         return spans
 
-    def is_hindered(self, at: float) -> bool:
-        """Whether anything but the services had failed by then."""
-        return self.hindered_at <= at
+    def seen_failing(self, service: str) -> list[Span]:
+        """The times in which the service was unhealthy, or some peer saw it wrongly."""
+        failures = [(since, min(until, self.ended_at)) for since, until in self.failures(service)]
+        return failures + [(since, until) for _, name, since, until in self.misled if name == service]
 
     def applier(self, process: str) -> Callable[[State, Entry], tuple[State, Answer]]:
         """The ledger's apply for one process: it applies, and notes what was applied where."""

@@ -50,9 +50,11 @@ REBOOTS: Final = 0.3
 """The share of crashes that reboot the machine and reset its boot clock."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
-    "post", "edit-post",
+    "post", "edit-post", "outage",
 )  # fmt: skip
 """The faults that do not justify a late notification."""
+LASTING: Final = ("cut", "paused", "slow disk", "full disk", "spared")
+"""The spells that the healing ends."""
 MODE_OF: Final = {
     "refuse": "refuses",
     "forbid": "forbids",
@@ -89,7 +91,8 @@ class Injector:
         else:
             world.history.faults[fault.kind] += 1
             if fault.kind not in HARMLESS:
-                world.history.hindered_at = min(world.history.hindered_at, world.time.now)
+                channel = who[0] if fault.kind in (*MODE_OF, "filter") else ""
+                self._spell("fault", channel, min(fault.for_s, world.faults_s - world.time.now))
 
     def heal(self) -> None:
         """End all faults of the network, disks, clocks, peers and channels."""
@@ -117,6 +120,8 @@ class Injector:
         for channel in world.channels.values():
             channel.mode, channel.mode_peers, channel.filtered = "accepts", (), ""
         world.prometheus.is_dead = False
+        for spell in (spell for spell in world.history.spells if spell.what in LASTING):
+            spell.until = min(spell.until, world.time.now)
         for service in world.targets.names:
             for peer in world.peers:
                 world.targets.mislead(peer, service, "")
@@ -150,20 +155,15 @@ class Injector:
             self._cuts[way] += 1
             self._world.network.cut(*way)
             self._world.history.begin("cut", " ".join(way))
-        for name in self._world.peers:
-            if any(name in way for way in chosen):
-                self._world.history.begin(f"{fault.kind}@{fault.at}", name)
-        self._later(fault, self._mend, chosen, fault)
+        self._later(fault, self._mend, chosen)
         return ""
 
-    def _mend(self, ways: list[Way], fault: Fault) -> None:
+    def _mend(self, ways: list[Way]) -> None:
         for way in ways:
             self._cuts[way] -= 1
             if not self._cuts[way]:
                 self._world.network.mend(*way)
                 self._world.history.end("cut", " ".join(way))
-        for name in self._world.peers:
-            self._world.history.end(f"{fault.kind}@{fault.at}", name)
 
     def _later(self, fault: Fault, undo: Callable[..., None], *arguments: object) -> None:
         def end() -> None:
@@ -754,6 +754,7 @@ class Injector:
         """A channel refuses every message about one service, for its content."""
         channel = self._world.channels[who[0]]
         channel.filtered = who[1]
+        self._spell("filters", channel.name, fault.for_s)
         self._later(fault, setattr, channel, "filtered", "")
         return ""
 
@@ -762,6 +763,8 @@ class Injector:
         channel = self._world.channels[who[0]]
         channel.slow_s = fault.much
         self._world.history.peak("seconds for a request", fault.much)
+        self._world.history.begin("slow channel", channel.name)
+        self._later(fault, self._world.history.end, "slow channel", channel.name)
         self._later(fault, setattr, channel, "slow_s", 0.0)
         return ""
 
@@ -777,6 +780,11 @@ class Injector:
         """A service fails."""
         self._world.targets.become(who[0], who[1])
         self._later(fault, self._world.targets.become, who[0], "well")
+        return ""
+
+    def outage(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """A service fails until long after the healing, when the world repairs it."""
+        self._world.targets.become(who[0], who[1])
         return ""
 
     def degrade(self, fault: Fault, who: tuple[str, ...]) -> str:

@@ -8,8 +8,8 @@ from __future__ import annotations
 import gc
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from itertools import pairwise
 from typing import Final
 
@@ -21,10 +21,10 @@ from simulation.checkers import (
     agreement,
     alarms,
     amendments,
+    causes,
     convergence,
     crashes,
     detection,
-    ends,
     groups,
     lease,
     mentions,
@@ -32,6 +32,8 @@ from simulation.checkers import (
     outages,
     pages,
     quiet,
+    receipts,
+    recipients,
     repeats,
     resources,
     restore,
@@ -44,6 +46,7 @@ from simulation.checkers import (
     terms,
 )
 from simulation.configuration import CHANNEL_KINDS
+from simulation.exemptions import Exemptions
 from simulation.history import History, Tenure
 from simulation.ideal import IdealWorld, paced
 from simulation.plans import Plan
@@ -58,15 +61,17 @@ CHECKERS: Final[dict[str, Checker]] = {
     "restore": restore.check,
     "lease": lease.check,
     "rights": rights.check,
+    "receipts": receipts.check,
+    "recipients": recipients.check,
     "repeats": repeats.check,
     "order": order.check,
     "pages": pages.check,
     "mentions": mentions.check,
     "quiet": quiet.check,
+    "causes": causes.check,
     "groups": groups.check,
     "silence": silence.check,
     "outages": outages.check,
-    "ends": ends.check,
     "alarms": alarms.check,
     "detection": detection.check,
     "convergence": convergence.check,
@@ -91,8 +96,9 @@ class Violation(Struct, frozen=True):
     text: str
 
 
-def violations(history: History, replay: Replay) -> list[Violation]:
-    """Everything that is wrong with a run, at most a few sentences of each checker."""
+def violations(history: History, replay: Replay, denied: Iterable[str] = ()) -> list[Violation]:
+    """What is wrong with a run without the `denied` exemptions, at most a few sentences of each checker."""
+    history.exemptions = Exemptions(denied)
     found = []
     for name, check in CHECKERS.items():
         for number, text in enumerate(check(history, replay)):
@@ -112,6 +118,7 @@ class Outcome(Struct, kw_only=True):
     cpu_s: float
     faults: dict[str, int] = {}
     refused: dict[str, int] = {}
+    exemptions: dict[str, int] = {}
     cells: dict[str, int] = {}
     moved: int = 0
     moved_with_news: int = 0
@@ -136,9 +143,18 @@ class Outcome(Struct, kw_only=True):
         return list(dict.fromkeys(violation.checker for violation in self.violations))
 
 
-def run(plan: Plan, *, keeps_trace: bool = False) -> Outcome:
-    """Run a plan on its level, the real Raft or the ideal log, and check it."""
+def run(plan: Plan, *, keeps_trace: bool = False, denied: Iterable[str] = ()) -> Outcome:
+    """Run a plan and check it, without the `denied` exemptions."""
     began = time.process_time()
+    with simulated(plan, keeps_trace=keeps_trace) as (history, replay):
+        outcome = _outcome(plan, history, replay, denied)
+    outcome.cpu_s = time.process_time() - began
+    return outcome
+
+
+@contextmanager
+def simulated(plan: Plan, *, keeps_trace: bool = False) -> Iterator[tuple[History, Replay]]:
+    """Run a plan on its level, the real Raft or the ideal log. Its faults stay planted within the block."""
     is_ideal = plan.level == "ideal"
     with ExitStack() as stack:
         # A run leaves few cycles, and looking for them took a third of its time.
@@ -150,10 +166,8 @@ def run(plan: Plan, *, keeps_trace: bool = False) -> Outcome:
             stack.enter_context(FAULTS[name].planted())
         history = (IdealWorld if is_ideal else World)(plan, keeps_trace=keeps_trace).run()
         # The replay uses the same planted faults, so a broken ledger must be detected by its effects.
-        outcome = _outcome(plan, history, Replay(history))
-    outcome.cpu_s = time.process_time() - began
+        yield history, Replay(history)
     gc.collect()
-    return outcome
 
 
 def _gaps(tenures: list[Tenure]) -> list[float]:
@@ -163,7 +177,7 @@ def _gaps(tenures: list[Tenure]) -> list[float]:
     ]
 
 
-def _outcome(plan: Plan, history: History, replay: Replay) -> Outcome:
+def _outcome(plan: Plan, history: History, replay: Replay, denied: Iterable[str]) -> Outcome:
     """The outcome of a history."""
     heard = Counter(
         (one.channel, one.delivery_id)
@@ -173,11 +187,12 @@ def _outcome(plan: Plan, history: History, replay: Replay) -> Outcome:
     return Outcome(
         plan=plan,
         level=plan.level,
-        violations=violations(history, replay),
+        violations=violations(history, replay, denied),
         trace_hash=history.trace_hash,
         cpu_s=0.0,
         faults=dict(history.faults),
         refused=dict(history.refused_faults),
+        exemptions=dict(history.exemptions.counts),
         cells=dict(history.cells),
         moved=replay.moved,
         moved_with_news=replay.moved_with_news,

@@ -29,6 +29,9 @@ CHANNELS: Final = ("chat", "hook", "mail")
 NODES: Final = tuple(f"node{number}" for number in range(1, 8))
 PODS: Final = tuple(f"pod{number}" for number in range(1, 7))
 """With `features all`: services that are alike, and what Prometheus watches."""
+LONG_OUTAGES: Final = ("search", "store", "orders")
+"""With `outages long`: a service on its own, a cause, and its dependent. Only `outage` breaks them."""
+FAILURES: Final = ("refuses", "hangs")
 
 
 class Fault(Struct, frozen=True, kw_only=True):
@@ -64,6 +67,8 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `features`: `all` adds dependencies, pagers, an escalation, a rotation and Prometheus; `groups` also
       adds the features of grouping.py.
     - `placed`: how many peers probe each service (placement.py), or 0 for all.
+    - `timers`: `short`, `default`, or the name of a mixture such as `mixed-17` (timers.py).
+    - `outages`: `long` adds the services of LONG_OUTAGES, and the time to judge them.
     """
 
     witness: str = ""
@@ -76,6 +81,8 @@ class Shape(Struct, frozen=True, kw_only=True):
     heartbeat: str = ""
     features: str = ""
     placed: int = 0
+    timers: str = "short"
+    outages: str = "short"
 
     @property
     def has_groups(self) -> bool:
@@ -92,11 +99,18 @@ class Plan(Struct, frozen=True, kw_only=True):
     expects: str = ""
     without: tuple[str, ...] = ()
     """The faults of tests/planted/faults.py that are planted for this run."""
+    needs: tuple[str, ...] = ()
+    """The exemptions without which it fails."""
     shape: Shape = Shape()
     level: str = "raft"
     """`raft`, or `ideal` for the ideal log."""
     lasts: float = 0.0
     """For how many seconds faults are injected, or 0 for the default."""
+
+    @property
+    def faults_s(self) -> float:
+        """The time of the healing."""
+        return self.lasts or (FAULTS_S if self.level == "raft" else IDEAL_FAULTS_S)
 
     def text(self) -> str:
         """The plan as a readable file."""
@@ -110,6 +124,7 @@ class Plan(Struct, frozen=True, kw_only=True):
             if (value := getattr(self.shape, name)) != getattr(usual, name)
         ]
         head += [f"without {' '.join(self.without)}"] if self.without else []
+        head += [f"needs {' '.join(self.needs)}"] if self.needs else []
         head += [f"expects {self.expects}"] if self.expects else []
         return "\n".join([*head, *(fault.line() for fault in self.faults)]) + "\n"
 
@@ -133,6 +148,7 @@ def parse(text: str) -> Plan:
         faults=tuple(faults),
         expects=" ".join(head.get("expects", [])),
         without=tuple(head.get("without", [])),
+        needs=tuple(head.get("needs", [])),
         level=head.get("level", ["raft"])[0],
         lasts=float(head.get("lasts", ["0"])[0]),
         shape=msgspec.convert(shape, Shape, strict=False),
@@ -236,7 +252,7 @@ KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "rate-limit": lambda d: _on(_channel(d), d.span(1, 10), d.random.choice((3, 8, 20))),
     "no-way-out": lambda d: _on((*_channel(d)[:1], d.role()), d.span(2, 20)),
     "drop": lambda d: _on(_channel(d), d.span(1, 20)),
-    "fail": lambda d: _on((d.random.choice(SERVICES), d.random.choice(("refuses", "hangs"))), d.span(4, 40)),
+    "fail": lambda d: _on((d.random.choice(SERVICES), d.random.choice(FAILURES)), d.span(4, 40)),
     "degrade": lambda d: _on((d.random.choice(SERVICES),), d.span(4, 40)),
     "worsen": lambda d: _on((d.random.choice(SERVICES),), d.span(10, 40)),
     "flap": lambda d: _on((d.random.choice(SERVICES),), d.span(5, 30), d.span(0.7, 6)),
@@ -267,6 +283,10 @@ STORMS: Final = 0.15
 """The share of plans in which fault follows upon fault."""
 SLOW_LOOKUPS: Final = 0.25
 """The share of plans with a slow resolver."""
+TIMERS: Final = ("short", "default", "short", "mixed", "short")
+"""The seeds take these in turn, so that any five in a row have all."""
+STRETCHED_S: Final = 150.0
+"""With other timers than the short ones, faults take three times as long, or this long in all."""
 TARGET_KINDS: Final = ("fail", "degrade", "worsen", "flap", "sick")
 DELIVERY_KINDS: Final = ("refuse", "hang", "swallow", "lose-answer", "rate-limit", "forbid", "no-way-out")
 ALERTER_KINDS: Final = ("crash", "isolate", "pause", "restart", "crash-in-write", "mute", "deaf", "full-disk")
@@ -285,7 +305,50 @@ def _channel(draw: Draw) -> tuple[str, ...]:
 
 def draw_plan(seed: int, peers: int, level: str = "raft") -> Plan:
     """The plan of a seed."""
+    return with_long_outages(with_timers(short_plan(seed, peers, level)))
+
+
+def short_plan(seed: int, peers: int, level: str = "raft") -> Plan:
+    """The faults of a seed, with short timers and without long outages. A search for a race needs no more."""
     return with_troubled_hosts(usual_plan(seed, peers, level))
+
+
+def with_timers(plan: Plan) -> Plan:
+    """The plan with the timers of its seed. Its faults are stretched, or slower probes would miss most."""
+    timers = TIMERS[plan.seed % len(TIMERS)]
+    if timers == "short":
+        return plan
+    # A route that groups has timers of its own.
+    if timers == "mixed" or plan.shape.has_groups:
+        shape = replace(plan.shape, timers=f"mixed-{plan.seed}", repeat=0)
+    else:
+        shape = replace(plan.shape, timers=timers, repeat=0, hourly=0, profile="lan")
+    factor = min(3.0, STRETCHED_S / plan.faults_s)
+    faults = tuple(_stretched(fault, factor) for fault in plan.faults)
+    return replace(plan, shape=shape, faults=faults, lasts=round(plan.faults_s * factor))
+
+
+def _stretched(fault: Fault, factor: float) -> Fault:
+    much = round(fault.much * factor, 2) if fault.kind == "flap" else fault.much
+    return replace(fault, at=round(fault.at * factor, 2), for_s=round(fault.for_s * factor, 2), much=much)
+
+
+def with_long_outages(plan: Plan) -> Plan:
+    """The plan with outages that begin among its faults, and outlast every allowance of the checkers.
+
+    A cause that hangs has a dependent that refuses, and the reverse: one is confirmed long before the other.
+    """
+    random = Random(f"long outages {plan.seed}")  # noqa: S311 - a plan is repeated by its seed
+    single, cause, dependent = LONG_OUTAGES
+    single_at, cause_at = (round(random.uniform(FIRST_S, plan.faults_s - 2), 2) for _ in range(2))
+    of_cause, of_dependent = random.sample(FAILURES, 2)
+    outages = (
+        Fault(at=single_at, kind="outage", who=(single, random.choice(FAILURES))),
+        Fault(at=cause_at, kind="outage", who=(cause, of_cause)),
+        Fault(at=cause_at, kind="outage", who=(dependent, of_dependent)),
+    )
+    ordered = tuple(sorted((*plan.faults, *outages), key=lambda fault: fault.at))
+    return replace(plan, faults=ordered, shape=replace(plan.shape, outages="long"))
 
 
 def usual_plan(seed: int, peers: int, level: str = "raft") -> Plan:

@@ -343,9 +343,13 @@ class Process:
         """A channel neither delivered nor answered a message."""
         self._world.history.swallowed.append(receipt)
 
+    def rejected(self, receipt: Receipt) -> None:
+        """A channel answered a message with an error."""
+        self._world.history.rejected.append(receipt)
+
     def unsearched(self, delivery_id: str) -> None:
         """A channel did not answer a search."""
-        self._world.history.unsearched.add((self.id, delivery_id))
+        self._world.history.unsearched.append((self._world.time.now, self.id, delivery_id))
 
     def note_quorum(self) -> None:
         """Record whether this peer sees a majority with a leader, and progress."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
@@ -14,6 +15,7 @@ from msgspec import Struct
 OWN: Final = "watchtower"
 """Stands for peers, channels, experiments and the cluster: all that the monitoring says about itself."""
 _OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Monitoring has", re.IGNORECASE)
+DOUBT: Final = "The alert itself may not have reached you"
 _TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
 _POD: Final = re.compile(r"pod=(\w+)")
 _REST: Final = re.compile(r"^Still firing in this group.*(?:\n- .*)*", re.MULTILINE)
@@ -40,7 +42,7 @@ _HEADINGS: Final = {
 }
 
 
-class Delivery(Struct, frozen=True, kw_only=True):
+class Delivery(Struct, frozen=True, kw_only=True, eq=False):
     """One request that a channel has accepted. `key` and `closes` are for pagers.
 
     `posted_at`: when the sender began; `entries`: how much of the log it knew then. `is_first`: nothing was
@@ -64,7 +66,13 @@ class Delivery(Struct, frozen=True, kw_only=True):
     everything: tuple[str, ...] = ()
     body: dict = {}
 
+    @property
+    def is_summary(self) -> bool:
+        """True if it can list an outage that has ended without an alert, with its cause."""
+        return self.subject.startswith(("[DIGEST]", "[MISSED]"))
 
+
+@lru_cache(maxsize=1_000)
 def read(delivery: Delivery) -> dict[str, Word]:
     """What the message says, by service. If it mentions a service twice, DOWN wins."""
     if delivery.body:
@@ -150,7 +158,6 @@ class Pager:
 
     def __init__(self) -> None:
         self.pages: dict[str, tuple[frozenset[str], Delivery]] = {}
-        self.ever_opened: set[str] = set()
 
     def take(self, delivery: Delivery) -> None:
         """Open, extend or close a page."""
@@ -160,7 +167,6 @@ class Pager:
         named = frozenset(name for name, word in read(delivery).items() if word is Word.DOWN)
         before, opener = self.pages.get(delivery.key, (frozenset(), delivery))
         self.pages[delivery.key] = before | named, opener
-        self.ever_opened.add(delivery.key)
 
     def shows_down(self, service: str) -> bool:
         """Whether an open page names the service."""

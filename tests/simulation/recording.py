@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from simulation.network import Network
-from simulation.plans import draw_plan
+from simulation.plans import short_plan
 from simulation.process import Process
 from simulation.world import World
 from support.raft.sim_disk import SimDisk
@@ -67,7 +67,7 @@ def record(seed: int) -> dict[str, list[str]]:
         tap(Process, "let_go", "messages", _in_every_format)
         for method in ("append", "create"):
             tap(SimDisk, method, "disk", lambda name, data: f"{name} {hashlib.sha256(data).hexdigest()}")
-        world = World(draw_plan(seed, 3, "raft"))
+        world = World(short_plan(seed, 3, "raft"))
         for at_s in ASKED_AT_S:
             world.time.at(
                 at_s, lambda: snapshots.extend(process.peer.snapshot() for process in world.living[:1])

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 from simulation import configuration, placement
+from simulation.exemptions import Span
 from simulation.history import Applied, History
 from simulation.plans import names
 
@@ -59,6 +60,7 @@ class Item(Struct, frozen=True, kw_only=True):
     incident: int
     instead_of: str
     group: str = ""
+    members: tuple[str, ...] = ()
 
 
 class Claimed(Struct, frozen=True, kw_only=True):
@@ -88,6 +90,7 @@ class Replay:
 
     def __init__(self, history: History) -> None:
         self.state = State()
+        self._ended_at = history.ended_at
         self._witness = history.shape.witness
         peers, version = names(placement.PEERS), configuration.VERSIONS[-1]
         services = configuration.settings("a", peers, version, history.shape).services
@@ -116,6 +119,29 @@ class Replay:
                 self.gaps.append(number)
             else:
                 self._take(applied)
+
+    def span(self, number: int) -> Span:
+        """The time in which an incident was open."""
+        closed = self.closed.get(number)
+        return self.opened[number].at, closed.at if closed else self._ended_at
+
+    def parts(self, id_: str) -> list[Item]:
+        """The notification, or those that a digest or a summary stands for."""
+        item = self.items[id_]
+        if item.kind is NoticeKind.DIGEST:
+            names = (name for name, digest_id in self.digest_of.items() if digest_id == id_)
+            return [self.items[name] for name in names if name not in self.cancelled]
+        return [self.items[name] for name in item.members] or [item]
+
+    def claimed_at(self, id_: str, attempt: int) -> float:
+        """When an attempt at a notification was granted."""
+        return max(
+            (claim.at for claim in self.claims if (claim.id, claim.attempt) == (id_, attempt)), default=0.0
+        )
+
+    def name_of(self, subject: str) -> str:
+        """The service, or the pod of an alert from Prometheus."""
+        return next((opened.name for opened in self.opened.values() if opened.service == subject), subject)
 
     def _take(self, applied: Applied) -> None:
         before = self.state
@@ -264,6 +290,7 @@ class Replay:
                     incident=item.incident,
                     instead_of=item.notice.instead_of,
                     group=item.notice.group or "",
+                    members=item.members,
                 )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simulation.outcome import run
 from simulation.plans import parse
 
@@ -13,6 +14,7 @@ peers 3
 """
 
 
+@pytest.mark.slow
 def test_a_channel_that_fails_is_left_alone_and_receives_everything_in_the_end() -> None:
     """The channel fails for 30 s: a breaker opens, one message is tried, and all are delivered."""
     outcome = run(parse(PLAN), keeps_trace=True)

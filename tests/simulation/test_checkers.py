@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from simulation.channels import Receipt
 from simulation.history import Ack, History, Outage, Spell, Tenure
 from simulation.ideal import IdealWorld, paced
-from simulation.outcome import CHECKERS, violations
+from simulation.outcome import CHECKERS, simulated, violations
 from simulation.plans import load, parse
 from simulation.replay import Replay
 from simulation.shrink import SEEDS
@@ -22,6 +22,8 @@ from simulation.world import World
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.revisions import Revision, RevisionStage
 
+pytestmark = pytest.mark.slow
+
 PLAN = """
 seed 1
 peers 3
@@ -29,6 +31,16 @@ peers 3
 9.00 rate-limit hook for 6.00 much 8
 10.00 fail api refuses for 20.00
 30.00 restart b for 1.00
+"""
+LASTING = """
+seed 1
+peers 3
+level ideal
+outages long
+8.00 outage search hangs
+8.00 outage store refuses
+8.00 outage orders refuses
+9.00 refuse hook for 5.00
 """
 SILENCED = """
 seed 1
@@ -55,6 +67,14 @@ peers 3
 def honest() -> History:
     """The history of the plan above."""
     return World(parse(PLAN)).run()
+
+
+@pytest.fixture(scope="module")
+def lasting() -> History:
+    """A history with long outages and a fault of a channel, to which no checker objects."""
+    with simulated(parse(LASTING)) as (history, _):
+        assert who_objects(history) == set()
+    return history
 
 
 def doctored(history: History, **changes: Any) -> History:
@@ -141,6 +161,13 @@ def test_order_sees_a_recovery_before_its_alert(honest: History) -> None:
     assert "order" in who_objects(doctored(honest, receipts=receipts))
 
 
+def test_order_sees_a_recovery_without_its_alert(honest: History) -> None:
+    """The outage is too short for any deadline."""
+    lost = next(one for one in honest.deliveries if one.subject.startswith("[DOWN] web"))
+    kept = [one for one in honest.deliveries if one is not lost]
+    assert who_objects(doctored(honest, deliveries=kept)) == {"order"}
+
+
 def test_silence_sees_what_was_never_notified(honest: History) -> None:
     """An alert arrives and its resolution does not."""
     receipts = [one for one in honest.receipts if one.kind != "resolved"]
@@ -152,26 +179,25 @@ def test_silence_sees_what_a_channel_missed() -> None:
     history = World(parse(MISSED)).run()
     assert who_objects(history) == set()
     others = [one for one in history.receipts if one.kind != "missed"]
-    assert who_objects(doctored(history, receipts=others)) == {"silence"}
+    assert who_objects(doctored(history, receipts=others)) == {"silence", "receipts"}
 
 
 def test_outages_sees_an_outage_without_a_notification(honest: History) -> None:
-    """A service is down for two minutes without a notification; that is allowed once a reason is named."""
-    seconds = [Outage(at=float(at), service="web", notifiers=("a",), reason="") for at in range(200, 320)]
+    """A service is down for two minutes without a notification; that is allowed during a silence."""
+    seconds = [Outage(at=float(at), service="web", notifiers=("a",)) for at in range(200, 320)]
     assert who_objects(doctored(honest, outages=seconds)) == {"outages"}
     blind = [replace(second, service="cluster") for second in seconds]
     assert who_objects(doctored(honest, outages=blind)) == {"outages"}
-    for excuse in ({"reason": "in maintenance"}, {"notifiers": ()}):
-        excused = [replace(second, **excuse) for second in seconds]
-        assert who_objects(doctored(honest, outages=excused)) == set()
+    silence = Spell(what="silence", who="web", since=200.0, until=320.0)
+    assert who_objects(doctored(honest, outages=seconds, spells=[*honest.spells, silence])) == set()
+    unable = [replace(second, notifiers=()) for second in seconds]
+    assert who_objects(doctored(honest, outages=unable)) == set()
 
 
 def test_outages_sees_that_short_ones_add_up(honest: History) -> None:
     """The service is down for half of every minute; an alert about the failing channel is enough."""
     seconds = [
-        Outage(at=float(at), service="web", notifiers=("a",), reason="")
-        for at in range(200, 500)
-        if at % 60 < 30
+        Outage(at=float(at), service="web", notifiers=("a",)) for at in range(200, 500) if at % 60 < 30
     ]
     assert who_objects(doctored(honest, outages=seconds)) == {"outages"}
     word = replace(honest.receipts[-1], at=320.0, delivery_id="x", about=(("channel/chat", "firing"),))
@@ -179,12 +205,32 @@ def test_outages_sees_that_short_ones_add_up(honest: History) -> None:
     assert who_objects(known) == set()
 
 
-def test_ends_sees_an_overdue_recovery(honest: History) -> None:
-    """No recovery is sent for over a minute, which is allowed only if no peer could send one."""
-    seconds = [Outage(at=float(at), service="web", notifiers=("a",), reason="") for at in range(30, 110)]
-    assert who_objects(doctored(honest, unended=seconds)) == {"ends"}
-    mute = [replace(second, notifiers=()) for second in seconds]
-    assert who_objects(doctored(honest, unended=mute)) == set()
+def test_receipts_sees_an_acceptance_without_an_arrival(honest: History) -> None:
+    first = receipt_of(honest, "firing", "chat")
+    others = [one for one in honest.receipts if one is not first]
+    assert who_objects(doctored(honest, receipts=others)) == {"receipts"}
+    assert who_objects(doctored(honest, accepted_unconfirmed=[(20.0, "chat", "a1-7")])) == {"receipts"}
+
+
+def test_recipients_sees_an_alert_without_a_route(honest: History) -> None:
+    """The alerts about web also go by mail, with their recoveries."""
+    copies = [replace(one, channel="mail") for one in honest.deliveries if " web " in one.subject]
+    deliveries = sorted((*honest.deliveries, *copies), key=lambda one: one.at)
+    assert who_objects(doctored(honest, deliveries=deliveries)) == {"recipients"}
+
+
+def test_causes_sees_a_dependent_with_an_alert_of_its_own(lasting: History) -> None:
+    alert = next(one for one in lasting.deliveries if one.subject.startswith("[DOWN] store"))
+    own = replace(alert, subject="[DOWN] orders", at=50.0, posted_at=50.0)
+    assert "causes" in who_objects(doctored(lasting, deliveries=[*lasting.deliveries, own]))
+
+
+def test_repeats_sees_the_same_unconfirmed_alert_under_another_id(lasting: History) -> None:
+    first = replace(receipt_of(lasting, "firing", "mail"), attempt=0, delivery_id="a1-7", at=60.0)
+    for id_ in ("a1-7", "a1-8"):
+        receipts = [first, replace(first, delivery_id=id_, at=61.0)]
+        assert "repeats" in who_objects(doctored(lasting, receipts=receipts))
+    assert "repeats" not in who_objects(doctored(lasting, receipts=[first]))
 
 
 def test_alarms_sees_a_false_alarm(honest: History) -> None:
@@ -259,19 +305,22 @@ def test_crashes_sees_an_exception_and_an_unexpected_exit(honest: History) -> No
     assert who_objects(doctored(honest, processes=processes)) == {"crashes"}
 
 
-def test_pages_sees_what_a_receiver_lacks_or_keeps(honest: History) -> None:
-    """The alert of an outage never arrives, or its recovery does not."""
-    for lost in ("[DOWN] api", "[RECOVERED] api"):
-        deliveries = [one for one in honest.deliveries if not one.subject.startswith(lost)]
-        other = doctored(honest, deliveries=deliveries, hindered_at=float("inf"))
-        long = [replace(one, down=frozenset({"api"})) for one in honest.seconds]
-        assert "pages" in who_objects(doctored(other, seconds=long) if "DOWN" in lost else other)
+@pytest.mark.parametrize("lost", ["[DOWN] search", "[RECOVERED] search"])
+@pytest.mark.parametrize("channel", ["hook", "mail"])
+def test_pages_sees_what_a_receiver_lacks_or_keeps(lasting: History, lost: str, channel: str) -> None:
+    """The alert of an outage never arrives on one of its channels, or its recovery does not."""
+    kept = [
+        one for one in lasting.deliveries if not (one.channel == channel and one.subject.startswith(lost))
+    ]
+    assert who_objects(doctored(lasting, deliveries=kept)) == (
+        {"pages", "order"} if "DOWN" in lost else {"pages"}
+    )
 
 
-def test_mentions_sees_an_outage_that_no_message_names(honest: History) -> None:
-    """Neither its alert nor its recovery arrives."""
-    deliveries = [one for one in honest.deliveries if " api " not in one.subject]
-    assert "mentions" in who_objects(doctored(honest, deliveries=deliveries, ended_at=1_000.0))
+def test_mentions_sees_a_channel_that_gets_only_the_recovery(honest: History) -> None:
+    """The other channel of the service gets both messages."""
+    kept = [one for one in honest.deliveries if not (one.channel == "hook" and "[DOWN] api" in one.subject)]
+    assert "mentions" in who_objects(doctored(honest, deliveries=kept, ended_at=1_000.0))
     assert "mentions" not in who_objects(doctored(honest, ended_at=1_000.0))
 
 
@@ -302,9 +351,9 @@ def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
     mixed = replace(one, body={**one.body, "alerts": one.body["alerts"] + other.body["alerts"]})
     for wrong in (mixed, replace(end, channel="tickets"), replace(one, channel="switch")):
         assert "groups" in who_objects(doctored(history, deliveries=[*sent, wrong]))
-    for channel, checker in (("switch", "groups"), ("program", "pages")):
+    for channel, checkers in (("switch", {"groups"}), ("program", {"pages", "mentions"})):
         rest = [one for one in sent if one.channel != channel]
-        assert who_objects(doctored(history, deliveries=rest)) == {checker}
+        assert who_objects(doctored(history, deliveries=rest)) == checkers
 
 
 def test_every_checker_has_a_test_in_this_file() -> None:
@@ -312,7 +361,7 @@ def test_every_checker_has_a_test_in_this_file() -> None:
     assert tried == set(CHECKERS)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
     with paced():
         history = IdealWorld(load(SEEDS / "acknowledged-in-two-threads.txt")).run()
@@ -322,17 +371,20 @@ def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
         assert who_objects(doctored(history, amended=repeated)) == {"amendments"}
 
 
-@pytest.mark.slow
-def test_ends_sees_a_recovery_that_waits_for_a_sender_that_does_not_answer() -> None:
+@pytest.mark.full
+def test_pages_sees_a_recovery_that_waits_for_a_sender_that_does_not_answer() -> None:
     with paced():
         history = IdealWorld(load(SEEDS / "majority-returns-without-the-sender.txt")).run()
         assert who_objects(history) == set()
         for what, places in (("paused", ["b"]), ("cut", ["a b", "b c"])):
-            spells = [*history.spells, *(Spell(what=what, who=who, since=0.0) for who in places)]
-            assert "ends" in who_objects(doctored(history, spells=spells))
+            spells = [
+                *history.spells,
+                *(Spell(what=what, who=who, since=0.0, until=history.ended_at) for who in places),
+            ]
+            assert "pages" in who_objects(doctored(history, spells=spells))
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_alarms_sees_an_alert_that_fires_again_although_every_peer_started_with_the_right_time() -> None:
     with paced():
         history = IdealWorld(load(SEEDS / "watchdog-ended-by-a-wrong-clock.txt")).run()
@@ -342,7 +394,7 @@ def test_alarms_sees_an_alert_that_fires_again_although_every_peer_started_with_
         assert any("in perfect calm" in str(violation) for violation in found)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_repeats_sees_a_second_alert_unless_a_recovery_has_crossed_the_first() -> None:
     with paced():
         history = IdealWorld(load(SEEDS / "recovery-crosses-an-unconfirmed-alert.txt")).run()

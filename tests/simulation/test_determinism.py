@@ -25,13 +25,18 @@ def trace_of(seed: int, hash_seed: str, *more: str) -> str:
 
 @pytest.mark.parametrize(
     ("seed", "more"),
-    [(3, ()), pytest.param(4, ("--peers", "5"), marks=pytest.mark.full), (5, ("--ideal", "1"))],
+    [
+        pytest.param(3, (), marks=pytest.mark.full),
+        pytest.param(4, ("--peers", "5"), marks=pytest.mark.full),
+        (5, ("--ideal", "1")),
+    ],
 )
 def test_a_seed_is_reproducible_in_any_process(seed: int, more: tuple[str, ...]) -> None:
     """Two processes with different hash seeds give the same trace to the last byte."""
     assert trace_of(seed, "1", *more) == trace_of(seed, "424242", *more)
 
 
+@pytest.mark.full
 def test_a_recording_is_reproducible() -> None:
     """So a difference between two recordings is a difference between two versions of the code."""
     recorded = recording.record(1)

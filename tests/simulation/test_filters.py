@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import pytest
-from simulation.ideal import IdealWorld, paced
-from simulation.outcome import run
+from simulation.outcome import simulated, violations
 from simulation.plans import NODES, parse
 
 from watchtower.core.commands import Split
 
 
-@pytest.mark.parametrize("channel", ["chat", "pager"])
+@pytest.mark.slow
+@pytest.mark.parametrize("channel", ["chat", pytest.param("pager", marks=pytest.mark.full)])
 def test_the_rest_of_a_wave_arrives_meanwhile(channel: str) -> None:
     """The rejected alert follows when the filter is gone, and all pages are closed in the end."""
     wave = "".join(f"10 fail {name} refuses for 45\n" for name in NODES)
     head = "seed 1\npeers 3\nlevel ideal\nlasts 60\nfeatures all\n"
     plan = parse(f"{head}6 slow {channel} for 50 much 1.5\n8 filter {channel} node6 for 35\n{wave}")
-    assert run(plan).violations == []
-    with paced():
-        history = IdealWorld(plan, keeps_trace=False).run()
+    with simulated(plan) as (history, replay):
+        assert violations(history, replay) == []
     assert any(isinstance(one.entry.command, Split) for one in history.log.values())
     early = (one for one in history.receipts if one.channel == channel and one.at < 43)
     assert sorted(name for one in early for name, _ in one.about) == sorted({*NODES} - {"node6"})

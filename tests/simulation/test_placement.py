@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from itertools import combinations
 
 import pytest
 from simulation import configuration, outcome, placement, plans, together
 from simulation.history import History
-from simulation.ideal import IdealWorld, paced
 from simulation.replay import Replay
-from simulation.world import World
 
 pytestmark = pytest.mark.slow
 
 
 def run(faults: str, placed: int = 3, lasts: int = 90, *, is_ideal: bool = True) -> tuple[History, Replay]:
     """A minority's failing vote would be alerted only after the run."""
-    plan = plans.parse(f"seed 1\npeers 5\nplaced {placed}\npartial 300\nlasts {lasts}\n{faults}")
-    with paced() if is_ideal else nullcontext():
-        history = (IdealWorld if is_ideal else World)(plan).run()
-    replay = Replay(history)
-    assert outcome.violations(history, replay) == []
+    level = "ideal" if is_ideal else "raft"
+    plan = plans.parse(
+        f"seed 1\npeers 5\nlevel {level}\nplaced {placed}\npartial 300\nlasts {lasts}\n{faults}"
+    )
+    with outcome.simulated(plan) as (history, replay):
+        assert outcome.violations(history, replay) == []
     return history, replay
 
 
@@ -131,9 +129,8 @@ def test_without_a_majority_a_named_peer_that_is_not_affected_ends_no_outage() -
     assert kinds(history, "api") == ["firing"]
 
 
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 8))]
-)
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(8))
 def test_random_plans(seed: int) -> None:
     drawn = plans.draw_plan(seed, placement.PEERS), together.draw_plan(seed, placement.PEERS, "ideal")
     for plan in drawn:

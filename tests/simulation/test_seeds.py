@@ -6,73 +6,92 @@ ones.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Iterable
 
 import pytest
 from simulation import outcome, plans, together
-from simulation.outcome import Outcome
+from simulation.exemptions import KNOWN_FAULTS
+from simulation.plans import Plan
 from simulation.shrink import SEEDS
 
-PLACES = [0, 1, 2, *(pytest.param(place, marks=pytest.mark.full) for place in range(3, 12))]
-REGRESSIONS = [path for path in sorted(SEEDS.glob("*.txt")) if not plans.load(path).without]
+pytestmark = pytest.mark.slow
+
+SAVED = {path.stem: plan for path in sorted(SEEDS.glob("*.txt")) if not (plan := plans.load(path)).without}
+IN_CI = (
+    "cause-silenced", "leader-newer-than-our-snapshot", "open-before-the-loss", "page-of-a-digest",
+    "posted-without-a-majority", "recovery-overtakes-an-alert", "short-outages-alone",
+    "last-resort-has-the-alert", "acknowledged-in-two-threads", "restart-with-an-unconfirmed-alert",
+)  # fmt: skip
+"""The other saved plans are long tests."""
 
 
-def must_be_good(results: list[Outcome], measured: Callable[[str], None]) -> None:
-    """All of them pass every checker. Their cost is recorded."""
-    cpu_s = sum(one.cpu_s for one in results)
-    measured(f"seeds {results[0].plan.seed} to {results[-1].plan.seed}, CPU {cpu_s:.1f} s")
-    bad = [one for one in results if not one.is_good]
-    shown = "\n".join(
-        f"seed {one.plan.seed}, {one.plan.peers} peers, {one.level}: {violation.checker}: {violation.text}"
-        for one in bad
-        for violation in one.violations
-    )
-    assert not bad, f"{shown}\nsee tests/simulation/README.md: python -m tests.simulation --seed N --trace"
+def first_in_ci(count: int, values: Iterable[int]) -> list:
+    """The values as parameters, of which all but the first few are long tests."""
+    return [
+        pytest.param(value, marks=[] if place < count else pytest.mark.full)
+        for place, value in enumerate(values)
+    ]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("place", PLACES)
-def test_three_peers_on_real_raft(place: int, measured: Callable[[str], None]) -> None:
-    """Whatever happens to three peers for a minute, nothing is lost, repeated, false or left out."""
-    seeds = range(place * 2, place * 2 + 2)
-    must_be_good([outcome.run(plans.draw_plan(seed, 3)) for seed in seeds], measured)
+def must_be_good(plan: Plan) -> None:
+    violations = outcome.run(plan).violations
+    assert violations == [], f"{plan.text()}see tests/simulation/README.md"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("place", [0, *(pytest.param(place, marks=pytest.mark.full) for place in (1, 2, 3))])
-def test_five_peers_on_real_raft(place: int, measured: Callable[[str], None]) -> None:
-    must_be_good([outcome.run(plans.draw_plan(place, 5))], measured)
+@pytest.mark.parametrize("seed", first_in_ci(2, range(24)))
+def test_three_peers_on_real_raft(seed: int) -> None:
+    """Whatever happens to three peers, nothing is lost, repeated, false or left out."""
+    must_be_good(plans.draw_plan(seed, 3))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("place", PLACES)
-def test_three_peers_on_an_ideal_log(place: int, measured: Callable[[str], None]) -> None:
+@pytest.mark.parametrize("seed", first_in_ci(1, range(4)))
+def test_five_peers_on_real_raft(seed: int) -> None:
+    must_be_good(plans.draw_plan(seed, 5))
+
+
+@pytest.mark.parametrize("seed", first_in_ci(5, range(96)))
+def test_three_peers_on_an_ideal_log(seed: int) -> None:
     """The log is always consistent, but proposals may be delayed, lost or duplicated."""
-    seeds = range(place * 8, place * 8 + 8)
-    must_be_good([outcome.run(plans.draw_plan(seed, 3, "ideal")) for seed in seeds], measured)
+    must_be_good(plans.draw_plan(seed, 3, "ideal"))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("place", PLACES)
-def test_all_features_together(place: int, measured: Callable[[str], None]) -> None:
+@pytest.mark.parametrize("seed", first_in_ci(2, range(36)))
+def test_all_features_together(seed: int) -> None:
     """Pagers, chats and mailboxes end up with what is down, whatever people do meanwhile."""
-    levels = enumerate(("raft", "ideal", "ideal"), place * 3)
-    must_be_good([outcome.run(together.draw_plan(seed, 3, level)) for seed, level in levels], measured)
+    must_be_good(together.draw_plan(seed, 3, "raft" if seed % 3 == 2 else "ideal"))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("place", PLACES[:8])
-def test_groups_among_all_features(place: int, measured: Callable[[str], None]) -> None:
+@pytest.mark.parametrize("place", first_in_ci(1, range(8)))
+def test_groups_among_all_features(place: int) -> None:
     """The plans add groups, inhibitions, disabled recovery messages and a dead man's switch."""
     level = "raft" if place % 4 == 3 else "ideal"
     drawn = (together.draw_plan(together.GROUPED_FROM + number, 3, level) for number in range(40))
-    must_be_good([outcome.run([one for one in drawn if one.shape.has_groups][place])], measured)
+    must_be_good([one for one in drawn if one.shape.has_groups][place])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("path", REGRESSIONS, ids=lambda path: path.stem)
-def test_plans_that_once_failed(path: Path) -> None:
-    """They pass now. Plans with a planted fault are run by tests/planted."""
-    result = outcome.run(plans.load(path))
-    assert result.is_good, f"{path.name}: {result.violations}"
+@pytest.mark.parametrize(
+    "name", [*IN_CI, *(pytest.param(name, marks=pytest.mark.full) for name in SAVED if name not in IN_CI)]
+)
+def test_saved_plans(name: str) -> None:
+    """Each passes, but not without an exemption that it needs. tests/planted runs the other plans."""
+    with outcome.simulated(SAVED[name]) as (history, replay):
+        assert outcome.violations(history, replay) == []
+        for label in SAVED[name].needs:
+            assert outcome.violations(history, replay, denied=[label]), f"it no longer needs {label}"
+
+
+@pytest.mark.parametrize(
+    "label",
+    [
+        pytest.param(
+            known.label, marks=pytest.mark.xfail(reason=known.cause, raises=AssertionError, strict=True)
+        )
+        for known in KNOWN_FAULTS
+    ],
+)
+def test_known_faults(label: str) -> None:
+    """When one is mended, delete its exemption."""
+    with outcome.simulated(SAVED[label]) as (history, replay):
+        if others := outcome.violations(history, replay):
+            pytest.fail(f"it fails for another reason: {others}")
+        assert outcome.violations(history, replay, denied=[label]) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simulation.outcome import run
 from simulation.plans import parse
 
@@ -13,6 +14,7 @@ peers 3
 """
 
 
+@pytest.mark.full
 def test_a_late_claim_still_delivers() -> None:
     """Whether the incident opens depends on the seed. If it does, its alert must be sent."""
     opened = 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from simulation.outcome import run
 from simulation.plans import parse
 
@@ -13,6 +14,7 @@ peers 3
 """
 
 
+@pytest.mark.slow
 def test_slow_lookups_hide_no_outage_and_make_none() -> None:
     """The service that needs no lookup is alerted while they last, and those that need one are not."""
     outcome = run(parse(PLAN), keeps_trace=True)

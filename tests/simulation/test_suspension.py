@@ -10,6 +10,7 @@ from watchtower.core.commands import Report
 from watchtower.core.model import Opinion
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("paused_at", [15.1, 15.6, 16.1, 16.6])
 def test_the_first_report_after_a_suspension_takes_back_old_votes(paused_at: float) -> None:
     """This holds whichever timer is due first. The outage lasts, so that no new success replaces the vote."""

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 from simulation import grouping, plans
 from simulation.history import History
-from simulation.plans import FAULTS_S, FIRST_S, NODES, PODS, Draw, Fault, Plan
+from simulation.plans import FAILURES, FAULTS_S, FIRST_S, NODES, PODS, Draw, Fault, Plan
 
 LONG_LOSSES: Final = 0.2
 """The share of plans that have no majority for most of LONG_S."""
@@ -58,6 +58,7 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
     )
     ordered = tuple(sorted(faults, key=lambda one: one.at))
     plan = plans.with_troubled_hosts(replace(plan, faults=ordered, shape=shape, level=level, lasts=lasts))
+    plan = plans.with_long_outages(plans.with_timers(plan))
     return plans.with_revisions(plan) if random.random() < 0.4 else plan
 
 
@@ -70,11 +71,12 @@ def _dependents(random: Random, lasts: float) -> list[Fault]:
     faults = []
     for cause in sorted(set(NEEDS.values())):
         at, for_s = random.uniform(FIRST_S + 3, lasts * 0.5), random.uniform(15, lasts * 0.8)
-        faults.append(_at(at, "fail", (cause, "refuses"), for_s))
+        faults.append(_at(at, "fail", (cause, random.choice(FAILURES)), for_s))
         for name in (name for name, needed in NEEDS.items() if needed == cause):
             later_s = random.choice((0.0, 0.0, random.uniform(0, for_s)))
             longer_s = random.choice((0.0, 0.0, random.uniform(0, 40)))
-            faults.append(_at(at + later_s, "fail", (name, "refuses"), for_s - later_s + longer_s + 0.1))
+            who = name, random.choice(FAILURES)
+            faults.append(_at(at + later_s, "fail", who, for_s - later_s + longer_s + 0.1))
         kinds = (kind for kind in ("maintenance", "silence") if random.random() < 0.35)
         faults += (_at(max(FIRST_S, at + random.uniform(-8, 15)), kind, (cause,), for_s) for kind in kinds)
         if random.random() < 0.4:

@@ -12,15 +12,14 @@ from itertools import chain
 from random import Random
 from typing import Final
 
-from msgspec.structs import replace
-from simulation import configuration, placement, signs
+from simulation import audience, configuration, placement, signs
 from simulation.channels import SimChannel
 from simulation.clocks import WALL_S, HostClock
 from simulation.history import History, Outage, Second, cell
 from simulation.injector import Injector
 from simulation.loop import Timeline
 from simulation.network import Network
-from simulation.plans import FAULTS_S, HEALING_S, PODS, Plan, names
+from simulation.plans import FAILURES, FAULTS_S, HEALING_S, LONG_OUTAGES, PODS, SERVICES, Plan, names
 from simulation.process import Host, Process
 from simulation.prometheus import SEND_EVERY_S, Prometheus
 from simulation.raft import Running, SimRaft
@@ -33,8 +32,10 @@ from watchtower.cluster.raft import adapter
 from watchtower.core.commands import Ping
 from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.model import Level, NoticeKind, Opinion, Stage, State
+from watchtower.core.model import Level, Opinion, Stage, State
+from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.settings import CLUSTER_SUBJECT, LAN, PEER_PREFIX
+from watchtower.core.status import Outgoing
 from watchtower.core.view import is_clock_off
 from watchtower.probes.health import STEP_REMEMBERED_S
 
@@ -46,6 +47,10 @@ BOOT_S: Final = 5_000.0
 WATCHED_HEALING_S: Final = 85.0
 """With all features, runs continue long enough for a wrong receiver to exceed the guaranteed time."""
 STEADY_S: Final = 15.0
+LONG_OUTAGE_S: Final = 80.0
+"""A long outage outlasts the healing by more than the guaranteed minute and its detection."""
+RECOVERY_S: Final = 35.0
+"""The run then outlasts the time that is allowed for its recovery."""
 
 
 class SeededRandom:
@@ -79,6 +84,14 @@ class World:
         self.history.now = lambda: self.time.now
         self.history.shape = plan.shape
         self.history.pause_s = configuration.SLOWED_S if plan.shape.hourly else 0.0
+        slowest_s = audience.slowest_s(plan.shape)
+        self.calm_s += slowest_s
+        self.calm_lasts_s += slowest_s
+        self.healing_s += 3 * slowest_s
+        self.long_outage_s = LONG_OUTAGE_S + slowest_s + self.history.pause_s
+        if plan.shape.outages == "long":
+            needed_s = self.long_outage_s + RECOVERY_S + slowest_s + self.history.pause_s
+            self.healing_s = max(self.healing_s, needed_s)
         self.network = Network(self.time, self._random("network"), self.peers)
         self.channels = {
             name: SimChannel(name, configuration.CHANNEL_KINDS[name])
@@ -92,8 +105,6 @@ class World:
         self.hosts = {name: self._host(name, clocks) for name in self.peers}
         self.injector = Injector(self, self._random("acts"))
         self._pings = self._random("beats")
-        self._receipts_read = 0
-        self._down: set[str] = set()
 
     def _random(self, what: str) -> Random:
         return Random(f"{what} {self.plan.seed} {self.plan.peers}")  # noqa: S311 - a run is repeated by its seed
@@ -114,6 +125,8 @@ class World:
         watch = LogWatch(self.history)
         move = incidents.move
         incidents.move = self._counted(move)
+        sent = QuorumLossSender.sent
+        QuorumLossSender.sent = self._recorded(sent)
         # Snapshots are small here, and must travel in many parts all the same.
         setattr(adapter, "CHUNK_BYTES_MAX", PART_BYTES)  # noqa: B010 - a constant of the product
         try:
@@ -122,12 +135,15 @@ class World:
             self._finish()
         finally:
             incidents.move = move
+            QuorumLossSender.sent = sent
             setattr(adapter, "CHUNK_BYTES_MAX", CHUNK_BYTES_MAX)  # noqa: B010 - as above
             watch.end()
             adapter.use()
             for host in self.hosts.values():
                 if host.process is not None:
                     host.process.crash("the run is over")
+        for spell in self.history.spells:
+            spell.until = min(spell.until, self.time.now)
         return self.history
 
     def _counted(self, move: Callable[[Level | None, Level], Move | None]) -> Callable[..., Move | None]:
@@ -138,6 +154,16 @@ class World:
             return move(current, verdict)
 
         return counted
+
+    def _recorded(self, sent: Callable[..., None]) -> Callable[..., None]:
+        """A peer's bookkeeping without a majority, noting what it takes to be accepted."""
+
+        def recorded(sender: QuorumLossSender, message: Outgoing, taken_by: str, *rest: object) -> None:
+            if taken_by:
+                self.history.accepted_unconfirmed.append((self.time.now, taken_by, message.id))
+            sent(sender, message, taken_by, *rest)
+
+        return recorded
 
     def _schedule(self) -> None:
         for fault in self.plan.faults:
@@ -158,7 +184,9 @@ class World:
         self.injector.heal()
         random = self._random("heal")
         for service in self.targets.names:
-            if self.targets.true(service) != "well" and (service == "nightly" or random.random() < 0.6):
+            if service in LONG_OUTAGES:
+                self.time.after(self.long_outage_s, self.targets.become, service, "well")
+            elif self.targets.true(service) != "well" and (service == "nightly" or random.random() < 0.6):
                 self.targets.become(service, "well")
 
     def _fail_in_calm(self) -> None:
@@ -170,7 +198,7 @@ class World:
         if well and is_idle:
             self.history.calm_service = self._random("calm").choice(well)
             self.history.calm_at = self.time.now
-            self.targets.become(self.history.calm_service, "refuses")
+            self.targets.become(self.history.calm_service, self._random("calm failure").choice(FAILURES))
             self.time.after(self.calm_lasts_s, self.targets.become, self.history.calm_service, "well")
 
     # ---- processes
@@ -279,9 +307,11 @@ class World:
         # Peers that have agreed on a wrong time keep it for a minute after their clocks are right.
         if history.faults["clock-step"] and any(map(self._has_wrong_time, self.living)):
             history.clock_set_at = self.time.now + POLL_S
+            history.begin("wrong time", "")
+        else:
+            history.end("wrong time", "")
         history.seconds.append(self._second(has_majority=has_majority))
-        if not self.plan.shape.features:
-            self._sample_outages(has_majority=has_majority)
+        self._sample_outages(has_majority=has_majority)
         history.peak("frames in flight", self.network.in_flight_max)
         for process in self.living:
             timers, tasks = process.loop.load
@@ -326,13 +356,10 @@ class World:
 
     def _sample_outages(self, *, has_majority: bool) -> None:
         history = self.history
-        down = [name for name in self.targets.names if self.targets.is_down(name)]
+        routed = (name for name in SERVICES if audience.listeners(self.plan.shape, name))
+        down = filter(self.targets.is_down, routed)
         blind = () if has_majority or not history.log else (CLUSTER_SUBJECT,)
         history.outages += map(self._outage, (*down, *blind, *self._with_another_file()))
-        if has_majority:
-            well = (name for name in self.targets.names if self.targets.true(name) == "well")
-            believed = [name for name in well if name in self._believed()]
-            history.unended += map(self._unended, believed)
 
     def _with_another_file(self) -> Iterator[str]:
         """Peers that run another file than the alerter."""
@@ -340,25 +367,6 @@ class World:
         for process in self.living if alerter else ():
             if alerter and process.host.running != alerter.running:
                 yield PEER_PREFIX + process.name
-
-    def _believed(self) -> set[str]:
-        """The services that are down according to the last notification."""
-        while self._receipts_read < len(self.history.receipts):
-            for subject, kind in self.history.receipts[self._receipts_read].about:
-                (self._down.discard if kind == NoticeKind.RESOLVED else self._down.add)(subject)
-            self._receipts_read += 1
-        return self._down
-
-    def _unended(self, service: str) -> Outage:
-        """The peers that could send a service's recovery, if enough eligible peers see it."""
-        newest = self.newest()
-        incident = newest.state.open_incident(service) if newest else None
-        evidence = incident.evidence if incident else ()
-        opened_by = sum(one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in evidence)
-        outage = self._outage(service)
-        voters = len(self.peers) - bool(self.plan.shape.witness)
-        is_enough = len(self._watchers()) >= min(voters // 2 + 1, opened_by)
-        return outage if is_enough else replace(outage, notifiers=())
 
     def _watchers(self) -> list[Process]:
         """The peers that can probe the services and vote. A slow peer among fast ones counts as absent."""
@@ -384,12 +392,10 @@ class World:
         watchers = [
             one for one in self._watchers() if placement.may_probe(one.name, service, self.plan.shape)
         ]
-        notifiers = tuple(
-            process.name for process in watchers if self._reaches(process, configuration.listeners(service))
-        )
+        listeners = audience.listeners(self.plan.shape, service)
+        notifiers = tuple(process.name for process in watchers if self._reaches(process, listeners))
         newest, untroubled = self.newest(), tuple[str, ...]()
         state = newest.state if newest else State()
-        incident = state.open_incident(service)
         if not notifiers:
             # A channel that nothing was sent to may work, as far as any peer can know.
             tried = {item.channel for item in state.notifications.values() if item.failures}
@@ -398,13 +404,7 @@ class World:
             )
             places = (signs.untroubled(process, is_hopeless=is_hopeless) for process in watchers)
             untroubled = tuple(chain.from_iterable(places))
-        return Outage(
-            at=self.time.now,
-            service=service,
-            notifiers=notifiers,
-            reason=incident.muted.text if incident and incident.muted else "",
-            untroubled=untroubled,
-        )
+        return Outage(at=self.time.now, service=service, notifiers=notifiers, untroubled=untroubled)
 
     def _reaches(self, process: Process, channels: Iterable[str]) -> bool:
         """Whether one of these channels accepts messages from this peer."""

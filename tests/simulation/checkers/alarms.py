@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
+from simulation import audience, delays
 from simulation.checkers.convergence import outlasts_the_faults
-from simulation.configuration import WITHOUT_QUORUM_AFTER_S
+from simulation.exemptions import Exemption, longer
 from simulation.grouping import WATCHDOG
 from simulation.history import History
 from simulation.plans import PODS
@@ -29,10 +30,6 @@ CALM_AFTER_S: Final = 20.0
 OF_RUNS: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
 """An experiment that was not restored is alerted after its deadline."""
 HOST_TROUBLES: Final = ("slow lookups", "slow disk", "size limit")
-UNHEALTHY_S: Final = 10.0
-"""A lasting outage may be detected this long after a peer trusts its clock again."""
-FIRES_AGAIN_S: Final = 70.0
-"""docs/guarantees.md: after a wrong clock has ended an alert, its resends can be ignored for a minute."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -46,18 +43,8 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         is_own = opened.service == PEER_PREFIX + opened.by
         if is_own and not _was_away(history, opened) and not _distrusts_itself(history, opened):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, by {opened.by} itself"
-        calm_at = max(
-            history.healed_at + CALM_AFTER_S, history.clock_set_at + STEP_REMEMBERED_S + UNHEALTHY_S
-        )
-        is_expected = opened.service == history.calm_service or opened.service.startswith(OF_RUNS)
-        is_expected |= opened.name in PODS and any(
-            since < opened.at < until for since, until in history.failures(opened.name)
-        )
-        if opened.name == WATCHDOG and any(map(history.started_with_wrong_clock, history.processes.values())):
-            is_expected |= opened.at < history.clock_set_at + FIRES_AGAIN_S
-        if opened.at > calm_at and not (
-            is_expected or outlasts_the_faults(history, opened.service, opened.reason)
-        ):
+        calm_at = history.healed_at + CALM_AFTER_S + audience.round_s(history.shape, opened.service)
+        if opened.at > calm_at and not _is_expected(history, opened):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, in perfect calm"
     for closed in replay.closed.values():
         # Peers do not vote on a service that has become a heartbeat.
@@ -65,6 +52,25 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             yield from _too_soon(closed)
         yield from _dead_peer_recovers(history, replay.opened[closed.number], closed)
     yield from _late_reminders(history)
+
+
+def _is_expected(history: History, opened: Opened) -> bool:
+    """Whether an incident may open long after the healing."""
+    if opened.service == history.calm_service or opened.service.startswith(OF_RUNS):
+        return True
+    if opened.name in PODS and any(
+        since < opened.at < until for since, until in history.failures(opened.name)
+    ):
+        return True
+    grant, at = history.exemptions.grant, opened.at
+    return (
+        outlasts_the_faults(history, opened.service, opened.reason, at)
+        or grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
+        or (
+            opened.name == WATCHDOG
+            and grant(Exemption.STARTED_WITH_WRONG_CLOCK, at, history.starts_with_wrong_clock())
+        )
+    )
 
 
 def _dead_peer_recovers(history: History, opened: Opened, closed: Closed) -> Iterator[str]:
@@ -83,33 +89,35 @@ def _late_reminders(history: History) -> Iterator[str]:
         at, _, condition = changes[-1] if changes else (receipt.at, "", "")
         misled = (one for one in history.misled if one[1] == receipt.service and one[2] <= receipt.at)
         at = max(at, 0.0, *(ended for _, _, _, ended in misled))
-        if condition == "well" and receipt.at - at > OLD_VOTE_S:
+        if condition == "well" and receipt.at - at > OLD_VOTE_S + audience.round_s(
+            history.shape, receipt.service
+        ):
             yield f"{receipt.channel} is reminded at {receipt.at:.2f}: {receipt.service} is well"
 
 
 def _was_away(history: History, opened: Opened) -> bool:
     """Whether the peer really was unreachable, because it hung or because it or all others were cut off."""
-    if any(0 <= opened.at - one.until < UNHEALTHY_S for one in history.of("paused", opened.by)):
-        return True
-    peers = {one.peer for one in history.processes.values()}
-    spells = {peer: history.of("no quorum", peer) for peer in peers}
-    back = {peer for peer in peers if any(0 <= opened.at - one.until < UNHEALTHY_S for one in spells[peer])}
-    if back == peers - {opened.by}:
-        return True
-    away = [spell for spell in history.of("no quorum", opened.by) if spell.until <= opened.at]
-    return bool(away) and away[-1].until - away[-1].since < WITHOUT_QUORUM_AFTER_S
+    after_s = audience.settings_of(history.shape).cluster.without_quorum.after_s
+    away = history.spans("paused", opened.by)
+    away += [
+        (since, until) for since, until in history.spans("no quorum", opened.by) if until - since < after_s
+    ]
+    recently = [(opened.at - Exemption.ALERTER_WAS_AWAY.after_s, opened.at)]
+    back = {
+        peer for peer in history.statuses if any(delays.overlaps(history.spans("no quorum", peer), recently))
+    }
+    if back == history.statuses.keys() - {opened.by}:
+        away += history.spans("no quorum", *back)
+    return history.exemptions.grant(Exemption.ALERTER_WAS_AWAY, opened.at, away)
 
 
 def _distrusts_itself(history: History, opened: Opened) -> bool:
     """Whether the peer has reason to be unhealthy: a clock jump, or a failure of its probes or its host."""
-    misled = (ended for peer, _, began, ended in history.misled if peer == opened.by and began < opened.at)
-    if any(opened.at < ended + UNHEALTHY_S for ended in misled):
-        return True
-    troubles = (one for what in HOST_TROUBLES for one in history.of(what, opened.by))
-    if any(one.since < opened.at < one.until + UNHEALTHY_S for one in troubles):
-        return True
-    jumps = (at for spell in history.of("clock", opened.by) for at in (spell.since, spell.until))
-    return any(0 <= opened.at - at <= STEP_REMEMBERED_S + UNHEALTHY_S for at in jumps)
+    misled = [(since, until) for peer, _, since, until in history.misled if peer == opened.by]
+    troubles = longer(misled, audience.slowest_s(history.shape))
+    troubles += [span for what in HOST_TROUBLES for span in history.spans(what, opened.by)]
+    troubles += [(at, at + STEP_REMEMBERED_S) for span in history.spans("clock", opened.by) for at in span]
+    return history.exemptions.grant(Exemption.ALERTER_IS_UNHEALTHY, opened.at, troubles)
 
 
 def _unjustified(opened: Opened) -> Iterator[str]:
@@ -154,11 +162,13 @@ def _is_only_committed_late(history: History, replay: Replay, opened: Opened) ->
         if any(getattr(part, "service", "") == opened.service for part in members(one.command))
     ]
     proposed = (one.at for one in history.proposals if decode(one.text) in mine)
-    return _was_in_trouble(history, replace(opened, at=min(proposed, default=opened.at)))
+    proposed_at = min(proposed, default=opened.at)
+    was_true = _was_in_trouble(history, replace(opened, at=proposed_at))
+    return was_true and history.exemptions.grant(Exemption.LATE_COMMIT, opened.at, history.hindrances())
 
 
 def _was_in_trouble(history: History, opened: Opened) -> bool:
-    since = opened.at - OLD_VOTE_S
+    since = opened.at - OLD_VOTE_S - audience.round_s(history.shape, opened.service)
     condition = "well"
     for at, service, became in history.truth:
         if service == opened.service and at <= opened.at:

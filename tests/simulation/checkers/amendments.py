@@ -6,7 +6,9 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
+from simulation.clocks import WALL_S
 from simulation.configuration import CHANNEL_KINDS
+from simulation.exemptions import Exemption
 from simulation.history import History
 from simulation.replay import Replay
 
@@ -23,6 +25,11 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     yield from _wrong(history, replay)
     edited = {one.first_id for one in history.amended if one.is_green}
     replied = {(one.incident, one.channel) for one in history.amended if one.is_reply}
+    acknowledged_at = {
+        number: incident.ack.at_wall - WALL_S
+        for number, incident in replay.state.incidents.items()
+        if incident.ack
+    }
     begun: set[tuple[int, str]] = set()
     for item in sorted(replay.state.notifications.values(), key=lambda item: item.order):
         places = {(number, item.channel) for number in _incidents(item, replay)}
@@ -30,17 +37,33 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             continue
         begun |= places
         sent_at = max(one.at for one in replay.settles if one.id == item.id)
-        is_due = max(_ended_at(item, replay), sent_at, history.healed_at) + WITHIN_S < history.ended_at
-        # A permanent rejection is not retried, and a peer that starts with a wrong clock considers the edit
-        # outdated.
-        if not is_due or history.of("forbids", item.channel) or history.clock_set_at:
+        ended_at = max(_ended_at(item, replay), sent_at)
+        if max(ended_at, history.healed_at) + WITHIN_S >= history.ended_at:
             continue
-        if item.id not in edited:
+        if item.id not in edited and not _is_given_up(history, item.channel, ended_at):
             yield f"{item.id} in {item.channel} has stayed red"
-        can_know = CHANNEL_KINDS[item.channel] == "searchable" or not history.is_hindered(history.ended_at)
         for number, channel in sorted(places - replied):
-            if can_know and replay.state.incidents[number].ack:
+            if number in acknowledged_at and not _may_lack_reply(
+                history, channel, max(acknowledged_at[number], sent_at)
+            ):
                 yield f"the acknowledgement of incident {number} is not in {channel}"
+
+
+def _is_given_up(history: History, channel: str, due_at: float) -> bool:
+    """A permanent rejection is not retried, and a peer with a wrong clock considers an amendment outdated."""
+    waiting = due_at, max(due_at, history.healed_at)
+    meets = history.exemptions.grant_during
+    return meets(Exemption.REJECTED_EDIT, waiting, history.spans("forbids", channel)) or meets(
+        Exemption.WRONG_CLOCK, waiting, history.wrong_clocks()
+    )
+
+
+def _may_lack_reply(history: History, channel: str, due_at: float) -> bool:
+    faults = history.hindrances(channel) if CHANNEL_KINDS[channel] != "searchable" else []
+    is_uncertain = history.exemptions.grant_during(
+        Exemption.UNCERTAIN_REPLY, (due_at, due_at + WITHIN_S), faults
+    )
+    return is_uncertain or _is_given_up(history, channel, due_at)
 
 
 def _wrong(history: History, replay: Replay) -> Iterator[str]:

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from simulation import audience, delays
 from simulation.checkers.revisions import is_text_lost
-from simulation.configuration import FALLBACKS
+from simulation.exemptions import Exemption
 from simulation.grouping import INTERVAL_S
 from simulation.history import History
 from simulation.plans import PODS
 from simulation.replay import Replay
 
-from watchtower.core.model import ChannelRow, Level, Severity, State
+from watchtower.core.model import Incident, Level, Notification, Severity, State
 from watchtower.core.records.revisions import in_force
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
-from watchtower.probes.health import STEP_REMEMBERED_S
 
 SETTLED_S: Final = 8.0
 """Entries written this close to the end may still be in flight."""
@@ -38,7 +38,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     if state.lease.released or not state.lease.holder:
         yield "nobody holds the lease"
     yield from _unfinished(state, history)
-    yield from _untrue(state, history)
+    yield from _untrue(state, history, replay)
 
 
 def _apart(history: History) -> Iterator[str]:
@@ -59,43 +59,60 @@ def _apart(history: History) -> Iterator[str]:
 def _unfinished(state: State, history: History) -> Iterator[str]:
     newest_wall = max((row.reported_wall for row in state.peers.values()), default=0.0)
     for item in state.notifications.values():
-        row = state.channels.get(item.channel, ChannelRow())
-        if row.trouble and item.channel in FALLBACKS:
-            continue  # not tried for minutes, while its fallback is used
-        if history.pause_s and item.notice.severity is not Severity.CRITICAL:
-            continue  # slowed down for five minutes
-        allowed_s = SETTLED_S + history.pause_s + INTERVAL_S * bool(item.is_held)
-        if not item.stage.finished and newest_wall - item.created_wall > allowed_s:
+        late_s = newest_wall - item.created_wall - SETTLED_S - INTERVAL_S * bool(item.is_held)
+        if not item.stage.finished and late_s > 0 and not _may_wait(history, item, late_s):
             yield (
                 f"{item.kind.value} #{item.incident} of {item.service} on {item.channel} is "
                 f"{item.stage.value}, sender {item.sender}, {item.failures} failures"
             )
 
 
-def _untrue(state: State, history: History) -> Iterator[str]:
+def _may_wait(history: History, item: Notification, late_s: float) -> bool:
+    grant, at = history.exemptions.grant, history.ended_at
+    slowed_s = history.pause_s if item.notice.severity is Severity.CRITICAL else delays.MILD_S
+    if late_s <= slowed_s and grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, item.channel)):
+        return True
+    return grant(Exemption.PERMANENT_ERROR, at, delays.left_to_fallback(history, item.channel))
+
+
+def _untrue(state: State, history: History, replay: Replay) -> Iterator[str]:
+    grant, at = history.exemptions.grant, history.ended_at
     changed = {service: at for at, service, _ in history.truth}
     for service, condition in history.final_conditions.items():
         incident = state.open_incident(service)
         level = incident.level if incident is not None else None
-        if service in ("nightly", *PODS) or history.ended_at - changed[service] < SETTLED_S * 2:
+        settled_at = changed[service] + SETTLED_S * 2 + audience.slowest_s(history.shape)
+        if service in ("nightly", *PODS) or at < settled_at:
             continue
-        if level not in LEVELS[condition]:
+        if level not in LEVELS[condition] and not grant(
+            Exemption.FLAPPING, at, delays.flapping(history, service, history.seen_failing(service))
+        ):
             shown = level.value if level is not None else "no incident"
             yield f"{service} is {condition}, and the ledger says {shown}"
-    # A peer distrusts its clock for a while after it has accepted the right time.
-    is_just_set = history.ended_at < history.clock_set_at + STEP_REMEMBERED_S + SETTLED_S
     for name in state.members:
         incident = state.open_incident(f"peer/{name}")
-        if incident is None or (is_just_set and "clock" in incident.reason):
-            continue
-        if not outlasts_the_faults(history, incident.service, incident.reason):
+        if incident is not None and not _may_stay_open(history, replay, incident):
             yield f"peer/{name} is well, and its incident is open"
 
 
-def outlasts_the_faults(history: History, subject: str, reason: str) -> bool:
+def _may_stay_open(history: History, replay: Replay, incident: Incident) -> bool:
+    """Whether the incident of a healthy peer can outlast the run."""
+    grant, at = history.exemptions.grant, history.ended_at
+    if incident.is_flapping:
+        outages = (
+            replay.span(one.number) for one in replay.opened.values() if one.service == incident.service
+        )
+        return grant(Exemption.FLAPPING, at, delays.flapping(history, incident.service, outages))
+    if "clock" in incident.reason:
+        return grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
+    return outlasts_the_faults(history, incident.service, incident.reason, at)
+
+
+def outlasts_the_faults(history: History, subject: str, reason: str, at: float) -> bool:
     """Whether an incident truly says that a peer keeps crashing, or lacks the text of the revision."""
     if reason.startswith(BEHIND):
         revisions = (in_force(state.revisions) for state in history.finals.values())
-        return any(one is not None and is_text_lost(history, one) for one in revisions)
-    starts = sum(f"peer/{process.peer}" == subject for process in history.processes.values())
-    return starts >= CRASH_LOOP_STARTS and reason.startswith(CRASHES)
+        return any(one is not None and is_text_lost(history, one, at) for one in revisions)
+    starts = [(life.born, life.born) for life in history.processes.values() if f"peer/{life.peer}" == subject]
+    looping = starts[CRASH_LOOP_STARTS - 1 :]
+    return reason.startswith(CRASHES) and history.exemptions.grant(Exemption.CRASH_LOOP, at, looping)

@@ -2,31 +2,32 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
-from simulation import configuration
+from simulation import audience, configuration, delays
+from simulation.exemptions import Exemption, Span
 from simulation.history import History
 from simulation.replay import Replay
 
-from watchtower.config.estimate import detection_s
-from watchtower.core.model import ChannelRow, Outcome
+from watchtower.config.estimate import detection_s, refusal_s
 
 NOTIFY_S: Final = 3.0
-CLAIM_S: Final = 60.0
-"""No claim lasts longer."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """Report the outage after the healing if it was detected or notified too late."""
     if not history.calm_service:
         return
-    members = replay.state.members
-    service = configuration.settings(members[0], members, configuration.VERSIONS[-1], history.shape).services[
-        history.calm_service
-    ]
-    due = history.calm_at + detection_s(service, service.voters) + history.slower_s
+    service = audience.settings_of(history.shape, len(replay.state.members)).services[history.calm_service]
+    hangs = (history.calm_at, service.name, "hangs") in history.truth
+    due = (
+        history.calm_at
+        + (detection_s if hangs else refusal_s)(service, service.voters, history.statuses)
+        + history.slower_s
+    )
     number, opened_at = min(
         (
             (one.number, one.at)
@@ -38,43 +39,43 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     if opened_at > due:
         yield f"{service.name} failed at {history.calm_at:.2f}, due at {due:.2f}, found at {opened_at:.2f}"
         return
-    if history.pause_s:
-        return  # it ends before a notification is due
-    notify_by = due + NOTIFY_S
     for channel in service.alert or ():
-        notifier = _notifier(channel, replay)
-        received = [one.at for one in history.receipts if (one.channel, one.incident) == (notifier, number)]
-        if min(received, default=float("inf")) > notify_by and not _is_claimed(history, replay, notifier):
-            yield f"#{number} of {service.name} was not notified on {notifier} by {notify_by:.2f}"
+        if _is_late(history, replay, number, channel, due):
+            yield f"#{number} of {service.name} was not notified on {channel} by {due + NOTIFY_S:.2f}"
 
 
-def _is_claimed(history: History, replay: Replay, channel: str) -> bool:
-    """Whether the claim of an earlier message about the service lasts into the final outage.
+def _is_late(history: History, replay: Replay, number: int, channel: str, due: float) -> bool:
+    """Whether the channel still lacked the alert after its time, while the incident was open."""
+    arrived_at: dict[str, float] = {}
+    for receipt in (receipt for receipt in history.receipts if receipt.is_confirmed):
+        if any(part.incident == number for part in replay.parts(receipt.delivery_id)):
+            arrived_at.setdefault(receipt.channel, receipt.at)
+    grant, due = history.exemptions.grant, due + NOTIFY_S
+    if arrived_at.get(channel, math.inf) > due and grant(
+        Exemption.PERMANENT_ERROR, due, delays.left_to_fallback(history, channel)
+    ):
+        channel = configuration.FALLBACKS[channel]
+    if (at := arrived_at.get(channel, math.inf)) <= due:
+        return False
+    _, closed_at = replay.span(number)
+    at = min(at, closed_at)
+    is_slowed = at <= due + history.pause_s and grant(
+        Exemption.HOURLY_LIMIT, at, delays.at_limit(history, channel)
+    )
+    return not (is_slowed or grant(Exemption.OLD_CLAIM, at, _old_claims(history, replay, channel)))
+
+
+def _old_claims(history: History, replay: Replay, channel: str) -> Iterator[Span]:
+    """The moments from which peers wait for the claim of an earlier message about the service.
 
     Either its sender has died, or it got no answer and a restarted peer waits for the whole claim again.
     """
-    lane = {
-        id_
-        for id_, one in replay.items.items()
-        if (one.service, one.channel) == (history.calm_service, channel)
-    }
-    unsettled = lane - {one.id for one in replay.settles if one.at < history.calm_at}
-    unanswered = {(one.id, one.attempt) for one in replay.settles if one.outcome is Outcome.AMBIGUOUS}
-    is_awaited_again = any(
-        (one.id, one.attempt) in unanswered
-        and one.at < (born := history.processes[then.boot].born) < history.calm_at < then.at < born + CLAIM_S
-        for id_ in lane
-        for one, then in pairwise(claim for claim in replay.claims if claim.id == id_)
+    lane = (
+        item
+        for item in replay.items.values()
+        if (item.service, item.channel) == (history.calm_service, channel)
     )
-    return is_awaited_again or any(
-        one.id in unsettled
-        and history.calm_at - CLAIM_S < one.at
-        and history.processes[one.boot].died < history.calm_at
-        for one in replay.claims
-    )
-
-
-def _notifier(channel: str, replay: Replay) -> str:
-    """The channel itself, or its fallback while it is misconfigured."""
-    row = replay.state.channels.get(channel, ChannelRow())
-    return configuration.FALLBACKS.get(channel, channel) if row.trouble else channel
+    for item in lane:
+        for claim, takeover in pairwise(claim for claim in replay.claims if claim.id == item.id):
+            if claim.at < history.calm_at < takeover.at:
+                yield claim.at, max(claim.at, history.processes[takeover.boot].born)

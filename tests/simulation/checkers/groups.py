@@ -5,11 +5,15 @@ A switch is a dead man's switch. pages.py and mentions.py check for lost and lat
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
-from simulation.checkers.pages import HANDOVER_S, PROMISED_S
+from simulation import audience, delays
 from simulation.checkers.quiet import CAUSE_KNOWN_S
+from simulation.configuration import FALLBACKS
+from simulation.exemptions import Exemption, Span
 from simulation.grouping import FED_EVERY_S, GROUP_OF, NO_ENDS, PROGRAM, SOURCE_OF, SWITCH, WAIT_S, WATCHDOG
 from simulation.history import History
 from simulation.prometheus import SEND_EVERY_S
@@ -40,35 +44,54 @@ def _unwanted(history: History, replay: Replay, delivery: Delivery, words: dict[
     if delivery.channel == NO_ENDS and words and set(words.values()) <= {Word.UP, Word.DROPPED}:
         yield "it declines ends"
     for name in (name for name, word in words.items() if word is Word.DOWN):
-        if delivery.at < _began(history, replay, GROUP_OF[name], delivery) + WAIT_S:
+        if _is_early(history, replay, GROUP_OF[name], delivery):
             yield f"the group of {name} still waits"
         if name in SOURCE_OF and _is_known_down(history, SOURCE_OF[name], delivery.posted_at, delivery.at):
             yield f"{SOURCE_OF[name]} inhibits {name}"
 
 
-def _began(history: History, replay: Replay, group: str, delivery: Delivery) -> float:
-    """The earliest time at which the wait may have begun. A wrong clock or a worsening cuts it short."""
+def _is_early(history: History, replay: Replay, group: str, delivery: Delivery) -> bool:
+    """Whether the group's first wait cannot be over. An incident that gets worse does not wait."""
     members = [name for name, one in GROUP_OF.items() if one == group]
-    if history.faults["clock-step"] or any(at < delivery.at and one in members for at, one in replay.shifts):
-        return -WAIT_S
-    if not history.is_hindered(delivery.at):
-        return min(one.at for one in replay.opened.values() if one.name in members) - COMMIT_S
-    misled = (began for _, name, began, _ in history.misled if name in members)
-    return min((*misled, *(at for name in members for at, _ in history.failures(name))), default=0.0)
+    if any(at < delivery.at and one in members for at, one in replay.shifts):
+        return False
+    grant, at = history.exemptions.grant, delivery.at
+    failed_at = min((since for name in members for since, _ in history.seen_failing(name)), default=0.0)
+    if at < failed_at + WAIT_S:
+        return not grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
+    opened_at = min((one.at for one in replay.opened.values() if one.name in members), default=at)
+    is_early = delivery.is_confirmed and at < opened_at - COMMIT_S + WAIT_S
+    return is_early and not grant(Exemption.LATE_COMMIT, opened_at, history.hindrances())
 
 
 def _is_known_down(history: History, name: str, since: float, until: float) -> bool:
     """Whether every peer has had the time to see it down before `since`, and it has stayed so."""
-    seconds = (one for one in history.seconds if since - CAUSE_KNOWN_S < one.at < until + 1)
+    known_s = CAUSE_KNOWN_S + audience.round_s(history.shape, name)
+    seconds = (one for one in history.seconds if since - known_s < one.at < until + 1)
     return all(name in one.down and one.is_steady for one in seconds)
 
 
 def _mixed(history: History, delivery: Delivery, words: dict[str, Word]) -> Iterator[str]:
     """For people, groups share a message on a channel that is slowed or behind, and in a summary."""
     groups = sorted({GROUP_OF[name] for name, word in words.items() if word is not Word.PAST})
-    may_mix = delivery.channel != PROGRAM and (history.pause_s or history.is_hindered(delivery.at))
-    if len(groups) > 1 and not may_mix:
+    if len(groups) > 1 and (delivery.channel == PROGRAM or not _is_behind(history, delivery)):
         yield f"{' and '.join(groups)} are different groups"
+
+
+def _is_behind(history: History, delivery: Delivery) -> bool:
+    grant, at = history.exemptions.grant, delivery.at
+    replaced = (name for name, fallback in FALLBACKS.items() if fallback == delivery.channel)
+    return grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, delivery.channel)) or grant(
+        Exemption.FAULT, at, history.hindrances(delivery.channel, *replaced)
+    )
+
+
+def _may_be_muted(history: History, name: str, period: Span) -> bool:
+    meets = history.exemptions.grant_during
+    mutes = [(spell.since, spell.until) for spell in history.mutes(name)]
+    return meets(Exemption.MUTED, period, mutes) or meets(
+        Exemption.INHIBITED, period, delays.believed_failing(history, SOURCE_OF.get(name, ""))
+    )
 
 
 def _untrue(history: History) -> Iterator[str]:
@@ -88,11 +111,10 @@ def _untrue(history: History) -> Iterator[str]:
             yield f"{what}, and its alerts say otherwise"
         for name, at in firing.items() if body["status"] == "resolved" else ():
             is_left_out = GROUP_OF.get(name) == group and name not in words
-            may_be_muted = history.mutes(name) or history.failures(SOURCE_OF.get(name, ""))
             if (
                 is_left_out
-                and not may_be_muted
                 and _is_known_down(history, name, min(at + CAUSE_KNOWN_S, one.posted_at), one.at)
+                and not _may_be_muted(history, name, (at, one.at))
             ):
                 yield f"{what}, though {name} still fires"
         firing = {name: at for name, at in firing.items() if name not in words}
@@ -100,13 +122,12 @@ def _untrue(history: History) -> Iterator[str]:
 
 
 def _unfed(history: History) -> Iterator[str]:
-    """Count only seconds in which Prometheus sends, the switch accepts and a peer could feed it."""
-    fed, unfed_s = [one.at for one in history.deliveries if one.channel == SWITCH], 0
-    for second in history.seconds:
-        if WATCHDOG not in second.down or any(second.at - 1 < at <= second.at for at in fed):
-            unfed_s = 0
-        unfed_s += bool(second.watchers) and SWITCH in second.accepting
-        late_s = PROMISED_S + HANDOVER_S if history.is_hindered(second.at) else SEND_EVERY_S
-        if unfed_s > FED_EVERY_S + late_s:
-            yield f"{second.at:.0f} the switch has not been fed for {unfed_s} s"
-            return
+    """Each period in which Prometheus sends, and the switch gets nothing for too long."""
+    fed = {math.ceil(one.at) for one in history.deliveries if one.channel == SWITCH}
+    for since, until in history.when(lambda second: WATCHDOG in second.down and second.at not in fed):
+        seconds = [second.at for second in history.seconds if since <= second.at <= until]
+        reasons = chain(delays.of_probing(history, WATCHDOG), delays.of_delivery(history, (SWITCH,)))
+        if at := history.exemptions.overdue_at(
+            seconds, FED_EVERY_S + SEND_EVERY_S + history.slower_s, reasons
+        ):
+            yield f"{at:.0f} the switch has not been fed since {since:.0f}"

@@ -1,4 +1,4 @@
-"""Every outage is notified in time, unless the product states a reason for muting it.
+"""Every outage is notified in time, on one of its channels at least.
 
 This applies to the whole run, with or without a majority. Each outage is allowed the detection time that
 `watchtower check` prints. The remaining time accumulates over short outages until users are notified of the
@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from simulation import configuration
+from simulation import audience, delays
+from simulation.exemptions import Delay, Exemption
 from simulation.history import History, Outage
 from simulation.replay import Replay
 
-from watchtower.config.estimate import detection_s
 from watchtower.core.model import NoticeKind, Severity
-from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Service
+from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.verdicts.evaluate import CONFIG_DIFFERS_ALERT_AFTER_S
 
 ALLOWED_S: Final = {Severity.CRITICAL: 60.0, Severity.WARNING: 300.0, Severity.INFO: 300.0}
@@ -32,34 +32,40 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     outages: dict[str, list[Outage]] = {}
     for outage in history.outages:
         outages.setdefault(outage.service, []).append(outage)
-    services = configuration.settings(
-        "a", ("a", "b", "c"), configuration.VERSIONS[-1], history.shape
-    ).services
+    services = audience.settings_of(history.shape).services
     for name, seconds in outages.items():
         severity = services[name].severity if name in services else Severity.CRITICAL
-        found_s = _found_s(name, services) + history.slower_s
-        late = _late(history, seconds, found_s, ALLOWED_S[severity])
-        if late is not None:
-            what = f"{name} is down at {late.at:.0f}, nobody knows, no reason is named"
+        found_s = _found_s(history, name) + history.slower_s
+        for unnotified in _unnotified(history, seconds, found_s):
+            at = history.exemptions.overdue_at(unnotified, ALLOWED_S[severity], _delays(history, name))
+            if at is None:
+                continue
+            late = next(second for second in seconds if second.at == at)
+            what = f"{name} is down at {late.at:.0f}, nobody knows"
             if late.notifiers:
                 yield f"{what}, and {', '.join(late.notifiers)} could notify"
             else:
                 yield f"{what}, nobody can notify, and no problem is shown: {', '.join(late.untroubled)}"
 
 
-def _found_s(name: str, services: dict[str, Service]) -> float:
+def _found_s(history: History, name: str) -> float:
     """The maximum detection time."""
     if name == CLUSTER_SUBJECT:
-        return configuration.WITHOUT_QUORUM_AFTER_S
+        return audience.settings_of(history.shape).cluster.without_quorum.after_s
     if name.startswith(PEER_PREFIX):
         return CONFIG_DIFFERS_ALERT_AFTER_S
-    return detection_s(services[name], services[name].voters)
+    return audience.found_s(history.shape, name)
 
 
-def _late(history: History, seconds: list[Outage], found_s: float, allowed_s: float) -> Outage | None:
-    """The second in which the notification became overdue."""
+def _delays(history: History, name: str) -> Iterator[Delay]:
+    yield Delay(Exemption.MUTED, [(spell.since, spell.until) for spell in history.mutes(name)])
+    yield from delays.of_votes(history, name)
+
+
+def _unnotified(history: History, seconds: list[Outage], found_s: float) -> Iterator[list[float]]:
+    """The seconds that count between one notification and the next."""
     name = seconds[0].service
-    channels = {CHANNEL_PREFIX + channel for channel in configuration.listeners(name)}
+    channels = {CHANNEL_PREFIX + channel for channel in audience.listeners(history.shape, name)}
     news = [
         (receipt.at, subject, kind != NoticeKind.RESOLVED)
         for receipt in history.receipts
@@ -67,19 +73,21 @@ def _late(history: History, seconds: list[Outage], found_s: float, allowed_s: fl
         if subject == name or subject in channels
     ]
     known: dict[str, bool] = {}
-    unknown_s, began, before = 0.0, 0.0, 0.0
+    counted: list[float] = []
+    began = before = 0.0
     for second in seconds:
+        starts_anew = False
         while news and news[0][0] <= second.at:
             _, subject, known[subject] = news.pop(0)
-            unknown_s = 0.0
+            starts_anew = True
         if second.at - before > 1.5 * POLL_S:
             began = second.at
-            if any(known.get(channel) for channel in channels):
-                unknown_s = 0.0
+            starts_anew |= any(known.get(channel) for channel in channels)
         before = second.at
-        is_wrong = second.notifiers or second.untroubled
-        if is_wrong and not second.reason and not known.get(name) and second.at - began > found_s:
-            unknown_s += POLL_S if second.notifiers else POLL_S / TRIES
-        if unknown_s > allowed_s:
-            return second
-    return None
+        if starts_anew:
+            yield counted
+            counted = []
+        is_wrong = second.notifiers or (second.untroubled and round(second.at) % TRIES == 0)
+        if is_wrong and not known.get(name) and second.at - began > found_s:
+            counted.append(second.at)
+    yield counted

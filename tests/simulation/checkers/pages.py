@@ -1,189 +1,217 @@
 """The receivers reflect the actual outages within the guaranteed time.
 
-A service that is down, routed and not muted has an open page, or DOWN as its last message. A healthy service
-has neither, and no page outlasts the outages that it names. Only seconds in which a peer could have corrected
-the receiver count.
+A service that is down, routed and not muted has an open page, or DOWN as its last message, on each of its
+channels. A healthy service has neither, and no page outlasts the outages that it names.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from simulation import audience, configuration, placement
+from msgspec import Struct
+from simulation import audience, configuration, delays
 from simulation.audience import Promise
-from simulation.grouping import NO_ENDS, SWITCH
+from simulation.delays import UNHINDERED_S
+from simulation.exemptions import Delay, Exemption, Span, longer
+from simulation.grouping import NO_ENDS, SWITCH, WATCHDOG
 from simulation.history import History, Second
 from simulation.plans import NODES, PODS
 from simulation.receivers import OWN, Delivery, Pager, Reader, Word, read
 from simulation.replay import Replay
 
-PROMISED_S: Final = 60
-"""docs/guarantees.md: critical alerts are delivered within a minute, despite faults."""
-UNHINDERED_S: Final = 15
-"""The limit while no peer or channel has had a fault, even with a slow pager and many recoveries."""
-HANDOVER_S: Final = configuration.WITHOUT_QUORUM_AFTER_S + 15
-"""Extra time without a majority, until the loss is confirmed and a peer has become the sender."""
+from watchtower.core.model import Opinion
+
 UNCONFIRMED_BURST: Final = 3
 """After this many alerts without a majority, a channel gets one a minute."""
 
 
+class _Stale(Struct, frozen=True):
+    """A page or a last message that shows services as down, of which none fails."""
+
+    named: frozenset[str]
+    by: Delivery
+
+
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Everything that a receiver has wrong for too long, and every key that is closed unopened."""
-    ends = _Ends(history, replay)
-    waiting = list(history.deliveries)
+    """Everything that a receiver has wrong for too long."""
+    for mismatch, seconds in _mismatches(history):
+        if isinstance(mismatch, Promise):
+            what = f"{mismatch.service} is down, and {' or '.join(mismatch.channels)} does not show it"
+            found_s = mismatch.found_s + mismatch.held_s
+            reasons = _delays_of_alert(history, mismatch, seconds[0])
+        else:
+            by = mismatch.by
+            what = f"all is well, and {by.channel} still shows {by.subject!r} of {by.at:.0f}"
+            found_s = max((_recovery_found_s(history, name) for name in mismatch.named), default=0.0)
+            reasons = _delays_of_recovery(history, replay, mismatch)
+        if at := history.exemptions.overdue_at(seconds, found_s + history.slower_s + UNHINDERED_S, reasons):
+            yield f"{at:.0f} {what}, from {seconds[0]:.0f} to {seconds[-1]:.0f}"
+
+
+def _mismatches(history: History) -> Iterator[tuple[Promise | _Stale, list[float]]]:
+    """Each unbroken period in which a receiver lacks an outage or keeps one, with its seconds."""
+    kinds = configuration.CHANNEL_KINDS
+    receivers = {name: Pager() if way == "merging" else Reader() for name, way in kinds.items()}
+    promises = audience.promises(history.shape)
+    waiting = deque(history.deliveries)
+    lasting: dict[Promise | _Stale, list[float]] = {}
     for second in history.seconds:
         while waiting and waiting[0].at <= second.at:
-            yield from ends.take(waiting.pop(0))
-        yield from ends.compare(second)
+            delivery = waiting.popleft()
+            receivers[delivery.channel].take(delivery)
+        current = [*_lacking(promises, receivers, second), *_stale(receivers, second)]
+        for ended in [mismatch for mismatch in lasting if mismatch not in current]:
+            yield ended, lasting.pop(ended)
+        for mismatch in current:
+            lasting.setdefault(mismatch, []).append(second.at)
+    yield from lasting.items()
 
 
-class _Ends:
-    """All receivers, and how long each has shown a wrong status."""
+def _lacking(
+    promises: Sequence[Promise], receivers: dict[str, Pager | Reader], second: Second
+) -> Iterator[Promise]:
+    for promise in promises:
+        name = promise.service
+        if name in second.down and not any(receivers[one].shows_down(name) for one in promise.channels):
+            yield promise
 
-    def __init__(self, history: History, replay: Replay) -> None:
-        self._history = history
-        self._replay = replay
-        self._promises = audience.promises(history)
-        self._suppress_s = audience.settings_of(history).alerting.suppress_s
-        self._receivers = {
-            name: Pager() if way == "merging" else Reader()
-            for name, way in configuration.CHANNEL_KINDS.items()
-        }
-        self._unconfirmed: Counter[str] = Counter()
-        self._wrong: dict[object, tuple[int, frozenset[float]]] = {}
-        """How many seconds were counted, and the further times that circumstances allow."""
 
-    def take(self, delivery: Delivery) -> Iterator[str]:
-        """Hand one request to its receiver."""
-        receiver = self._receivers[delivery.channel]
-        is_unknown = (
-            isinstance(receiver, Pager) and delivery.closes and delivery.key not in receiver.ever_opened
-        )
-        # Not guaranteed: after a fault, a sender may not know whether the alert has arrived.
-        if is_unknown and not self._history.is_hindered(delivery.at):
-            yield f"{delivery.at:.2f} {delivery.channel} is asked to close {delivery.key}, which it never had"
-        receiver.take(delivery)
-        is_alert = any(word is Word.DOWN and name != OWN for name, word in read(delivery).items())
-        self._unconfirmed[delivery.channel] += is_alert and not delivery.is_confirmed
+def _stale(receivers: dict[str, Pager | Reader], second: Second) -> Iterator[_Stale]:
+    for channel, receiver in receivers.items():
+        for named, by in receiver.claims():
+            has_no_recoveries = channel == SWITCH or (channel == NO_ENDS and named.issubset(PODS))
+            if not has_no_recoveries and named.isdisjoint(second.failing):
+                yield _Stale(named, by)
 
-    def compare(self, second: Second) -> Iterator[str]:
-        """Add this second to every current mismatch."""
-        before, self._wrong = self._wrong, {}
-        for what, counts, more_s in (*self._lacking(second), *self._stale(second)):
-            counted, allowances = before.get(what, (0, frozenset()))
-            allowances |= {*more_s, *(() if second.has_majority else (HANDOVER_S,))}
-            self._wrong[what] = counted + counts, allowances
-            promised_s = PROMISED_S if self._history.is_hindered(second.at) else UNHINDERED_S
-            if counts and counted == int(promised_s + self._history.pause_s + sum(allowances)):
-                yield f"{second.at:.0f} {what}, for {counted} s in which a peer could have put it right"
 
-    def _lacking(self, second: Second) -> Iterator[tuple[str, bool, tuple[float, ...]]]:
-        """Outages that a receiver does not show."""
-        for promise in self._promises:
-            name, channels = promise.service, promise.channels
-            if name not in second.down or any(self._receivers[one].shows_down(name) for one in channels):
-                continue
-            if self._is_lost(name, channels, second.at):
-                continue
-            counts = self._is_watched(name, second) and second.accepting.issuperset(channels)
-            counts &= (promise.is_probed or second.has_majority) and not self._may_be_muted(promise, second)
-            more_s = [promise.found_s + promise.held_s, self._suppress_s * (promise.cause in second.failing)]
-            if promise.source in second.failing:
-                counts = False
-                more_s.append(promise.released_s)
-            if (
-                not second.has_majority
-                and max(self._unconfirmed[one] for one in channels) >= UNCONFIRMED_BURST
-            ):
-                more_s.append(60.0)
-            yield f"{name} is down, and {' or '.join(channels)} does not show it", counts, tuple(more_s)
+# ---- alerts
 
-    def _is_watched(self, service: str, second: Second) -> bool:
-        return any(placement.may_probe(peer, service, self._history.shape) for peer in second.senders)
 
-    def _may_be_muted(self, promise: Promise, second: Second) -> bool:
-        history, cause = self._history, promise.cause if promise.cause in second.failing else ""
-        spells = [
-            *(spell for name in (promise.service, cause) for spell in history.mutes(name)),
-            *history.of("acknowledged", cause),
-            *(history.of("acknowledged", promise.service) if promise.is_step else ()),
+def _delays_of_alert(history: History, promise: Promise, since: float) -> Iterator[Delay]:
+    name, channels = promise.service, promise.channels
+    suppress_s = audience.settings_of(history.shape).alerting.suppress_s
+    yield Delay(Exemption.MUTED, delays.muted(history, promise))
+    yield Delay(Exemption.CAUSE_FAILS, delays.believed_failing(history, promise.cause), suppress_s)
+    yield Delay(
+        Exemption.INHIBITED, longer(delays.believed_failing(history, promise.source), promise.released_s)
+    )
+    if not promise.is_probed:
+        yield Delay(Exemption.NEEDS_MAJORITY, delays.without_majority(history))
+    yield from delays.of_probing(history, name)
+    yield Delay(Exemption.UNCONFIRMED_RATE, _rate_limited(history, channels), 60.0)
+    yield from delays.of_delivery(history, channels)
+    own = [
+        one for one in history.deliveries if one.channel in channels and one.at <= since and name in read(one)
+    ]
+    yield Delay(Exemption.LOST_DISK, _forgotten(history, own[-1]) if own else ())
+
+
+def _rate_limited(history: History, channels: tuple[str, ...]) -> list[Span]:
+    """The times without a majority within a minute of a third or later unconfirmed alert."""
+    spans = []
+    for channel in channels:
+        sent = (one for one in history.deliveries if one.channel == channel and not one.is_confirmed)
+        alerts = [
+            one.at
+            for one in sent
+            if any(word is Word.DOWN and name != OWN for name, word in read(one).items())
         ]
-        return any(spell.since <= second.at <= spell.until for spell in spells)
+        spans += [(at, at + 60.0) for at in alerts[UNCONFIRMED_BURST - 1 :]]
+    return list(delays.overlaps(spans, delays.without_majority(history)))
 
-    def _stale(self, second: Second) -> Iterator[tuple[str, bool, tuple[float, ...]]]:
-        """Pages and last messages that show a healthy service as DOWN."""
-        found_s = max(promise.found_s for promise in self._promises if not promise.is_step)
-        # Each page takes a request to close.
-        found_s += self._history.peaks["seconds for a request"] * len(NODES)
-        probed = {promise.service for promise in self._promises if promise.is_probed}
-        for channel, receiver in self._receivers.items():
-            for named, by in receiver.claims():
-                if channel == SWITCH or (channel == NO_ENDS and named.issubset(PODS)):
-                    continue  # the channel has disabled these recoveries
-                if named & second.failing or (OWN in named and self._may_be_troubled(second)):
-                    continue
-                if self._is_unreturned(by, second.at) or self._may_wait(channel, named):
-                    continue
-                counts = channel in second.accepting and second.watchers >= second.needed
-                counts &= all(self._is_watched(name, second) for name in named)
-                counts &= second.has_majority or (named <= probed and self._is_known(named, by, second))
-                what = f"all is well, and {channel} still shows {by.subject!r} of {by.at:.0f}"
-                held_s = max((one.held_s for one in self._promises if one.service in named), default=0.0)
-                yield what, counts, (found_s + held_s,)
 
-    def _may_be_troubled(self, second: Second) -> bool:
-        """Whether a peer, a channel or an experiment may still be in trouble. convergence.py checks that."""
-        incidents = self._replay.state.incidents.values()
-        watched = {promise.service for promise in self._promises}
-        own = (one for one in incidents if not one.alert and one.service not in watched)
-        return second.at < self._history.healed_at or any(
-            one.is_open or self._replay.closed[one.number].at > second.at for one in own
+def _forgotten(history: History, sent: Delivery) -> list[Span]:
+    sender = history.processes[sent.process].peer
+    return [] if sent.is_confirmed else delays.forgotten(history, sender, sent.posted_at)
+
+
+# ---- recoveries
+
+
+def _recovery_found_s(history: History, name: str) -> float:
+    held = (promise.held_s for promise in audience.promises(history.shape) if promise.service == name)
+    return audience.found_s(history.shape, name) + max(held, default=0.0)
+
+
+def _delays_of_recovery(history: History, replay: Replay, stale: _Stale) -> Iterator[Delay]:
+    named, by, channel = stale.named, stale.by, stale.by.channel
+    if OWN in named:
+        yield Delay(Exemption.OWN_INCIDENT, _own_troubles(history, replay))
+    probed = {promise.service for promise in audience.promises(history.shape) if promise.is_probed}
+    if named <= probed:
+        unknown = history.when(
+            lambda second: not (second.has_majority or _is_known(history, replay, stale, second))
         )
-
-    def _is_known(self, named: frozenset[str], by: Delivery, second: Second) -> bool:
-        """Not guaranteed: the recovery from an outage that only currently absent peers know of."""
-        history, at = self._history, second.at
-        running, then = history.running(at), history.running(by.at)
-        if not by.is_confirmed:
-            sender = history.processes[by.process].peer
-            return sender in running or not all(
-                any(cut.since <= by.at and at <= cut.until for cut in history.of("cut", f"{sender} {peer}"))
-                for peer in running
-            )
-        cut_off = {peer for peer in then if history.is_during("no quorum", peer, by.at)}
-        latest = {
-            one.name: one for one in self._replay.opened.values() if one.name in named and one.at <= by.at
-        }
-        majority_at = max((one.at for one in history.seconds if one.has_majority and one.at < at), default=0)
-        losses = (one for one in history.spells if one.what in ("wiped", "damaged"))
-        without_ledger = {one.who for one in losses if majority_at < one.since < at}
-        if by.at > majority_at - 2:  # a peer may not know that the last entries were committed
-            claim = min(one.entry for one in self._replay.claims if one.id == by.id)
-            without_ledger |= {peer for peer, entries in second.entries.items() if entries < claim}
-        present = running & (then - cut_off - without_ledger)
-        witnesses = present.intersection(*(one.seen_by for one in latest.values()))
-        return bool(witnesses)
-
-    def _is_unreturned(self, by: Delivery, at: float) -> bool:
-        """Not guaranteed: what a peer has sent without a majority, if it then lost its disk."""
-        wipes = self._history.of("wiped", self._history.processes[by.process].peer)
-        return not by.is_confirmed and any(by.posted_at <= spell.since <= at for spell in wipes)
-
-    def _is_lost(self, service: str, channels: tuple[str, ...], at: float) -> bool:
-        """Whether a channel was told of a recovery that no peer remembers."""
-        return any(
-            one.channel in channels and self._is_unreturned(one, at) and read(one).get(service) is Word.UP
-            for one in self._history.deliveries
-            if not one.is_confirmed
+        yield Delay(Exemption.ABSENT_WITNESS, unknown)
+    else:
+        yield Delay(Exemption.NEEDS_MAJORITY, delays.without_majority(history))
+    if not by.is_confirmed:
+        sender = history.processes[by.process].peer
+        yield Delay(
+            Exemption.AWAITS_SENDER, history.when(lambda second: _is_awaited(history, sender, second.at))
         )
+    for name in sorted(named):
+        yield from delays.of_probing(history, name, needed=_needed_to_end(history, replay, name, by))
+    is_mild = configuration.CHANNEL_KINDS[channel] != "merging" and not named.isdisjoint(_mild(history))
+    yield from delays.of_delivery(history, (channel,), is_mild=is_mild)
+    closing_s = history.peaks["seconds for a request"] * len(NODES)
+    yield Delay(Exemption.SLOW_CHANNEL, history.spans("slow channel", channel), closing_s)
+    yield Delay(Exemption.PERMANENT_ERROR, delays.left_to_fallback(history, channel))
+    yield Delay(Exemption.LOST_DISK, _forgotten(history, by))
 
-    def _may_wait(self, channel: str, named: frozenset[str]) -> bool:
-        """Whether five minutes are promised, which is longer than a run."""
-        history = self._history
-        if channel in configuration.FALLBACKS and history.of("forbids", channel):
-            return True
-        mild = {service for _, service, condition in history.truth if condition == "slow"}
-        mild |= {OWN, *(service for _, service, _, _ in history.misled)}
-        return bool(history.pause_s and named & mild) and configuration.CHANNEL_KINDS[channel] != "merging"
+
+def _mild(history: History) -> set[str]:
+    """The subjects that may have had an incident that is not critical."""
+    degraded = {service for _, service, condition in history.truth if condition == "slow"}
+    return {OWN, *degraded, *(service for _, service, _, _ in history.misled)}
+
+
+def _own_troubles(history: History, replay: Replay) -> list[Span]:
+    """The faults, and the incidents of peers, channels and experiments. convergence.py checks their end."""
+    watched = {WATCHDOG, *(service for _, service, _ in history.truth)}
+    own = (opened for opened in replay.opened.values() if opened.name not in watched)
+    return history.spans("fault") + [replay.span(opened.number) for opened in own]
+
+
+def _needed_to_end(history: History, replay: Replay, name: str, by: Delivery) -> int:
+    """As many peers as have seen the outage can end it, even if they are no majority."""
+    numbers = [
+        opened.number for opened in replay.opened.values() if opened.name == name and opened.at <= by.at
+    ]
+    incident = replay.state.incidents.get(numbers[-1]) if numbers and by.is_confirmed else None
+    if incident is None or incident.alert:
+        return len(history.statuses)
+    if closed := replay.closed.get(incident.number):
+        return closed.opened_by
+    return sum(vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in incident.evidence)
+
+
+def _is_awaited(history: History, sender: str, at: float) -> bool:
+    """Whether the peer has no majority, but answers one that has."""
+    awake = {peer for peer in history.running(at) if not history.is_during("paused", peer, at)}
+    majority = {peer for peer in awake if not history.is_during("no quorum", peer, at)}
+    return sender in awake - majority and any(not history.is_cut(sender, peer, at) for peer in majority)
+
+
+def _is_known(history: History, replay: Replay, stale: _Stale, second: Second) -> bool:
+    """Whether a running peer knows of the alert, and has seen the outage."""
+    by, at = stale.by, second.at
+    running, then = history.running(at), history.running(by.at)
+    if not by.is_confirmed:
+        sender = history.processes[by.process].peer
+        return sender in running or not all(
+            any(since <= by.at and at <= until for since, until in history.cuts(sender, peer))
+            for peer in running
+        )
+    cut_off = {peer for peer in then if history.is_during("no quorum", peer, by.at)}
+    latest = {one.name: one for one in replay.opened.values() if one.name in stale.named and one.at <= by.at}
+    majority_at = max((one.at for one in history.seconds if one.has_majority and one.at < at), default=0)
+    losses = (one for one in history.spells if one.what in ("wiped", "damaged"))
+    without_ledger = {one.who for one in losses if majority_at < one.since < at}
+    if by.at > majority_at - 2:  # a peer may not know that the last entries were committed
+        claim = min(one.entry for one in replay.claims if one.id == by.id)
+        without_ledger |= {peer for peer, entries in second.entries.items() if entries < claim}
+    present = running & (then - cut_off - without_ledger)
+    return bool(present.intersection(*(one.seen_by for one in latest.values())))

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from simulation import audience, configuration
+from simulation import audience, delays
+from simulation.checkers.recipients import is_last_resort
+from simulation.exemptions import Exemption
 from simulation.history import Applied, History, Second
 from simulation.receivers import Delivery, Word, read
 from simulation.replay import Replay
@@ -27,7 +29,7 @@ CLOCKS_KNOWN_S: Final = 20.0
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """Every alert that should have stayed unsent."""
-    promises = audience.promises(history)
+    promises = audience.promises(history.shape)
     causes = {one.service: one.cause for one in promises}
     steps = {channel for one in promises if one.is_step for channel in one.channels}
     said = [
@@ -36,25 +38,32 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         if one.ok and isinstance(one.entry.command, c.SetSilence | c.Acknowledge)
     ]
     for delivery in history.deliveries if said else ():
-        if delivery.closes or not delivery.is_first or _began_with_wrong_time(history, delivery):
+        if delivery.closes or not delivery.is_first:
             continue
         known = [
             one for one in said if one.number <= delivery.entries and one.at + KNOWN_S < delivery.posted_at
         ]
-        is_follow_up = "[STILL" in delivery.subject or (
-            delivery.channel in steps and (delivery.is_confirmed or not _is_last_resort(history, delivery))
-        )
-        for name, word in read(delivery).items():
-            if word is not Word.DOWN:
-                continue
-            what = f"{delivery.at:.2f} {delivery.channel} gets {delivery.subject!r}, though"
+        for name in (name for name, word in read(delivery).items() if word is Word.DOWN):
             if _is_muted(history, known, name, delivery):
-                yield f"{what} {name} is muted"
-            is_escalated = is_follow_up and _acknowledged_at(history, replay, known, name, delivery)
-            if is_escalated and not _is_correction(history, name, delivery):
-                yield f"{what} {name} is acknowledged"
-            if why := _covered(history, replay, known, name, delivery, cause=causes.get(name, "")):
-                yield f"{what} the cause of {name} is {why}"
+                why = f"{name} is muted"
+            elif _is_escalated(history, replay, known, name, delivery, steps=steps):
+                why = f"{name} is acknowledged"
+            elif how := _covered(history, replay, known, name, delivery, cause=causes.get(name, "")):
+                why = f"the cause of {name} is {how}"
+            else:
+                continue
+            if not _began_with_wrong_time(history, delivery):
+                yield f"{delivery.at:.2f} {delivery.channel} gets {delivery.subject!r}, though {why}"
+
+
+def _is_escalated(
+    history: History, replay: Replay, known: list[Applied], name: str, delivery: Delivery, *, steps: set[str]
+) -> bool:
+    """Whether it is a reminder or a later step, although the outage is acknowledged."""
+    is_follow_up = "[STILL" in delivery.subject or delivery.channel in steps
+    if not (is_follow_up and _acknowledged_at(history, replay, known, name, delivery)):
+        return False
+    return not (_is_correction(history, name, delivery) or is_last_resort(history, delivery))
 
 
 def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
@@ -64,26 +73,25 @@ def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
     is_false = (
         last is not None and read(last)[name] is Word.UP and _lasts(history, name, last.at, delivery.at)
     )
-    return is_false and "not acknowledged" not in delivery.subject
+    is_plain = "not acknowledged" not in delivery.subject
+    return (
+        is_false
+        and is_plain
+        and history.exemptions.grant(Exemption.FALSE_RECOVERY, delivery.at, [(last.at, last.at)])
+    )
 
 
 def _began_with_wrong_time(history: History, delivery: Delivery) -> bool:
     """Not guaranteed: a process that starts under a wrong clock believes it, until it is outvoted."""
     sender = history.processes[delivery.process]
-    if not history.started_with_wrong_clock(sender):
-        return False
     since, until = delivery.posted_at - CLOCKS_KNOWN_S, delivery.posted_at
     peers = {one.peer for one in history.processes.values()}
     running = {one.peer for one in history.processes.values() if one.born < since and until < one.died}
     troubles = [one for peer in peers for what in ("no quorum", "paused") for one in history.of(what, peer)]
     troubles += [one for peer in peers - {sender.peer} for one in history.of("clock", peer)]
-    return running != peers or any(one.since < until and since < one.until for one in troubles)
-
-
-def _is_last_resort(history: History, delivery: Delivery) -> bool:
-    """Without a majority, any channel may get a message that the first one did not accept."""
-    recent = (one for one in history.seconds if delivery.at - 120 < one.at < delivery.at + 1)
-    return any(configuration.FIRST_CHANNEL not in one.accepting for one in recent)
+    is_unaware = running != peers or any(one.since < until and since < one.until for one in troubles)
+    starts = history.starts_with_wrong_clock(sender.id)
+    return is_unaware and history.exemptions.grant(Exemption.STARTED_WITH_WRONG_CLOCK, until, starts)
 
 
 def _is_muted(history: History, known: list[Applied], name: str, delivery: Delivery) -> bool:
@@ -113,17 +121,21 @@ def _acknowledged_at(
 
 def _is_called_off(history: History, name: str, since: float, until: float) -> bool:
     """Whether a peer without a majority has seen or reported a recovery in that time, or by a wrong clock."""
-    for alone in (one for one in history.spells if one.what == "no quorum"):
-        spared = history.of("spared", f"{alone.who} {name}")
-        both = ((max(alone.since, one.since), min(alone.until, one.until, until)) for one in spared)
-        if any(since - KNOWN_S < began < ended for began, ended in both):
-            return True
-    sent = (one for one in history.deliveries if not one.is_confirmed and one.at < until)
-    return any(
-        one.at > since - KNOWN_S or history.of("clock", history.processes[one.process].peer)
-        for one in sent
-        if read(one).get(name) is Word.UP
-    )
+    seen = [
+        span
+        for peer in history.statuses
+        for span in delays.overlaps(
+            history.spans("no quorum", peer), history.spans("spared", f"{peer} {name}")
+        )
+        if span[0] > since - KNOWN_S
+    ]
+    for sent in (
+        one for one in history.deliveries if not one.is_confirmed and read(one).get(name) is Word.UP
+    ):
+        clocks = history.spans("clock", history.processes[sent.process].peer)
+        if sent.at > since - KNOWN_S or any(began < sent.at for began, _ in clocks):
+            seen.append((sent.at, sent.at))
+    return history.exemptions.grant(Exemption.FALSE_RECOVERY, until, seen)
 
 
 def _lasts(history: History, name: str, since: float, until: float) -> bool:
@@ -136,17 +148,24 @@ def _covered(
 ) -> str:
     """Why a dependent is muted beyond the usual limit, or "". Its cause has failed first, and still fails."""
     began = max((at for at, _ in history.failures(name) if at < delivery.at), default=0.0)
-    since = min(began, delivery.posted_at - CAUSE_KNOWN_S)
+    since = min(began, delivery.posted_at - CAUSE_KNOWN_S - audience.round_s(history.shape, cause))
     if not cause or not began or not _lasts(history, cause, since + 1, delivery.at):
         return ""
-    # A cause with unknown status mutes nothing, and restarting or unhealthy peers have not seen it fail.
-    if not all(_can_confirm(history, cause, one) for one in history.seconds if since < one.at < delivery.at):
-        return ""
-    if _is_muted(history, known, cause, delivery):
-        return "muted"
-    is_covered = began + CAUSE_KNOWN_S / 2 < _acknowledged_at(history, replay, known, cause, delivery)
+    found_at = began + CAUSE_KNOWN_S / 2 + audience.round_s(history.shape, name)
     is_same = not any(service == name and at > began for at, service in replay.shifts)
-    return "acknowledged" if is_covered and is_same else ""
+    if _is_muted(history, known, cause, delivery):
+        how = "muted"
+    elif is_same and found_at < _acknowledged_at(history, replay, known, cause, delivery):
+        how = "acknowledged"
+    else:
+        return ""
+    # A cause with unknown status mutes nothing, and restarting or unhealthy peers have not seen it fail.
+    unsteady = history.when(lambda second: second.at > since and not _can_confirm(history, cause, second))
+    return (
+        ""
+        if history.exemptions.grant_during(Exemption.UNKNOWN_CAUSE, (since, delivery.at), unsteady)
+        else how
+    )
 
 
 def _can_confirm(history: History, service: str, second: Second) -> bool:

@@ -1,25 +1,29 @@
-"""A message is repeated only in the documented window, with a mark, and never on a searchable channel.
+"""A channel gets each message once, and each alert or recovery in one message, with or without a majority.
 
-The window lies between the delivery and its commit: the sender crashed, was paused or cut off, lost its disk,
-or lost the response. The ledger does not announce an outage as new if the channel was notified of it without
-a majority.
+A message is repeated only if its delivery could not be recorded, with a mark, and never where a search finds
+it. A pager merges repeats by their key, and a dead man's switch expects them.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Final
 
+from simulation import delays
 from simulation.channels import Receipt
-from simulation.configuration import CHANNEL_KINDS, WITHOUT_QUORUM_AFTER_S
+from simulation.configuration import CHANNEL_KINDS
+from simulation.exemptions import Exemption
 from simulation.grouping import SWITCH
 from simulation.history import History
+from simulation.plans import FAILURES
 from simulation.replay import Replay
 
 from watchtower.core.model import Level, NoticeKind, Outcome
+from watchtower.core.quorum_loss.turns import ASK_EVERY_S
 from watchtower.core.settings import CLUSTER_SUBJECT
 
-NOTICE: Final = "notice"
 LOST_ANSWERS: Final = ("hangs", "loses answers", "is away")
 MEETING_S: Final = 1.5
 CROSSING_S: Final = 1.0
@@ -27,131 +31,185 @@ TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk", "size limit"
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every repeat that is outside the window or is not marked."""
-    before: dict[tuple[str, str], Receipt] = {}
+    """Every repeat that has no reason or no mark."""
+    by_id: dict[tuple[str, str], Receipt] = {}
+    by_subject: dict[tuple[str, str], tuple[str, Receipt]] = {}
     for receipt in history.receipts:
-        if receipt.delivery_id not in replay.items:
+        if CHANNEL_KINDS[receipt.channel] == "merging":
             continue
-        key = receipt.channel, receipt.delivery_id
-        earlier = before.get(key)
-        before[key] = receipt
-        if earlier is not None and CHANNEL_KINDS[receipt.channel] != "merging":
-            yield from _violations(history, replay, earlier, receipt)
-    yield from _begun_anew(history, replay)
-
-
-def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
-    """Outages that the ledger announced again after they were notified without a majority."""
-    notified: dict[tuple[str, str], Receipt] = {}
-    sent: set[str] = set()
-    for receipt in history.receipts:
-        # Repeats are checked above, and a repeat of a possible delivery is marked.
-        is_new = receipt.delivery_id not in sent and not receipt.is_marked
-        sent.add(receipt.delivery_id)
-        for service, kind in receipt.about:
-            if service == CLUSTER_SUBJECT:
-                continue  # the ledger's incidents of the cluster have other causes than a lost majority
-            key = receipt.channel, service
-            earlier = notified.pop(key, None)
+        copy = by_id.get((receipt.channel, receipt.delivery_id))
+        by_id[receipt.channel, receipt.delivery_id] = receipt
+        if copy is not None:
+            yield from _same_message(history, replay, copy, receipt)
+        for subject, kind in receipt.about:
+            kind_before, earlier = by_subject.get((receipt.channel, subject), ("", receipt))
+            by_subject[receipt.channel, subject] = kind, receipt
+            is_same = kind == kind_before and kind in (NoticeKind.FIRING, NoticeKind.RESOLVED)
             if (
-                kind == NoticeKind.FIRING and receipt.kind == NOTICE and receipt.channel != SWITCH
-            ):  # a dead man's switch expects repeats
-                notified[key] = receipt
-            elif kind == NoticeKind.FIRING and is_new and earlier and _could_know(history, earlier, receipt):
-                if _may_have_ended(history, service, earlier, receipt) or _is_news(
-                    history, replay, service, earlier, receipt
-                ):
-                    continue
+                is_same
+                and copy is None
+                and earlier is not receipt
+                and not _may_say_again(history, replay, subject, earlier, receipt)
+            ):
                 yield (
-                    f"{receipt.at:.2f} {receipt.process} announces {service} on {receipt.channel}, which "
-                    f"{earlier.process} had sent without a majority at {earlier.at:.2f}"
+                    f"{receipt.at:.2f} {receipt.process} tells {receipt.channel} that {subject} is {kind}, "
+                    f"as {earlier.process} did at {earlier.at:.2f}"
                 )
 
 
-def _may_have_ended(history: History, service: str, earlier: Receipt, again: Receipt) -> bool:
-    """Whether the peers must assume that a recovery has arrived in between.
-
-    Either it got no answer, or another peer sent it so shortly before the alert that the order is unknown.
-    """
-    unanswered = (one for one in history.swallowed if earlier.at < one.at < again.at)
-    crossed = (
-        one for one in history.receipts if one.peer != earlier.peer and 0 <= earlier.at - one.at < CROSSING_S
-    )
-    return any(
-        one.channel == again.channel and (service, NoticeKind.RESOLVED) in one.about
-        for one in (*unanswered, *crossed)
-    )
-
-
-def _is_news(history: History, replay: Replay, service: str, earlier: Receipt, again: Receipt) -> bool:
-    """Whether only some see it fail, or it has been anything but down in between."""
-    opened = replay.opened.get(again.incident)
-    service = opened.name if opened else service
-    truth = [(at, one) for at, name, one in history.truth if name == service and at <= again.at]
-    # It may have recovered just before the earlier alert arrived.
-    between = truth[-1 - sum(at > earlier.at for at, _ in truth) :]
-    is_other = any(one in ("well", "slow") for _, one in between)
-    return opened is None or opened.level is not Level.DOWN or is_other
-
-
-def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
-    """Whether both peers were without a majority for long, and found each other again at the same time.
-
-    A process that has just started in place of the one that notified users may not have said yet what it
-    knows, and one that has got no answer does not know.
-    """
-    if earlier.mode in LOST_ANSWERS or history.processes[earlier.process].died <= again.at:
-        return False
-    back = [spell for spell in history.of("no quorum", again.peer) if spell.until <= again.at]
-    if (
-        not back
-        or back[-1].until - back[-1].since < WITHOUT_QUORUM_AFTER_S
-        or CHANNEL_KINDS[again.channel] == "merging"
-    ):
-        return False
-    if earlier.at > back[-1].until - MEETING_S:
-        return False  # it was under way when the other peer asked
-    since = back[-1].until + MEETING_S
-    ways = (f"{earlier.peer} {again.peer}", f"{again.peer} {earlier.peer}")
-    hangs = (one for one in history.of("paused", earlier.peer) if one.until >= since)
-    unanswered = (*(cut for way in ways for cut in history.of("cut", way)), *hangs)
-    if any(spell.since <= since + history.slower_s and spell.until > back[-1].until for spell in unanswered):
-        return False  # its query failed, and alerts do not wait for a peer that does not answer
-    return not any(
-        spell.since <= again.at and spell.until > since for spell in history.of("no quorum", earlier.peer)
-    )
-
-
-def _violations(history: History, replay: Replay, earlier: Receipt, again: Receipt) -> Iterator[str]:
+def _same_message(history: History, replay: Replay, earlier: Receipt, again: Receipt) -> Iterator[str]:
     what = f"{again.at:.2f} {again.process} repeats {again.delivery_id} on {again.channel}"
-    claim = again.delivery_id, again.process, again.attempt
-    claimed = max((one.at for one in replay.claims if (one.id, one.boot, one.attempt) == claim), default=0.0)
-    known = min(
-        (
-            one.at
-            for one in replay.settles
-            if one.id == again.delivery_id and one.outcome is Outcome.ACCEPTED and one.at >= earlier.at
-        ),
-        default=float("inf"),
-    )
-    if known < claimed:
-        yield f"{what}, which the log knew to be accepted since {known:.2f}"
-    elif earlier.mode not in LOST_ANSWERS and not _is_excused(history, earlier, min(known, again.at)):
-        yield f"{what}, and {earlier.process} could have settled it since {earlier.at:.2f}"
-    is_unsearched = (again.process, again.delivery_id) in history.unsearched
-    if CHANNEL_KINDS[again.channel] == "searchable" and not is_unsearched:
+    if again.is_confirmed:
+        accepted = (
+            one for one in replay.settles if one.id == again.delivery_id and one.outcome is Outcome.ACCEPTED
+        )
+        known_at = min((one.at for one in accepted if one.at >= earlier.at), default=math.inf)
+        if known_at < replay.claimed_at(again.delivery_id, again.attempt):
+            yield f"{what}, which the log knew to be accepted since {known_at:.2f}"
+    elif _were_apart(history, earlier, again) or (
+        earlier.peer != again.peer and _admits_doubt(history, again)
+    ):
+        return  # the id of a recovery follows from its alert, so both chose the same
+    if not _is_unrecorded(history, earlier, again):
+        yield f"{what}, and {earlier.process} could have recorded it since {earlier.at:.2f}"
+    searches = [
+        (at, at) for at, *search in history.unsearched if search == [again.process, again.delivery_id]
+    ]
+    is_searchable = CHANNEL_KINDS[again.channel] == "searchable"
+    if is_searchable and not history.exemptions.grant(Exemption.FAILED_SEARCH, again.at, searches):
         yield f"{what}, which can be searched"
     elif not again.is_marked:
         yield f"{what} and does not say so"
 
 
-def _is_excused(history: History, earlier: Receipt, until: float) -> bool:
-    """Whether something kept the earlier sender from recording the delivery."""
-    process = history.processes[earlier.process]
-    if process.died <= until:
+def _is_unrecorded(history: History, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the earlier sender lost the answer, or had a fault before it could record it."""
+    grant = history.exemptions.grant
+    if earlier.mode in LOST_ANSWERS:
+        return grant(Exemption.LOST_ANSWER, again.at, [(earlier.at, earlier.at)])
+    died = history.processes[earlier.process].died
+    kinds = TROUBLES if earlier.is_confirmed else ("paused",)
+    troubles = [(died, died), *(span for what in kinds for span in history.spans(what, earlier.peer))]
+    return grant(Exemption.UNRECORDED_DELIVERY, again.at, delays.overlaps(troubles, [(earlier.at, again.at)]))
+
+
+def _may_say_again(history: History, replay: Replay, subject: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether another message may give the same alert or recovery."""
+    if again.channel == SWITCH:
         return True
-    return any(
-        spell.since <= until and spell.until >= earlier.at
-        for what in TROUBLES
-        for spell in history.of(what, earlier.peer)
+    if earlier.is_confirmed and again.is_confirmed:
+        is_other = _events(replay, subject, earlier).isdisjoint(_events(replay, subject, again))
+        return (
+            is_other or _fails_again(history, subject, again) or _is_crossed(history, subject, earlier, again)
+        )
+    if subject == CLUSTER_SUBJECT and (earlier.is_confirmed or again.is_confirmed):
+        return True  # the ledger's incidents of the cluster have other causes than a lost majority
+    return (
+        _were_apart(history, earlier, again)
+        or _is_news(history, replay, subject, earlier, again)
+        or _is_crossed(history, subject, earlier, again)
+        or _admits_doubt(history, again)
+        or _ends_another_alert(history, subject, earlier, again)
+        or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
     )
+
+
+def _fails_again(history: History, subject: str, again: Receipt) -> bool:
+    """Whether the ledger alerts once more, because an unconfirmed recovery may have followed its alert."""
+    unconfirmed = (one for one in history.receipts if one.channel == again.channel and not one.is_confirmed)
+    recovered = [(one.at, one.at) for one in unconfirmed if (subject, NoticeKind.RESOLVED) in one.about]
+    losses = [loss for loss in history.spans("no quorum") if any(delays.overlaps([loss], recovered))]
+    return history.exemptions.grant(Exemption.FAILS_AGAIN, again.at, losses)
+
+
+def _admits_doubt(history: History, again: Receipt) -> bool:
+    faults = history.hindrances(again.channel)
+    return again.is_marked and history.exemptions.grant(Exemption.MARKED_REPEAT, again.at, faults)
+
+
+def _ends_another_alert(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the second of two recoveries can stem from another sender's record of the outage.
+
+    The ledger and each peer keep their own record, and the peer whose turn it is ends those that it learns.
+    """
+    if dict(again.about)[subject] != NoticeKind.RESOLVED:
+        return False
+    own = [one for one in history.receipts if one.channel == again.channel and one.at < again.at]
+    about = [one for one in own if subject in dict(one.about)]
+    recoveries = list(takewhile(lambda one: dict(one.about)[subject] == NoticeKind.RESOLVED, reversed(about)))
+    by_itself = sum(
+        (one.process, one.is_confirmed, one.is_marked) == (again.process, again.is_confirmed, False)
+        for one in recoveries
+    )
+    # Another peer has a record if it has sent something about the subject.
+    other_senders = {one.peer for one in about if not one.is_confirmed} - {again.peer}
+    losses = history.spans("no quorum")
+    return by_itself <= len(other_senders) and history.exemptions.grant(
+        Exemption.SECOND_RECOVERY, again.at, losses
+    )
+
+
+def _events(replay: Replay, subject: str, receipt: Receipt) -> set[tuple[int, NoticeKind]]:
+    """What a message of the ledger announces about the subject, each with its incident."""
+    return {
+        (part.incident, part.kind) for part in replay.parts(receipt.delivery_id) if part.service == subject
+    }
+
+
+def _is_news(history: History, replay: Replay, subject: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the service has changed in between, or the two messages give it different levels."""
+    name = replay.name_of(subject)
+    same = ("well",) if dict(again.about)[subject] == NoticeKind.RESOLVED else FAILURES
+    truth = [
+        (at, condition) for at, service, condition in history.truth if service == name and at <= again.at
+    ]
+    # It may have changed just before the earlier message arrived.
+    between = truth[-1 - sum(at > earlier.at for at, _ in truth) :]
+    changes = [
+        (max(at, earlier.at), max(at, earlier.at)) for at, condition in between if condition not in same
+    ]
+    confirmed = (receipt for receipt in (earlier, again) if receipt.is_confirmed)
+    incidents = [number for receipt in confirmed for number, _ in _events(replay, subject, receipt)]
+    changes += [replay.span(number) for number in incidents if replay.opened[number].level is not Level.DOWN]
+    return history.exemptions.grant(Exemption.CHANGED_STATUS, again.at, changes)
+
+
+def _were_apart(history: History, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the second sender had no way to ask the first what it had sent."""
+    if earlier.process == again.process:
+        return False
+    peers = earlier.peer, again.peer
+    apart = [*history.cuts(*peers), *history.spans("paused", *peers)]
+    apart += delays.overlaps(history.spans("far apart"), [(earlier.at, earlier.at)])
+    if earlier.peer != again.peer:
+        apart += history.absences(earlier.peer)
+    # Peers find each other again only in their next round of asking.
+    last_round_at = earlier.at - ASK_EVERY_S - history.slower_s
+    apart = list(delays.overlaps(apart, [(last_round_at, again.at)]))
+    # A peer asks once as the majority returns, and does not learn of a message that is still under way.
+    returns = (until for _, until in history.spans("no quorum", again.peer))
+    apart += [(at, at) for at in returns if earlier.at > at - MEETING_S]
+    # A peer that has lost its data learns what was sent only from a majority.
+    losses = history.spans("wiped", again.peer) + history.spans("damaged", again.peer)
+    apart += [
+        alone for alone in history.spans("no quorum", again.peer) if any(delays.overlaps([alone], losses))
+    ]
+    return history.exemptions.grant(Exemption.PEERS_APART, again.at, apart)
+
+
+def _is_crossed(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the peers must assume that the opposite message has arrived after the earlier one.
+
+    Either it got no answer, or another peer sent it so shortly before that the order is unknown.
+    """
+    kind = dict(again.about)[subject]
+    unanswered = (one for one in history.swallowed if earlier.at < one.at)
+    crossed = (
+        one for one in history.receipts if one.peer != earlier.peer and 0 <= earlier.at - one.at < CROSSING_S
+    )
+    opposite = [
+        (one.at, one.at)
+        for one in (*unanswered, *crossed)
+        if one.channel == again.channel and dict(one.about).get(subject, kind) != kind
+    ]
+    return history.exemptions.grant(Exemption.CROSSED_MESSAGES, again.at, opposite)

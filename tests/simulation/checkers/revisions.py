@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from typing import Final
 
 from simulation import configuration
+from simulation.exemptions import Exemption
 from simulation.history import History
 from simulation.replay import Replay
 
@@ -24,24 +24,32 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for revision in replay.state.revisions or ():
         if revision.stage is RevisionStage.APPLIED:
             yield from _without_consent(history, revision, previous.number if previous else 0)
-            # Peers that have lost a text run their files, so the next revision is no change from that text.
-            if not (previous and is_text_lost(history, previous, _proposed_at(history, revision))):
-                yield from _unannounced(history, revision, previous.text_hash if previous else "")
+            for text in _unannounced(history, revision, previous.text_hash if previous else ""):
+                # Peers that have lost a text run their files, so the next revision is no change from it.
+                if not (previous and is_text_lost(history, previous, _proposed_at(history, revision))):
+                    yield text
             previous = revision
     for peer, state in history.finals.items():
         if left := pending(state.revisions):
             yield f"{peer} ends with revision {left.number} {left.stage}"
         wanted, runs = in_force(state.revisions), state.row(peer).config_hash
-        if wanted and {runs, state.config.hash} != {wanted.text_hash} and not is_text_lost(history, wanted):
+        if (
+            wanted
+            and {runs, state.config.hash} != {wanted.text_hash}
+            and not is_text_lost(history, wanted, history.ended_at)
+        ):
             yield f"revision {wanted.number} is applied, but {peer} runs {runs} under {state.config.hash}"
         if state.revisions and not wanted and runs not in configuration.VERSIONS:
             yield f"no revision is in force, but {peer} runs {runs}"
 
 
-def is_text_lost(history: History, revision: Revision, until: float = math.inf) -> bool:
+def is_text_lost(history: History, revision: Revision, at: float) -> bool:
     """Whether every peer has lost its disk since the text was proposed. The log holds only its hash."""
-    at = _proposed_at(history, revision)
-    return all(any(at < one.since < until for one in history.of("wiped", peer)) for peer in history.finals)
+    proposed_at = _proposed_at(history, revision)
+    wipes = [
+        [span for span in history.spans("wiped", peer) if span[0] > proposed_at] for peer in history.finals
+    ]
+    return all(wipes) and history.exemptions.grant(Exemption.LOST_TEXT, at, [max(map(min, wipes))])
 
 
 def _proposed_at(history: History, revision: Revision) -> float:
@@ -64,7 +72,9 @@ def _without_consent(history: History, revision: Revision, base: int) -> Iterato
             text = c.encode(applied.entry)
             decided = min(one.at for one in history.proposals if one.text == text)
             age_s = decided - _proposed_at(history, revision)
-            if age_s > EXPIRED_S and all(spell.what != "clock" for spell in history.spells):
+            if age_s > EXPIRED_S and not history.exemptions.grant(
+                Exemption.WRONG_CLOCK, decided, history.wrong_clocks()
+            ):
                 yield f"{name} was accepted {age_s:.0f} s after its proposal"
             recent = (one.entry for one in log if decided - AWAY_S < one.at < decided - 3.0)
             living = {entry.by for entry in recent if isinstance(entry.command, c.Report)}

@@ -9,15 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from simulation.configuration import CHANNEL_KINDS, FALLBACKS, SCHEMAS
+from simulation import audience, delays
+from simulation.configuration import CHANNEL_KINDS, ON_CALL, SCHEMAS
+from simulation.exemptions import Exemption
+from simulation.grouping import INTERVAL_S, NO_ENDS, SWITCH
 from simulation.history import History
 from simulation.replay import Item, Replay
 
 from watchtower.core.alerting.missed import READ_LATER
-from watchtower.core.model import NoticeKind, Outcome, Stage
+from watchtower.core.model import NoticeKind, Severity, Stage
 
-NOTICE: Final = "notice"
-ENDING_S: Final = 30.0
+ENDING_S: Final = 25.0
 NOTIFY_S: Final = 5.0
 """The notification of an incident younger than this may still be under way at the end."""
 NEWS_S: Final = 10.0
@@ -26,35 +28,48 @@ NEWS_S: Final = 10.0
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """Every incident whose alert or resolution is missing."""
-    if history.shape.features:
-        return  # muting and shared pages are checked at the receivers
     arrived = {(receipt.channel, receipt.delivery_id) for receipt in history.receipts}
     received = arrived | set(_within_digests(history, replay))
     known = received | set(_known_before(history, replay))
-    notified = [item for item in replay.items.values() if (item.channel, item.id) in received]
-    dead = {one.id for one in replay.settles if one.outcome is Outcome.DEAD}
-    latest = history.ended_at - NOTIFY_S - history.pause_s
+    latest = history.ended_at - NOTIFY_S - INTERVAL_S * history.shape.has_groups
     for number, opened in replay.opened.items():
         closed = replay.closed.get(number)
         items = [item for item in replay.items.values() if item.incident == number]
-        if closed is None and opened.at < latest:
-            yield from _not_notified(number, opened.service, items, known)
-        elif closed is not None and closed.at < latest:
-            ends = [item for item in items if item.kind is NoticeKind.RESOLVED]
-            refused = {item.channel for item in ends if item.id in dead or _is_left_alone(replay, item)}
-            # pages.py checks the pagers, and the recoveries that a peer has sent without a majority.
-            mine = [item for item in notified if item.incident == number and item.id not in replay.retracted]
-            yield from _unended(number, closed.service, mine, refused)
+        if closed is None:
+            due_at, channels, what = (
+                opened.at,
+                _not_notified(items, known),
+                "is open, and {} was not notified",
+            )
+        else:
+            # pages.py checks the recoveries that a peer has sent without a majority.
+            sent = [
+                one for one in items if (one.channel, one.id) in received and one.id not in replay.retracted
+            ]
+            due_at, channels, what = closed.at, _unended(sent), "has ended: {} got the alert, and no recovery"
+        for channel in channels if due_at < latest else ():
+            if not _may_wait(history, replay, number, channel):
+                yield f"incident #{number} of {opened.service} {what.format(channel)}"
     yield from _unended_notices(history)
     yield from _unmentioned(history, replay, latest)
 
 
-def _is_left_alone(replay: Replay, item: Item) -> bool:
-    """Whether it waits for a channel that refused permanently, which is retried only after minutes."""
-    row, channel = replay.state.notifications.get(item.id), replay.state.channels.get(item.channel)
-    if row and row.stage is Stage.DIGESTED:
-        row = replay.state.notifications.get(row.digest)
-    return bool(row and not row.stage.finished and channel and channel.trouble)
+def _may_wait(history: History, replay: Replay, number: int, channel: str) -> bool:
+    """Whether the latest change of the incident need not have reached the channel by the end."""
+    opened, closed = replay.opened[number], replay.closed.get(number)
+    grant, at = history.exemptions.grant, history.ended_at
+    is_critical = replay.state.incidents[number].severity is Severity.CRITICAL
+    slowed_until = (closed or opened).at + NOTIFY_S + (history.pause_s if is_critical else delays.MILD_S)
+    if at < slowed_until and grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, channel)):
+        return True
+    if closed:
+        return grant(Exemption.PERMANENT_ERROR, at, delays.left_to_fallback(history, channel))
+    return any(
+        grant(Exemption.CAUSE_FAILS, at, delays.believed_failing(history, promise.cause))
+        or grant(Exemption.INHIBITED, at, delays.believed_failing(history, promise.source))
+        for promise in audience.promises(history.shape)
+        if promise.service == opened.name
+    )
 
 
 def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]:
@@ -63,7 +78,7 @@ def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]
         (receipt.channel, subject)
         for receipt in history.receipts
         for subject, kind in receipt.about
-        if receipt.kind == NOTICE and kind == NoticeKind.FIRING
+        if not receipt.is_confirmed and kind == NoticeKind.FIRING
     }
     for item in replay.items.values():
         if item.kind is NoticeKind.FIRING and (item.channel, item.service) in known:
@@ -72,17 +87,15 @@ def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]
 
 def _unended_notices(history: History) -> Iterator[str]:
     """Services that are up, while the last message on a channel says that one peer sees them down."""
-    latest = {
-        (receipt.channel, subject): (receipt.kind, kind)
-        for receipt in history.receipts
-        for subject, kind in receipt.about
-    }
+    latest = {(one.channel, subject): (one, kind) for one in history.receipts for subject, kind in one.about}
     changed = {service: at for at, service, _ in history.truth}
-    for (channel, service), last in latest.items():
-        is_well = history.final_conditions.get(service) == "well"
-        if history.is_forgotten(service, history.ended_at):
+    for (channel, service), (last, kind) in latest.items():
+        if last.is_confirmed or kind != NoticeKind.FIRING or history.final_conditions.get(service) != "well":
             continue
-        if is_well and changed[service] < history.ended_at - ENDING_S and last == (NOTICE, NoticeKind.FIRING):
+        if changed[service] > history.ended_at - ENDING_S - audience.found_s(history.shape, service):
+            continue
+        wipes = delays.forgotten(history, last.peer, last.at)
+        if not history.exemptions.grant(Exemption.LOST_DISK, history.ended_at, wipes):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"
 
 
@@ -91,38 +104,34 @@ def _within_digests(history: History, replay: Replay) -> Iterator[tuple[str, str
     receipts = {receipt.delivery_id: receipt for receipt in history.receipts}
     for member, digest_id in replay.digest_of.items():
         item, receipt = replay.items.get(member), receipts.get(digest_id)
-        if item is None or receipt is None:
+        if item is None or receipt is None or member in replay.cancelled:
             continue
         closed = replay.closed.get(item.incident)
         if item.kind is NoticeKind.RESOLVED or closed is None or closed.at > receipt.at:
             yield receipt.channel, member
 
 
-def _not_notified(
-    number: int, service: str, items: list[Item], received: set[tuple[str, str]]
-) -> Iterator[str]:
+def _not_notified(items: list[Item], received: set[tuple[str, str]]) -> Iterator[str]:
     wanted = {item.channel for item in items if item.kind is NoticeKind.FIRING and not item.instead_of}
     for channel in sorted(wanted):
-        candidates = [item for item in items if channel in (item.channel, item.instead_of)]
+        # A swap moves a waiting alert to the other pager.
+        same = set(ON_CALL if channel in ON_CALL else (channel,))
+        candidates = [item for item in items if same & {item.channel, item.instead_of}]
         if not any((item.channel, item.id) in received for item in candidates):
-            yield f"incident #{number} of {service} is open, and {channel} was not notified"
+            yield channel
 
 
-def _unended(number: int, service: str, notified: list[Item], refused: set[str]) -> Iterator[str]:
+def _unended(notified: list[Item]) -> list[str]:
+    """The channels that lack a recovery. pages.py checks the pagers, whose pages can be shared."""
     announced = {item.channel for item in notified if item.kind is not NoticeKind.RESOLVED}
     resolved = [item for item in notified if item.kind is NoticeKind.RESOLVED]
     ended = {name for item in resolved for name in (item.channel, item.instead_of)}
-    # A channel with a fallback that has refused permanently is tried again after minutes.
-    ended |= {name for name in refused if name in FALLBACKS}
     ended |= {name for name, way in CHANNEL_KINDS.items() if way == "merging"}
-    for channel in sorted(announced - ended):
-        yield f"incident #{number} of {service} has ended: {channel} got the alert, and no recovery"
+    return sorted(announced - ended - {NO_ENDS, SWITCH})
 
 
 def _unmentioned(history: History, replay: Replay, latest: float) -> Iterator[str]:
     """Incidents that came and went while a channel was unreachable, and are in no later summary."""
-    if history.shape.older or any(spell.what == "clock" for spell in history.spells):
-        return
     gone = {let.delivery_id for let in history.lets}
     rows = replay.state.notifications.values()
     # convergence.py checks whether such a summary may still be pending.
@@ -141,5 +150,8 @@ def _unmentioned(history: History, replay: Replay, latest: float) -> Iterator[st
             not took_any
             and channel not in noted
             and not any(one.kind == NoticeKind.MISSED for one in received)
+            and not history.exemptions.grant_during(
+                Exemption.WRONG_CLOCK, replay.span(item.incident), history.wrong_clocks()
+            )
         ):
             yield f"incident #{item.incident} of {item.service} has ended, and {channel} was not notified"

@@ -1,0 +1,54 @@
+"""Every message that the peers call accepted is at its channel by then, with or without a majority."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from simulation.exemptions import Exemption, Span
+from simulation.history import History
+from simulation.receivers import Word, read
+from simulation.replay import Replay, Settled
+
+from watchtower.core.model import NoticeKind, Outcome
+
+
+def check(history: History, replay: Replay) -> Iterator[str]:
+    """Every acceptance without a receipt."""
+    arrived_at = {(one.channel, one.delivery_id): one.at for one in reversed(history.receipts)}
+
+    def had_arrived(at: float, channel: str, id_: str) -> bool:
+        return (channel, id_) in arrived_at and arrived_at[channel, id_] <= at
+
+    for settled in replay.settles:
+        channel = replay.items[settled.id].channel
+        is_unproven = settled.outcome is Outcome.ACCEPTED and not had_arrived(settled.at, channel, settled.id)
+        if is_unproven and not _was_sent_unconfirmed(history, replay, settled):
+            yield f"{settled.at:.2f} the ledger says that {channel} has accepted {settled.id}, which it lacks"
+    for at, channel, id_ in history.accepted_unconfirmed:
+        if not had_arrived(at, channel, id_):
+            yield f"{at:.2f} a peer records that {channel} has accepted {id_}, which it lacks"
+
+
+def _was_sent_unconfirmed(history: History, replay: Replay, settled: Settled) -> bool:
+    """Whether this attempt sent nothing, because the channel had each of its alerts already."""
+    claimed_at = replay.claimed_at(settled.id, settled.attempt)
+    if any(let.delivery_id == settled.id and let.at >= claimed_at for let in history.lets):
+        return False
+    parts = replay.parts(settled.id)
+    return all(
+        part.kind is NoticeKind.FIRING
+        and history.exemptions.grant(
+            Exemption.SENT_UNCONFIRMED,
+            settled.at,
+            _shown_unconfirmed(history, part.channel, replay.name_of(part.service)),
+        )
+        for part in parts
+    )
+
+
+def _shown_unconfirmed(history: History, channel: str, name: str) -> list[Span]:
+    """From each unconfirmed alert on the channel until the next recovery there."""
+    own = [(one, read(one).get(name)) for one in history.deliveries if one.channel == channel]
+    alerts = [delivery.at for delivery, word in own if word is Word.DOWN and not delivery.is_confirmed]
+    ends = [delivery.at for delivery, word in own if word in (Word.UP, Word.DROPPED)]
+    return [(at, next((end for end in ends if end > at), history.ended_at)) for at in alerts]

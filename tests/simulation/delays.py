@@ -1,0 +1,125 @@
+"""What may delay or withhold a message, according to the plan of a run and the records of its channels."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from simulation import audience, configuration, placement
+from simulation.audience import Promise
+from simulation.exemptions import Delay, Exemption, Span, longer
+from simulation.history import History, Second
+from simulation.plans import FIRST_S, Shape
+from simulation.targets import NAMED
+
+from watchtower.core.alerting.announce import flap_window_s
+from watchtower.core.quorum_loss.turns import ASK_EVERY_S, HANDOVER_S
+from watchtower.core.settings import Rate
+
+PROMISED_S: Final = 60
+"""docs/guarantees.md: critical alerts are delivered within a minute, despite faults."""
+UNHINDERED_S: Final = 15
+"""The limit while no peer or channel has had a recent fault, even with a slow pager and many recoveries."""
+MILD_S: Final = 300
+"""What is not critical is delivered within five minutes."""
+
+
+def of_delivery(history: History, channels: Sequence[str], *, is_mild: bool = False) -> Iterator[Delay]:
+    """The delays of any message to these channels."""
+    yield Delay(Exemption.CHANNEL_FAILS, history.when(lambda second: not second.accepting >= set(channels)))
+    yield Delay(Exemption.HANDOVER, without_majority(history), handover_s(history.shape))
+    yield Delay(Exemption.FAULT, history.hindrances(*channels), PROMISED_S - UNHINDERED_S)
+    yield Delay(Exemption.HOURLY_LIMIT, at_limit(history, *channels), MILD_S if is_mild else history.pause_s)
+
+
+def of_probing(history: History, service: str, *, needed: int = 1) -> Iterator[Delay]:
+    """The delays before a change of the service is known, if that takes `needed` peers of a majority."""
+
+    def are_too_few(second: Second) -> bool:
+        is_probed = any(placement.may_probe(peer, service, history.shape) for peer in second.senders)
+        return not is_probed or second.watchers < min(needed, second.needed)
+
+    yield Delay(Exemption.TOO_FEW_PEERS, history.when(are_too_few))
+    yield from of_votes(history, service)
+
+
+def of_votes(history: History, service: str) -> Iterator[Delay]:
+    """The delays before the votes of running peers make a change of the service an alert."""
+    round_s = audience.round_s(history.shape, service)
+    yield Delay(Exemption.FLAPPING, flapping(history, service, history.seen_failing(service)))
+    yield Delay(Exemption.SLOW_RESOLVER, history.spans("slow lookups") if service in NAMED else ())
+    yield Delay(Exemption.NEXT_PROBE, longer(history.hindrances(), round_s), round_s)
+
+
+def handover_s(shape: Shape) -> float:
+    """From the loss of the majority until a peer has become the sender."""
+    return audience.settings_of(shape).cluster.without_quorum.after_s + HANDOVER_S
+
+
+def without_majority(history: History) -> list[Span]:
+    """The times in which no peer had a majority, apart from the founding of the cluster."""
+    return history.when(lambda second: not second.has_majority and second.at > FIRST_S)
+
+
+def at_limit(history: History, *channels: str) -> list[Span]:
+    """The moments at which these channels reached their hourly limit."""
+    limit = history.shape.hourly or Rate().hour
+    reached = []
+    for channel in channels:
+        sent = sorted(one.at for one in (*history.receipts, *history.swallowed) if one.channel == channel)
+        reached += [(at, at) for at in sent[limit - 1 : limit]]
+    return reached
+
+
+def left_to_fallback(history: History, *channels: str) -> list[Span]:
+    """The permanent errors after which one of these channels is not tried for five minutes."""
+    return history.permanent_errors(*(name for name in channels if name in configuration.FALLBACKS))
+
+
+def flapping(history: History, service: str, outages: Iterable[Span]) -> list[Span]:
+    """From enough beginnings and ends of the outages to start flapping, until they no longer count."""
+    settings = audience.settings_of(history.shape)
+    window_s = flap_window_s(service, settings)
+    changes = sorted(at for outage in outages for at in outage)
+    enough = round(settings.alerting.flap.high * settings.alerting.flap.window)
+    bursts = zip(changes, changes[enough - 1 :], strict=False)
+    return [(last, last + window_s) for first, last in bursts if last - first <= window_s]
+
+
+def forgotten(history: History, peer: str, sent_at: float) -> list[Span]:
+    """The moments at which a peer lost its disk, before another had asked what it sent without a majority."""
+
+    def is_asked(at: float) -> bool:
+        others = history.running(at) - {peer}
+        asking = (other for other in others if history.is_during("no quorum", other, at))
+        return peer in history.running(at) and any(not history.is_cut(other, peer, at) for other in asking)
+
+    lost = []
+    for at, _ in history.spans("wiped", peer):
+        asked_s = sum(is_asked(second.at) for second in history.seconds if sent_at < second.at < at)
+        if sent_at <= at and asked_s <= ASK_EVERY_S + history.slower_s:
+            lost.append((at, at))
+    return lost
+
+
+def muted(history: History, promise: Promise) -> list[Span]:
+    """The times in which people have muted the service, or its cause while that fails."""
+    kinds = ("silence", "maintenance", "acknowledged")
+    own = [
+        span for what in kinds[: 3 if promise.is_step else 2] for span in history.spans(what, promise.service)
+    ]
+    of_cause = [span for what in kinds for span in history.spans(what, promise.cause)]
+    return own + list(overlaps(of_cause, believed_failing(history, promise.cause)))
+
+
+def believed_failing(history: History, service: str) -> list[Span]:
+    """The times in which a peer may take the service to be failing."""
+    return longer(history.seen_failing(service), audience.round_s(history.shape, service))
+
+
+def overlaps(some: Iterable[Span], others: Sequence[Span]) -> Iterator[Span]:
+    """The times that both cover."""
+    for since, until in some:
+        for other_since, other_until in others:
+            if since <= other_until and other_since <= until:
+                yield max(since, other_since), min(until, other_until)
