@@ -98,7 +98,6 @@ def _state(subject: str) -> str:
     return subject.partition("[")[2].partition("]")[0]
 
 
-@pytest.mark.full
 def test_a_refusing_channel_gets_exactly_one_message_afterwards(tmp_path: Path) -> None:
     """A sink that answers 500 for a while gets one message when it is well; a hanging one delays no other."""
     target = Target()

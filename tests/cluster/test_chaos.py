@@ -226,7 +226,6 @@ def test_an_abort_restores(site: Site, how: str) -> None:
     assert site.last_run()["summary"].startswith("Stopped by")
 
 
-@pytest.mark.full
 def test_a_restore_that_fails_three_times_pages_until_it_is_repeated(site: Site) -> None:
     """`chaos restore` resolves the alert only when it succeeds."""
     assert site.ask("chaos", "run", "stuck").returncode == 2  # production, and not confirmed

@@ -123,7 +123,6 @@ def test_a_real_alert_repairs_the_channel_without_a_runner(tmp_path: Path) -> No
         )
 
 
-@pytest.mark.full
 def test_a_frozen_peer_thaws_when_everything_else_is_dead(tmp_path: Path) -> None:
     """There is no runner, and the other peers are killed."""
     with peers(tmp_path) as (cluster, _):

@@ -31,7 +31,7 @@ ONE_PER_ROW = (
     "cpu/none/one",
     "clock/year-ahead/one",
 )
-IN_CI = ("resolver/dead-first/all", "log/blocked/all")
+IN_CI = ("resolver/dead-first/all", "disk/sync-0.7s/all", "log/blocked/all")
 
 
 def test_each_row_has_a_cell_here() -> None:

@@ -65,8 +65,9 @@ def next_probes(server: Server, rounds: int) -> list[tuple[str, str]]:
     return server.requests[begin:end]
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("killed", PAIRS, ids="".join)
+@pytest.mark.parametrize(
+    "killed", [PAIRS[0], *(pytest.param(pair, marks=pytest.mark.full) for pair in PAIRS[1:])], ids="".join
+)
 def test_three_of_five_probe_and_any_two_may_die(tmp_path: Path, killed, measured) -> None:
     with five_peers(tmp_path, dict.fromkeys(SITES, "")) as (cluster, server, sink):
         # A peer that was unhealthy while five started on a busy machine has substitutes for a while.

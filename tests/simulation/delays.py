@@ -45,10 +45,8 @@ def of_probing(history: History, service: str, *, needed: int = 1) -> Iterator[D
 
 def of_votes(history: History, service: str) -> Iterator[Delay]:
     """The delays before the votes of running peers make a change of the service an alert."""
-    round_s = audience.round_s(history.shape, service)
     yield Delay(Exemption.FLAPPING, flapping(history, service, history.seen_failing(service)))
     yield Delay(Exemption.SLOW_RESOLVER, history.spans("slow lookups") if service in NAMED else ())
-    yield Delay(Exemption.NEXT_PROBE, longer(history.hindrances(), round_s), round_s)
 
 
 def handover_s(shape: Shape) -> float:

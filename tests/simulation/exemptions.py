@@ -28,10 +28,8 @@ class Exemption(Enum):
     PERMANENT_ERROR = 300, "a channel with a fallback has answered with a permanent error"
     HOURLY_LIMIT = 3600, "the channel has reached its hourly limit: a minute if critical, otherwise five"
     TOO_FEW_PEERS = 0, "too few healthy peers may probe the service"
-    NEXT_PROBE = 0, "after a fault, a peer's vote waits for its own next probe"
     SLOW_RESOLVER = 0, "slow lookups make the probes of a name inconclusive"
     HANDOVER = 25, "there is no majority, and the peers have yet to choose a sender"
-    UNCONFIRMED_RATE = 0, "without a majority, the channel has had its first three alerts"
     NEEDS_MAJORITY = 0, "there is no majority, which heartbeats and incidents of peers need"
     ABSENT_WITNESS = 0, "there is no majority, and only absent peers know of the outage or its alert"
     AWAITS_SENDER = 0, "the sender of an unconfirmed alert answers, but is not back in the majority"
@@ -70,12 +68,10 @@ class Exemption(Enum):
     WRONG_CLOCK = 40, "a wall clock is wrong, or a peer still goes by it"
     STARTED_WITH_WRONG_CLOCK = 70, "a peer has started with a wrong clock, and is not outvoted yet"
     LATE_COMMIT = 15, "the opening of an incident was proposed in time, and a fault delays its commit"
-    ALERTER_WAS_AWAY = 10, "the alerter was paused or cut off, and reports that of itself"
     ALERTER_IS_UNHEALTHY = 10, "the alerter's own probes or host have a fault"
     CRASH_LOOP = 600, "the peer has started often enough to be reported as crashing"
-    LOST_TEXT = 3600, "every peer has lost its disk, and with it the text of the revision"
 
-    # Known faults of the product. test_seeds.py keeps their plans as strict expected failures.
+    # Known faults of the product. test_saved_plans.py keeps their plans as strict expected failures.
     DEPENDENT_BEFORE_CAUSE = 10, "known fault: a dependent is alerted while its cause is being confirmed"
     DEPENDENT_AFTER_CAUSE = 10, "known fault: a dependent is alerted before its recovery can be confirmed"
 

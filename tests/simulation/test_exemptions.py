@@ -35,5 +35,5 @@ def test_a_delay_moves_the_deadline_and_does_not_waive_it(lasts_s: int, overdue_
 
 
 def test_each_exemption_is_needed_by_a_saved_plan() -> None:
-    """test_seeds.py checks that each of these plans fails without it."""
+    """test_saved_plans.py checks that each of these plans fails without it."""
     assert {label for path in SEEDS.glob("*.txt") for label in plans.load(path).needs} == set(BY_LABEL)

@@ -120,6 +120,7 @@ def test_without_a_majority_one_sender_reports_what_either_peer_may_probe() -> N
     assert all("peer d alone" in one.text for one in messages)
 
 
+@pytest.mark.full
 def test_without_a_majority_a_named_peer_that_is_not_affected_ends_no_outage() -> None:
     history, _ = run(
         "20 loses-large for 90 much 1\n45 sick c api for 60\n65 switch-off c for 40",

@@ -356,7 +356,8 @@ class World:
 
     def _sample_outages(self, *, has_majority: bool) -> None:
         history = self.history
-        routed = (name for name in SERVICES if audience.listeners(self.plan.shape, name))
+        # checkers/pages.py judges the services that can wait for a cause or a group.
+        routed = (name for name in (*SERVICES, "queue") if audience.listeners(self.plan.shape, name))
         down = filter(self.targets.is_down, routed)
         blind = () if has_majority or not history.log else (CLUSTER_SUBJECT,)
         history.outages += map(self._outage, (*down, *blind, *self._with_another_file()))

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
-from simulation import audience, delays
-from simulation.checkers.convergence import outlasts_the_faults
+from simulation import audience
+from simulation.checkers.convergence import keeps_crashing
 from simulation.exemptions import Exemption, longer
 from simulation.grouping import WATCHDOG
 from simulation.history import History
@@ -41,7 +41,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             if not (_was_in_trouble(history, opened) or _is_only_committed_late(history, replay, opened)):
                 yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, though it was well"
         is_own = opened.service == PEER_PREFIX + opened.by
-        if is_own and not _was_away(history, opened) and not _distrusts_itself(history, opened):
+        if is_own and not _distrusts_itself(history, opened):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, by {opened.by} itself"
         calm_at = history.healed_at + CALM_AFTER_S + audience.round_s(history.shape, opened.service)
         if opened.at > calm_at and not _is_expected(history, opened):
@@ -64,7 +64,7 @@ def _is_expected(history: History, opened: Opened) -> bool:
         return True
     grant, at = history.exemptions.grant, opened.at
     return (
-        outlasts_the_faults(history, opened.service, opened.reason, at)
+        keeps_crashing(history, opened.service, opened.reason, at)
         or grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
         or (
             opened.name == WATCHDOG
@@ -93,22 +93,6 @@ def _late_reminders(history: History) -> Iterator[str]:
             history.shape, receipt.service
         ):
             yield f"{receipt.channel} is reminded at {receipt.at:.2f}: {receipt.service} is well"
-
-
-def _was_away(history: History, opened: Opened) -> bool:
-    """Whether the peer really was unreachable, because it hung or because it or all others were cut off."""
-    after_s = audience.settings_of(history.shape).cluster.without_quorum.after_s
-    away = history.spans("paused", opened.by)
-    away += [
-        (since, until) for since, until in history.spans("no quorum", opened.by) if until - since < after_s
-    ]
-    recently = [(opened.at - Exemption.ALERTER_WAS_AWAY.after_s, opened.at)]
-    back = {
-        peer for peer in history.statuses if any(delays.overlaps(history.spans("no quorum", peer), recently))
-    }
-    if back == history.statuses.keys() - {opened.by}:
-        away += history.spans("no quorum", *back)
-    return history.exemptions.grant(Exemption.ALERTER_WAS_AWAY, opened.at, away)
 
 
 def _distrusts_itself(history: History, opened: Opened) -> bool:

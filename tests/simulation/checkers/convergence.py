@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from simulation import audience, delays
-from simulation.checkers.revisions import is_text_lost
 from simulation.exemptions import Exemption
 from simulation.grouping import INTERVAL_S
 from simulation.history import History
@@ -14,7 +13,6 @@ from simulation.plans import PODS
 from simulation.replay import Replay
 
 from watchtower.core.model import Incident, Level, Notification, Severity, State
-from watchtower.core.records.revisions import in_force
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
 
 SETTLED_S: Final = 8.0
@@ -22,7 +20,6 @@ SETTLED_S: Final = 8.0
 APPLIED_S: Final = 2.0
 """Every peer has applied an entry this long after the first peer did."""
 CRASHES: Final = "keeps crashing"
-BEHIND: Final = "does not run revision"
 LEVELS: Final = {"well": (None,), "refuses": (Level.DOWN,), "hangs": (Level.DOWN,), "slow": (Level.DEGRADED,)}
 
 
@@ -105,14 +102,11 @@ def _may_stay_open(history: History, replay: Replay, incident: Incident) -> bool
         return grant(Exemption.FLAPPING, at, delays.flapping(history, incident.service, outages))
     if "clock" in incident.reason:
         return grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
-    return outlasts_the_faults(history, incident.service, incident.reason, at)
+    return keeps_crashing(history, incident.service, incident.reason, at)
 
 
-def outlasts_the_faults(history: History, subject: str, reason: str, at: float) -> bool:
-    """Whether an incident truly says that a peer keeps crashing, or lacks the text of the revision."""
-    if reason.startswith(BEHIND):
-        revisions = (in_force(state.revisions) for state in history.finals.values())
-        return any(one is not None and is_text_lost(history, one, at) for one in revisions)
+def keeps_crashing(history: History, subject: str, reason: str, at: float) -> bool:
+    """Whether an incident truly says that a peer keeps crashing."""
     starts = [(life.born, life.born) for life in history.processes.values() if f"peer/{life.peer}" == subject]
     looping = starts[CRASH_LOOP_STARTS - 1 :]
     return reason.startswith(CRASHES) and history.exemptions.grant(Exemption.CRASH_LOOP, at, looping)

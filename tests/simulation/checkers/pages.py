@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from msgspec import Struct
 from simulation import audience, configuration, delays
@@ -18,13 +17,10 @@ from simulation.exemptions import Delay, Exemption, Span, longer
 from simulation.grouping import NO_ENDS, SWITCH, WATCHDOG
 from simulation.history import History, Second
 from simulation.plans import NODES, PODS
-from simulation.receivers import OWN, Delivery, Pager, Reader, Word, read
+from simulation.receivers import OWN, Delivery, Pager, Reader, read
 from simulation.replay import Replay
 
 from watchtower.core.model import Opinion
-
-UNCONFIRMED_BURST: Final = 3
-"""After this many alerts without a majority, a channel gets one a minute."""
 
 
 class _Stale(Struct, frozen=True):
@@ -100,26 +96,11 @@ def _delays_of_alert(history: History, promise: Promise, since: float) -> Iterat
     if not promise.is_probed:
         yield Delay(Exemption.NEEDS_MAJORITY, delays.without_majority(history))
     yield from delays.of_probing(history, name)
-    yield Delay(Exemption.UNCONFIRMED_RATE, _rate_limited(history, channels), 60.0)
     yield from delays.of_delivery(history, channels)
     own = [
         one for one in history.deliveries if one.channel in channels and one.at <= since and name in read(one)
     ]
     yield Delay(Exemption.LOST_DISK, _forgotten(history, own[-1]) if own else ())
-
-
-def _rate_limited(history: History, channels: tuple[str, ...]) -> list[Span]:
-    """The times without a majority within a minute of a third or later unconfirmed alert."""
-    spans = []
-    for channel in channels:
-        sent = (one for one in history.deliveries if one.channel == channel and not one.is_confirmed)
-        alerts = [
-            one.at
-            for one in sent
-            if any(word is Word.DOWN and name != OWN for name, word in read(one).items())
-        ]
-        spans += [(at, at + 60.0) for at in alerts[UNCONFIRMED_BURST - 1 :]]
-    return list(delays.overlaps(spans, delays.without_majority(history)))
 
 
 def _forgotten(history: History, sent: Delivery) -> list[Span]:

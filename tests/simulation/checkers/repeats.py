@@ -189,6 +189,9 @@ def _were_apart(history: History, earlier: Receipt, again: Receipt) -> bool:
     # A peer asks once as the majority returns, and does not learn of a message that is still under way.
     returns = (until for _, until in history.spans("no quorum", again.peer))
     apart += [(at, at) for at in returns if earlier.at > at - MEETING_S]
+    # The log can advance while a peer has no majority, and neither side hears of the other within a round.
+    if earlier.is_confirmed != again.is_confirmed and again.at - earlier.at < ASK_EVERY_S:
+        apart += delays.overlaps(history.spans("no quorum", *peers), [(earlier.at, earlier.at)])
     # A peer that has lost its data learns what was sent only from a majority.
     losses = history.spans("wiped", again.peer) + history.spans("damaged", again.peer)
     apart += [

@@ -24,32 +24,16 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for revision in replay.state.revisions or ():
         if revision.stage is RevisionStage.APPLIED:
             yield from _without_consent(history, revision, previous.number if previous else 0)
-            for text in _unannounced(history, revision, previous.text_hash if previous else ""):
-                # Peers that have lost a text run their files, so the next revision is no change from it.
-                if not (previous and is_text_lost(history, previous, _proposed_at(history, revision))):
-                    yield text
+            yield from _unannounced(history, revision, previous.text_hash if previous else "")
             previous = revision
     for peer, state in history.finals.items():
         if left := pending(state.revisions):
             yield f"{peer} ends with revision {left.number} {left.stage}"
         wanted, runs = in_force(state.revisions), state.row(peer).config_hash
-        if (
-            wanted
-            and {runs, state.config.hash} != {wanted.text_hash}
-            and not is_text_lost(history, wanted, history.ended_at)
-        ):
+        if wanted and {runs, state.config.hash} != {wanted.text_hash}:
             yield f"revision {wanted.number} is applied, but {peer} runs {runs} under {state.config.hash}"
         if state.revisions and not wanted and runs not in configuration.VERSIONS:
             yield f"no revision is in force, but {peer} runs {runs}"
-
-
-def is_text_lost(history: History, revision: Revision, at: float) -> bool:
-    """Whether every peer has lost its disk since the text was proposed. The log holds only its hash."""
-    proposed_at = _proposed_at(history, revision)
-    wipes = [
-        [span for span in history.spans("wiped", peer) if span[0] > proposed_at] for peer in history.finals
-    ]
-    return all(wipes) and history.exemptions.grant(Exemption.LOST_TEXT, at, [max(map(min, wipes))])
 
 
 def _proposed_at(history: History, revision: Revision) -> float:
