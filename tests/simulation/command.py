@@ -88,14 +88,19 @@ def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:
 def _sabotage(arguments: argparse.Namespace) -> int:
     """A seed may lack a kind of message, so up to twice as many are run."""
     table = sabotage.Table(arguments.sabotage)
+    has_bad_run = False
     seeds = iter(range(arguments.base, arguments.base + 2 * arguments.sabotage))
     with ProcessPoolExecutor(arguments.jobs, initializer=gc.freeze) as pool:
         while batch := list(islice(seeds, table.lacking)):
-            for trials in pool.map(sabotage.trials, batch):
-                table.add(trials)
-    _say(table.lines())
-    _say(["noticed often enough" if table.is_good else "NOT GOOD"])
-    return 0 if table.is_good else 1
+            for trials in [pool.submit(sabotage.trials, seed) for seed in batch]:
+                try:
+                    table.add(trials.result())
+                except sabotage.BadRunError as error:
+                    has_bad_run = True
+                    _say([str(error)])
+    is_good = table.is_good and not has_bad_run
+    _say([*table.lines(), "noticed often enough" if is_good else "NOT GOOD"])
+    return 0 if is_good else 1
 
 
 def _many(arguments: argparse.Namespace) -> int:

@@ -31,6 +31,10 @@ WITHOUT_BOOKKEEPING_SHARE: Final = 0.7
 """The other checkers must notice this share of all trials by themselves."""
 
 
+class BadRunError(Exception):
+    """A checker objects to the run as it is, so it would seem to notice any sabotage."""
+
+
 class Sabotage(Struct, frozen=True):
     """What is done to which kind of message."""
 
@@ -81,9 +85,7 @@ def trials(seed: int) -> list[Trial]:
     found = []
     with outcome.simulated(draw_plan(seed)) as (honest, replay):
         if violations := outcome.violations(honest, replay):
-            raise AssertionError(
-                f"seed {seed} fails without sabotage: {violations}\n{draw_plan(seed).text()}"
-            )
+            raise BadRunError(f"seed {seed} fails without sabotage: {violations}\n{draw_plan(seed).text()}")
         for sabotage in SABOTAGES:
             if not (victims := _victims(honest, sabotage)):
                 continue

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections import Counter
 from operator import attrgetter
 from pathlib import Path
@@ -15,7 +16,7 @@ from watchtower.config.loader import load
 WITHOUT_TIMERS = """\
 cluster:
   name: simulated
-  secret: a-secret-that-is-long-enough-for-a-cluster
+  secret: ${SECRET}
   peers:
     a: {raft: 127.0.0.1:7701, http: "http://127.0.0.1:8081"}
     b: {raft: 127.0.0.1:7702, http: "http://127.0.0.1:8082"}
@@ -31,7 +32,7 @@ services:
 def test_default_timers_are_those_of_the_loader(tmp_path: Path, drawing) -> None:
     path = tmp_path / "watchtower.yaml"
     path.write_text(WITHOUT_TIMERS)
-    loaded = load(path, peer="a", environ={})
+    loaded = load(path, peer="a", environ={"SECRET": secrets.token_hex(32)})
     simulated = audience.settings_of(drawing.draw_plan(1, 3, "raft").shape)
     of_file = attrgetter("alerting", "breakers", "probe", "cluster.timing", "cluster.without_quorum.after_s")
     assert of_file(simulated) == of_file(loaded)

@@ -19,6 +19,8 @@ from watchtower.core.settings import (
 )
 from watchtower.core.targets import PeerTarget
 
+AFTER_BOOT_S: Final = 60.0
+"""The loader gives this default, which ProbeSettings lacks."""
 INTERVALS_S: Final = (1.0, 5.0, 15.0, 30.0, 90.0)
 TIMEOUTS_S: Final = (0.5, 2.0, 10.0, 20.0)
 CONFIRMED_S_MAX: Final = 30.0
@@ -38,6 +40,7 @@ def with_timers(settings: Settings, timers: str) -> Settings:
         settings,
         services=services,
         cluster=replace(settings.cluster, without_quorum=without_quorum),
+        probe=replace(settings.probe, after_boot_s=AFTER_BOOT_S if timers == "default" else 0.0),
         alerting=Alerting(),
         breakers=BreakerSettings(),
     )

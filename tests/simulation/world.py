@@ -379,6 +379,7 @@ class World:
             if process.name != self.plan.shape.witness
             and not (process.is_paused or process.is_blocked or process.host.is_forgetful)
             and process.host.reference_holds
+            and process.host.clock.boot() >= process.peer.settings().probe.after_boot_s
             and not (is_minority and process.name in slow)
         ]
 

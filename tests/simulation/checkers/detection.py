@@ -47,7 +47,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 def _is_late(history: History, replay: Replay, number: int, channel: str, due: float) -> bool:
     """Whether the channel still lacked the alert after its time, while the incident was open."""
     arrived_at: dict[str, float] = {}
-    for receipt in (receipt for receipt in history.receipts if receipt.is_confirmed):
+    for receipt in (receipt for receipt in history.receipts if receipt.delivery_id in replay.items):
         if any(part.incident == number for part in replay.parts(receipt.delivery_id)):
             arrived_at.setdefault(receipt.channel, receipt.at)
     grant, due = history.exemptions.grant, due + NOTIFY_S

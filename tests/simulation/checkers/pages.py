@@ -161,8 +161,10 @@ def _needed_to_end(history: History, replay: Replay, name: str, by: Delivery) ->
     numbers = [
         opened.number for opened in replay.opened.values() if opened.name == name and opened.at <= by.at
     ]
-    incident = replay.state.incidents.get(numbers[-1]) if numbers and by.is_confirmed else None
-    if incident is None or incident.alert:
+    incident = replay.state.incidents.get(numbers[-1]) if numbers else None
+    if incident is None:
+        return 1
+    if incident.alert:
         return len(history.statuses)
     if closed := replay.closed.get(incident.number):
         return closed.opened_by

@@ -108,10 +108,19 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         _were_apart(history, earlier, again)
         or _is_news(history, replay, subject, earlier, again)
         or _is_crossed(history, subject, earlier, again)
+        or _was_not_asked(history, earlier, again)
         or _admits_doubt(history, again)
         or _ends_another_alert(history, subject, earlier, again)
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
     )
+
+
+def _was_not_asked(history: History, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the ledger's sender had a majority when the unconfirmed message was sent."""
+    if not again.is_confirmed or history.is_during("no quorum", again.peer, earlier.at):
+        return False
+    alone = [span for span in history.spans("no quorum", earlier.peer) if span[0] <= earlier.at <= span[1]]
+    return history.exemptions.grant(Exemption.UNASKED_SENDER, again.at, alone)
 
 
 def _fails_again(history: History, subject: str, again: Receipt) -> bool:
@@ -143,6 +152,12 @@ def _ends_another_alert(history: History, subject: str, earlier: Receipt, again:
     )
     # Another peer has a record if it has sent something about the subject.
     other_senders = {one.peer for one in about if not one.is_confirmed} - {again.peer}
+    # So may one that this peer could not ask before the first recovery, and has reached since.
+    other_senders |= {
+        peer
+        for peer in history.statuses
+        if any(since <= earlier.at <= until < again.at for since, until in history.cuts(peer, again.peer))
+    }
     losses = history.spans("no quorum")
     return by_itself <= len(other_senders) and history.exemptions.grant(
         Exemption.SECOND_RECOVERY, again.at, losses

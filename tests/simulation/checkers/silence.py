@@ -14,6 +14,7 @@ from simulation.configuration import CHANNEL_KINDS, ON_CALL, SCHEMAS
 from simulation.exemptions import Exemption
 from simulation.grouping import INTERVAL_S, NO_ENDS, SWITCH
 from simulation.history import History
+from simulation.receivers import Word, read
 from simulation.replay import Item, Replay
 
 from watchtower.core.alerting.missed import READ_LATER
@@ -74,14 +75,12 @@ def _may_wait(history: History, replay: Replay, number: int, channel: str) -> bo
 
 def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]:
     """Firings that were settled without being sent, because their channel knew of the outage."""
+    unconfirmed = (delivery for delivery in history.deliveries if not delivery.is_confirmed)
     known = {
-        (receipt.channel, subject)
-        for receipt in history.receipts
-        for subject, kind in receipt.about
-        if not receipt.is_confirmed and kind == NoticeKind.FIRING
+        (one.channel, name) for one in unconfirmed for name, word in read(one).items() if word is Word.DOWN
     }
     for item in replay.items.values():
-        if item.kind is NoticeKind.FIRING and (item.channel, item.service) in known:
+        if item.kind is NoticeKind.FIRING and (item.channel, replay.name_of(item.service)) in known:
             yield item.channel, item.id
 
 
@@ -94,6 +93,9 @@ def _unended_notices(history: History) -> Iterator[str]:
             continue
         if changed[service] > history.ended_at - ENDING_S - audience.found_s(history.shape, service):
             continue
+        keys = {one.key for one in history.deliveries if one.id == last.delivery_id}
+        if any(one.closes and one.key in keys and one.at > last.at for one in history.deliveries):
+            continue  # the message that closes a page need not name each of its services
         wipes = delays.forgotten(history, last.peer, last.at)
         if not history.exemptions.grant(Exemption.LOST_DISK, history.ended_at, wipes):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"

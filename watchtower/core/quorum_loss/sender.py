@@ -587,7 +587,9 @@ class QuorumLossSender:
         )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
         may_be_second = any(
-            retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
+            retraction.is_second_recovery(alert)
+            or step.ledger.may_have_ended(subject, channel)
+            or (subject, channel) in self._recoveries.recovered_wall
             for alert, subject in pairs
         )
         return replace(
