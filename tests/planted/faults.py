@@ -402,7 +402,7 @@ def _(patch):
     patch(outbox, "lane_heads", lambda _state: {})
 
 
-@fault("no-lanes", Seed("ideal", 44))
+@fault("no-lanes", Seed("ideal", 4))
 def _(patch):
     """Both the ledger and the sender ignore the order of a lane."""
 
@@ -448,7 +448,7 @@ def _(patch):
     patch(outbox, "has_left", has_left)
 
 
-@fault("resolved-forgotten", Seed("ideal", 0))
+@fault("resolved-forgotten", Seed("ideal", 3))
 def _(patch):
     """A resolution goes only to channels where the alert is known to be delivered."""
 
@@ -560,7 +560,7 @@ def _(patch):
     patch(state_machine, "proposer_refusal", lambda _state, _entry: "")
 
 
-@fault("stale-reports", Seed("ideal", 20))
+@fault("stale-reports", Seed("ideal", 6))
 def _(patch):
     """A report of an earlier process is accepted."""
     refusal, report = peers.proposer_refusal, peers.report
@@ -931,7 +931,7 @@ def _(patch):
     patch(muting, "_by_acknowledgement", lambda *_: None)
 
 
-@fault("first-recipient-only", Seed("ideal", 0))
+@fault("first-recipient-only", Seed("ideal", 4))
 def _(patch):
     """Only the first of a service's channels is notified, so the ledger knows of no missing message."""
     recipients = routing._recipients

@@ -13,7 +13,8 @@ from watchtower.core.model import NoticeKind, Outcome
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every acceptance without a receipt."""
+    """Every acceptance without a receipt, and every message that has left and vanished."""
+    yield from _vanished(history)
     arrived_at = {(one.channel, one.delivery_id): one.at for one in reversed(history.receipts)}
 
     def had_arrived(at: float, channel: str, id_: str) -> bool:
@@ -27,6 +28,15 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for at, channel, id_ in history.accepted_unconfirmed:
         if not had_arrived(at, channel, id_):
             yield f"{at:.2f} a peer records that {channel} has accepted {id_}, which it lacks"
+
+
+def _vanished(history: History) -> Iterator[str]:
+    """A sender that fails cannot record an acceptance. Only a fault of the plan may then lose its message."""
+    fates = (*history.receipts, *history.rejected, *history.swallowed)
+    known = {(fate.channel, fate.delivery_id) for fate in fates}
+    for let in history.lets:
+        if (let.channel, let.delivery_id) not in known and let.at < history.ended_at - 1.0:
+            yield f"{let.at:.2f} {let.channel} has neither taken nor refused {let.delivery_id}"
 
 
 def _was_sent_unconfirmed(history: History, replay: Replay, settled: Settled) -> bool:

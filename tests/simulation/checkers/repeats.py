@@ -15,7 +15,7 @@ from simulation import delays
 from simulation.channels import Receipt
 from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemption
-from simulation.grouping import SWITCH
+from simulation.grouping import NO_ENDS, SWITCH
 from simulation.history import History
 from simulation.plans import FAILURES
 from simulation.replay import Replay
@@ -110,7 +110,7 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or _is_crossed(history, subject, earlier, again)
         or _was_not_asked(history, earlier, again)
         or _admits_doubt(history, again)
-        or _ends_another_alert(history, subject, earlier, again)
+        or _ends_another_alert(history, subject, again)
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
     )
 
@@ -136,32 +136,19 @@ def _admits_doubt(history: History, again: Receipt) -> bool:
     return again.is_marked and history.exemptions.grant(Exemption.MARKED_REPEAT, again.at, faults)
 
 
-def _ends_another_alert(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:
+def _ends_another_alert(history: History, subject: str, again: Receipt) -> bool:
     """Whether the second of two recoveries can stem from another sender's record of the outage.
 
-    The ledger and each peer keep their own record, and the peer whose turn it is ends those that it learns.
+    The ledger and each peer keep their own record. Each may end it once without a mark.
     """
     if dict(again.about)[subject] != NoticeKind.RESOLVED:
         return False
-    own = [one for one in history.receipts if one.channel == again.channel and one.at < again.at]
+    own = (one for one in history.receipts if one.channel == again.channel and one.at < again.at)
     about = [one for one in own if subject in dict(one.about)]
-    recoveries = list(takewhile(lambda one: dict(one.about)[subject] == NoticeKind.RESOLVED, reversed(about)))
-    by_itself = sum(
-        (one.process, one.is_confirmed, one.is_marked) == (again.process, again.is_confirmed, False)
-        for one in recoveries
-    )
-    # Another peer has a record if it has sent something about the subject.
-    other_senders = {one.peer for one in about if not one.is_confirmed} - {again.peer}
-    # So may one that this peer could not ask before the first recovery, and has reached since.
-    other_senders |= {
-        peer
-        for peer in history.statuses
-        if any(since <= earlier.at <= until < again.at for since, until in history.cuts(peer, again.peer))
-    }
-    losses = history.spans("no quorum")
-    return by_itself <= len(other_senders) and history.exemptions.grant(
-        Exemption.SECOND_RECOVERY, again.at, losses
-    )
+    recoveries = takewhile(lambda one: dict(one.about)[subject] == NoticeKind.RESOLVED, reversed(about))
+    if any((one.process, one.is_confirmed) == (again.process, again.is_confirmed) for one in recoveries):
+        return False
+    return history.exemptions.grant(Exemption.SECOND_RECOVERY, again.at, history.spans("no quorum"))
 
 
 def _events(replay: Replay, subject: str, receipt: Receipt) -> set[tuple[int, NoticeKind]]:
@@ -173,6 +160,9 @@ def _events(replay: Replay, subject: str, receipt: Receipt) -> set[tuple[int, No
 
 def _is_news(history: History, replay: Replay, subject: str, earlier: Receipt, again: Receipt) -> bool:
     """Whether the service has changed in between, or the two messages give it different levels."""
+    is_alone = earlier.process == again.process and not (earlier.is_confirmed or again.is_confirmed)
+    if is_alone and again.channel != NO_ENDS:
+        return False  # one peer alone knows only down and up, and would have reported the change
     name = replay.name_of(subject)
     same = ("well",) if dict(again.about)[subject] == NoticeKind.RESOLVED else FAILURES
     truth = [

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
+from itertools import product
 from typing import Final
 
 from watchtower.core.model import Instant, State
@@ -25,6 +26,8 @@ class SentRecoveries:
 
     def __init__(self, saved: Iterable[Recovery]) -> None:
         self.recovered_wall = {(recovery.service, recovery.channel): recovery.at_wall for recovery in saved}
+        self.announced = set(self.recovered_wall)
+        """By subject and channel, kept for as long as another record of the same outage may turn up."""
         self._recovering: dict[str, dict[tuple[str, str], float]] = {}
         """Recoveries in flight, by their message's first channel."""
         self._stepped: Instant | None = None
@@ -51,7 +54,10 @@ class SentRecoveries:
     def sent(self, message: Outgoing, taken_by: list[str], perhaps: list[str], now: Instant) -> None:
         """Record which channels have received the message, and which may have."""
         self._recovering.pop(message.channels[0], None)
+        if message.content in (Content.DOWN, Content.NO_MAJORITY):
+            self.announced.difference_update(product(message.subjects, taken_by))
         if message.content is Content.RESOLVED:
+            self.announced.update(product(message.subjects, taken_by + perhaps))
             self.recovered_wall |= dict.fromkeys(_pairs(message, taken_by + perhaps), now.wall)
         elif message.content is Content.DOWN:
             for pair in _pairs(message, taken_by):

@@ -252,6 +252,7 @@ class QuorumLossSender:
         self._note_outdated(context)
         self._tidy_posted(context.state, context.now)
         if self.is_idle:
+            self._recoveries.announced.clear()
             return ()
         for alert in [alert for alert in self._alerts.values() if alert.replaces and self._has_quorum]:
             self._alerts[alert.id] = retraction.without_settled_ids(context.state, alert)
@@ -589,7 +590,7 @@ class QuorumLossSender:
         may_be_second = any(
             retraction.is_second_recovery(alert)
             or step.ledger.may_have_ended(subject, channel)
-            or (subject, channel) in self._recoveries.recovered_wall
+            or (subject, channel) in self._recoveries.announced
             for alert, subject in pairs
         )
         return replace(
