@@ -6,6 +6,7 @@ import ast
 from collections import Counter
 from collections.abc import Iterator
 
+import pytest
 from support.repo.source import ROOT, python_files, refuse, tree_of
 
 STARTERS = ("create_task", "ensure_future", "Task", "Thread", "Timer", "run_coroutine_threadsafe")
@@ -41,6 +42,7 @@ def starts(tree: ast.AST) -> Iterator[int]:
             yield node.lineno
 
 
+@pytest.mark.slow
 def test_every_task_has_a_supervisor_or_a_reason() -> None:
     """A running peer starts tasks through TaskSupervisor. The commands are exempt."""
     package = ROOT / "watchtower"

@@ -90,6 +90,7 @@ def test_only_an_exact_pin_holds_back_the_search_for_newer_releases() -> None:
     assert [one.name for one in wanted if "9999" not in one.specifier] == ["pysyncobj"]
 
 
+@pytest.mark.slow
 def test_every_imported_package_is_declared() -> None:
     """No module relies on a package that is only a transitive dependency."""
     brought_by = packages_distributions()

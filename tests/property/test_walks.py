@@ -53,6 +53,7 @@ def test_invariants_hold_for_more_seeds(share: int) -> None:
         assert violation is None, f"{name}, {violation}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [129, 171])
 def test_a_restarted_peer_does_not_repeat_the_alert_of_another(seed: int) -> None:
     """In these walks it restarts out of reach of the sender."""

@@ -35,6 +35,7 @@ def test_a_revision_under_faults(faults: str, stages: str) -> None:
     assert ", ".join(found) == stages
 
 
+@pytest.mark.slow
 def test_a_service_keeps_its_votes_across_the_switch() -> None:
     """After every entry from the proposal on, a majority's votes on it count."""
     history = World(plans.parse(f"{HEAD}lasts 25\n15 revise a\n20 release b")).run()

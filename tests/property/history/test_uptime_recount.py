@@ -107,6 +107,7 @@ def live(random: Random, file: SpanFile) -> tuple[list[Spans], Seen]:  # noqa: C
     return [*(peer.spans for peer in peers), file.read()], seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_peer_has_the_recounted_figures(seed: int, tmp_path: Path) -> None:
     """Windows, bars, days and outages, of single services and of a group."""

@@ -79,6 +79,7 @@ def test_lazy_commands_are_suggested_and_completed():
         assert [item.value for item in main.shell_complete(context, typed)] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["", "status", "incidents", "notifications", "silence", "cluster"])
 def test_client_commands_import_no_slow_library(command):
     """These commands run in cron jobs and Nagios checks."""

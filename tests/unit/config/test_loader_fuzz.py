@@ -84,6 +84,7 @@ def _dumped(content: object) -> str:
         return path.read_text()
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(TOP)
 def test_any_content_is_settings_or_a_config_error(content: dict[str, object]) -> None:

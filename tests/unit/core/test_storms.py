@@ -41,6 +41,7 @@ def many(count: int, *, shop: str = "other", **fields: Any) -> Settings:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gate", [BATCHES_SINCE - 1, COMMAND_VERSION])
 @pytest.mark.parametrize(
     ("severity", "channel"),

@@ -99,6 +99,7 @@ def test_what_comes_late_is_added_everywhere(opened: HistoryFile) -> None:
     assert rows(opened, "r1d")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_a_window_is_the_sum_of_its_five_minute_rows(opened: HistoryFile, seed: int) -> None:
     """It is assembled from daily, hourly and five-minute rows without overlap or omission."""

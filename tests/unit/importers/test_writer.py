@@ -31,6 +31,7 @@ def test_any_text_survives(text: str) -> None:
     assert YAML(typ="safe", pure=True).load(write(result)) == {"services": {key: service}}
 
 
+@pytest.mark.slow
 @given(TEXTS)
 @example('a" or status == 500')
 def test_an_operand_is_one_value(text: str) -> None:

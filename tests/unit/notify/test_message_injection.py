@@ -75,6 +75,7 @@ def test_hostile_text_is_inert_in_every_format(shape: str, hostile: str) -> None
         SHAPES[shape](message)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=400) | st.text(alphabet="<>!@#&[]()*_`~|\\:/.wht ps\n-", max_size=200))
 @settings(max_examples=200)
 def test_any_text_is_inert_in_every_format(text: str) -> None:

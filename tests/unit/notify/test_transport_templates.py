@@ -100,6 +100,7 @@ def test_every_kind_of_message_fills_every_variable() -> None:
         assert templating.render(everything, values)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hostile", HOSTILE)
 def test_hostile_text_is_inert_through_a_template(hostile: str) -> None:
     for message in hostile_messages(HOSTILE[hostile]):

@@ -41,6 +41,7 @@ def test_declarations_import_no_large_library() -> None:
     assert not {"pycurl", "dns", "h2", "pamqp", "aiohttp"} & set(done.stdout.split())
 
 
+@pytest.mark.slow
 def test_a_peer_leaves_the_libraries_of_probes_to_its_workers() -> None:
     program = """
 import sys, watchtower.cli.run, watchtower.app
@@ -52,6 +53,7 @@ print(*sys.modules)
     assert not {"pycurl", "dns", "h2", "pamqp", "botocore"} & set(done.stdout.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("url", "library"),
     [("ws://127.0.0.1:1/", "aiohttp"), ("grpc://127.0.0.1:1", "h2"), ("amqp://127.0.0.1:1", "pamqp")],

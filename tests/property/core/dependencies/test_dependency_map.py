@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -61,6 +62,7 @@ def loss(graph: DependencyMap, lost: set[str], failed: set[str]) -> Loss:
     return Loss(down, {name: text for name, text in texts.items() if text})
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(maps(), st.data())
 def test_losses_equal_brute_force(graph: DependencyMap, data: st.DataObject) -> None:

@@ -45,6 +45,7 @@ def raw(state: State) -> bytes:
     return msgspec.json.encode(state)
 
 
+@pytest.mark.slow
 @given(starts, steps, st.sampled_from((2, outbox.UNFINISHED_MAX)))
 def test_apply_is_total_and_refusals_change_nothing(
     start: State, plan: list[Deed | Entry], room: int

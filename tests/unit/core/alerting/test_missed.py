@@ -43,6 +43,7 @@ def outage(book: Book, outcome: Outcome | None, number: int = 0) -> None:
     book.must("a", book.closing(at_wall=began_wall + 59))
 
 
+@pytest.mark.slow
 def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
     """There are more than the ledger keeps, so the oldest are only counted."""
     book = Book()

@@ -124,6 +124,7 @@ def test_a_reused_number_inherits_no_notes() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(15))
 def test_copies_converge_and_then_stop_changing(seed: int) -> None:
     """Three peers learn different parts in any order, far beyond the limits."""

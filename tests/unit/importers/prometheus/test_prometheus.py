@@ -211,6 +211,7 @@ def receivers_of(routes: list[dict[str, Any]], parent: str, labels: dict[str, st
     return found or {parent}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_the_list_notifies_whom_the_tree_did(tmp_path: Path, seed: int) -> None:
     random = Random(seed)  # noqa: S311 - test data
@@ -235,6 +236,7 @@ def test_other_severities_keep_their_own_routes(tmp_path: Path) -> None:
     assert [notified(settings, {"severity": one}) for one in ("error", "page", "")] == [{"r"}, {"p"}, {"p"}]
 
 
+@pytest.mark.slow
 def test_a_runaway_pattern_ends_its_job(tmp_path: Path) -> None:
     """The targets before it are kept."""
     probes(tmp_path, "http: {}", "b.test", "a" * 60 + ".test", "c.test")
