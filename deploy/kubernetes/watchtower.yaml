@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 76de4c8921c25f04
+# Checksum: 5d6bf35cf6ffaf71
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
