@@ -105,6 +105,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = sorted((item for item in items if item not in left_out), key=_place)
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Only the tests of the pages share a browser. Others may assert that this process has no children."""
+    if _folder(item) != "e2e" and (chromium := sys.modules.get("support.web.chromium")):
+        chromium.end_browser()
+
+
 def _folder(item: pytest.Item) -> str:
     return item.nodeid.split("/")[1]
 

@@ -123,7 +123,10 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
                 "what it has sent is on disk",
             )
             cluster.kill("a")  # what it has notified outlives it
-            cluster.start()
+            # A peer that is away for 8 s repeats its notice, and three starts at once can take that long.
+            cluster.start("a")
+            wait_for(lambda: cluster.is_true("a", "/livez"), 30, "peer a runs again")
+            cluster.start("b", "c")
             cluster.wait_ready(timeout_s=60)
             wait_for(lambda: recipients.count("has a majority again"), 40, "the all-clear")
             cluster.wait_verdict("db", "down")

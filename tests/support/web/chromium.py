@@ -23,6 +23,7 @@ from typing import Any
 import aiohttp
 from support.cluster.processes import wait_for
 
+_RUNNING = contextlib.ExitStack()
 FLAGS = (
     "--headless",
     "--no-sandbox",
@@ -140,6 +141,13 @@ async def chromium(size: tuple[int, int] = (1280, 1000)) -> AsyncIterator[Tab]:
             await browser.call("Target.disposeBrowserContext", **context)
 
 
+@atexit.register
+def end_browser() -> None:
+    """End this process's browser, if it has one."""
+    _browser.cache_clear()
+    _RUNNING.close()
+
+
 @cache
 def _browser() -> tuple[str, str]:
     """The port and the path of this process's browser. Starting one costs more than most tests."""
@@ -152,7 +160,7 @@ def _browser() -> tuple[str, str]:
         stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
-    atexit.register(_end, process, folder)
+    _RUNNING.callback(_end, process, folder)
     file = folder / "DevToolsActivePort"
     port, path = wait_for(lambda: file.exists() and file.read_text().split(), 30, "Chromium listens")
     return port, path
