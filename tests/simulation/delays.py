@@ -100,13 +100,17 @@ def forgotten(history: History, peer: str, sent_at: float) -> list[Span]:
     return lost
 
 
+def silenced(history: History, service: str) -> list[Span]:
+    """The times of the service's silences and maintenance."""
+    return [(spell.since, spell.until) for spell in history.mutes(service)]
+
+
 def muted(history: History, promise: Promise) -> list[Span]:
     """The times in which people have muted the service, or its cause while that fails."""
-    kinds = ("silence", "maintenance", "acknowledged")
-    own = [
-        span for what in kinds[: 3 if promise.is_step else 2] for span in history.spans(what, promise.service)
-    ]
-    of_cause = [span for what in kinds for span in history.spans(what, promise.cause)]
+    own = silenced(history, promise.service)
+    if promise.is_step:
+        own += history.spans("acknowledged", promise.service)
+    of_cause = silenced(history, promise.cause) + history.spans("acknowledged", promise.cause)
     return own + list(overlaps(of_cause, believed_failing(history, promise.cause)))
 
 

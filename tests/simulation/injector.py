@@ -754,7 +754,6 @@ class Injector:
         """A channel refuses every message about one service, for its content."""
         channel = self._world.channels[who[0]]
         channel.filtered = who[1]
-        self._spell("filters", channel.name, fault.for_s)
         self._later(fault, setattr, channel, "filtered", "")
         return ""
 

@@ -88,7 +88,7 @@ def _is_behind(history: History, delivery: Delivery) -> bool:
 
 def _may_be_muted(history: History, name: str, period: Span) -> bool:
     meets = history.exemptions.grant_during
-    mutes = [(spell.since, spell.until) for spell in history.mutes(name)]
+    mutes = delays.silenced(history, name)
     return meets(Exemption.MUTED, period, mutes) or meets(
         Exemption.INHIBITED, period, delays.believed_failing(history, SOURCE_OF.get(name, ""))
     )

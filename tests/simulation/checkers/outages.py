@@ -58,7 +58,7 @@ def _found_s(history: History, name: str) -> float:
 
 
 def _delays(history: History, name: str) -> Iterator[Delay]:
-    yield Delay(Exemption.MUTED, [(spell.since, spell.until) for spell in history.mutes(name)])
+    yield Delay(Exemption.MUTED, delays.silenced(history, name))
     yield from delays.of_votes(history, name)
 
 
