@@ -97,12 +97,12 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
     with HttpSink() as sink, watched() as (web, db, services):
         recipients = Recipients(sink)
         notify = f"hook: json://127.0.0.1:{sink.port}/"
-        cluster = Cluster(tmp_path, services=services, notify=notify, cluster_extra=SOON)
+        cluster = Cluster(tmp_path, services=services, notify=notify)
         with running(cluster):
             cluster.wait_verdict("db", "up")
             leave_alone(cluster, "a")
             wait_for(
-                lambda: recipients.count("BLIND: no majority, peer a cannot reach b and c"), 25, "the notice"
+                lambda: recipients.count("BLIND: no majority, peer a cannot reach b and c"), 50, "the notice"
             )
             assert cluster.status("a")["quorum"] is False
             assert not cluster.is_true("a", "/quorum")
@@ -123,7 +123,7 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
                 "what it has sent is on disk",
             )
             cluster.kill("a")  # what it has notified outlives it
-            # A peer that is away for 8 s repeats its notice, and three starts at once can take that long.
+            # It must answer when the others ask. Even after a slow start it repeats nothing for 30 s.
             cluster.start("a")
             wait_for(lambda: cluster.is_true("a", "/livez"), 30, "peer a runs again")
             cluster.start("b", "c")

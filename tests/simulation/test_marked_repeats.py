@@ -1,4 +1,4 @@
-"""A peer that knows that a recovery may have arrived already says so when it sends another."""
+"""A peer without a majority repeats a message only if it is in doubt, and then says so."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from simulation import outcome, plans
 pytestmark = pytest.mark.slow
 
 
-def marks(faults: str, channel: str, service: str) -> list[bool]:
-    """Whether each recovery that was sent outside the ledger is marked as a possible repeat."""
-    plan = plans.parse("seed 1\npeers 3\nlevel ideal\nlasts 60\n" + faults.replace("; ", "\n"))
+def marks(faults: str, channel: str, service: str, kind: str = "resolved", lasts_s: int = 60) -> list[bool]:
+    """Whether each such message that was sent outside the ledger is marked as a possible repeat."""
+    plan = plans.parse(f"seed 1\npeers 3\nlevel ideal\nlasts {lasts_s}\n" + faults.replace("; ", "\n"))
     with outcome.simulated(plan) as (history, replay):
         assert outcome.violations(history, replay) == []
     sent = (one for one in history.receipts if one.channel == channel and not one.is_confirmed)
-    return [one.is_marked for one in sent if (service, "resolved") in one.about]
+    return [one.is_marked for one in sent if (service, kind) in one.about]
 
 
 def test_after_a_recovery_that_the_ledger_could_not_record() -> None:
@@ -26,3 +26,16 @@ def test_a_second_recovery_on_a_channel_that_can_be_searched() -> None:
     """The alert got no answer, so it may have arrived after the first recovery."""
     faults = "8 lose-answer hook for 9; 9 fail api refuses for 10; 15 switch-off b c for 35"
     assert marks(faults, "hook", "api") == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("restarts", "expected"),
+    [
+        pytest.param("8 crash a for 12; 50 crash a for 1", [False], id="absent before the alert"),
+        pytest.param("40 crash a for 12; 57 crash a for 1", [False, True], id="restarts before the repeat"),
+        pytest.param("40 crash a for 12; 80 crash a for 1", [False, True], id="restarts after the repeat"),
+    ],
+)
+def test_a_quick_restart_neither_adds_a_repeat_nor_cancels_one(restarts: str, expected: list[bool]) -> None:
+    faults = f"8 switch-off b c for 100; 10 fail web refuses for 98; {restarts}"
+    assert marks(faults, "chat", "web", "firing", lasts_s=110) == expected

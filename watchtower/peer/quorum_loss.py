@@ -158,24 +158,27 @@ class QuorumLossNotices:
     async def run(self) -> None:
         """Step once a second until cancelled. A message in flight then counts as possibly delivered."""
         self._dispatcher.on_notified(self._loss.notified)
-        self._saved = parse_alert_file(await self._file.load(), self._settings().cluster.name)
-        away_s = self._clock.now().wall - self._saved.current_wall
-        posted, early = self._saved.posted, self._loss.posted.kept
-        self._loss = QuorumLossSender(
-            self._settings().me,
-            self._new_id,
-            (*self._saved.alerts, *posted.alerts),
-            away_s if away_s >= 0 else math.inf,
-            self._saved.recoveries,
-            unsent=(*self._saved.unsent, *posted.unsent),
-        )
-        for alerts in (posted.kept, early):
-            self._loss.posted.learn(alerts, self._cluster.state, self._clock.now().wall)
+        await self._load()
         self._publish()
         async with asyncio.TaskGroup() as group:
             while True:
                 await next_tick(STEP_EVERY_S)
                 self._step(group)
+
+    async def _load(self) -> None:
+        self._saved = parse_alert_file(await self._file.load(), self._settings().cluster.name)
+        posted, early = self._saved.posted, self._loss.posted.kept
+        self._loss = QuorumLossSender(
+            self._settings().me,
+            self._new_id,
+            (*self._saved.alerts, *posted.alerts),
+            self._saved.stepped_wall or self._saved.current_wall,
+            self._saved.recoveries,
+            unsent=(*self._saved.unsent, *posted.unsent),
+            maybe_outdated=self._saved.maybe_outdated,
+        )
+        for alerts in (posted.kept, early):
+            self._loss.posted.learn(alerts, self._cluster.state, self._clock.now().wall)
 
     def _step(self, group: asyncio.TaskGroup) -> None:
         loss, now, status = self._loss, self._clock.now(), self._cluster.status()
@@ -342,11 +345,13 @@ class QuorumLossNotices:
 
     def _content(self) -> SavedAlerts:
         loss = self._loss
-        current_wall = self._clock.now().wall if loss.is_current else 0.0
+        stepped_wall = loss.stepped_wall
         return replace(
             self._saved,
             alerts=tuple(one for one in loss.alerts if not one.has_posted),
-            current_wall=current_wall,
+            stepped_wall=stepped_wall,
+            maybe_outdated=loss.maybe_outdated if stepped_wall else None,
+            current_wall=stepped_wall if loss.maybe_outdated is None else 0.0,
             recoveries=loss.recoveries,
             unsent=tuple(one for one in loss.unsent if not is_posted(one.service)),
             posted=Posted(
@@ -370,11 +375,17 @@ class Posted(Struct, frozen=True, kw_only=True):
 
 
 class SavedAlerts(Struct, frozen=True, kw_only=True):
-    """The content of the alert file. `current_wall`: when the alerts were last known to be up to date."""
+    """The content of the alert file.
+
+    Releases before 0.2.0 read `current_wall` instead of `stepped_wall`, and do not know `maybe_outdated`.
+    `current_wall` is therefore 0.0 after an absence, which makes them repeat all alerts.
+    """
 
     format: int
     cluster: str
     alerts: tuple[UnconfirmedAlert, ...]
+    stepped_wall: float = 0.0
+    maybe_outdated: tuple[str, ...] | None = None
     current_wall: float = 0.0
     recoveries: tuple[Recovery, ...] = ()
     unsent: tuple[Unsent, ...] = ()

@@ -7,7 +7,6 @@ without a majority, so `Partitions` stands in for it, a second at a time.
 from __future__ import annotations
 
 import itertools
-import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import combinations
@@ -145,7 +144,8 @@ class Partitions:
         }
         self.machines: dict[str, QuorumLossSender] = {}
         self._files: dict[str, tuple[UnconfirmedAlert, ...]] = dict.fromkeys(self.names, ())
-        self._current_at: dict[str, float] = dict.fromkeys(self.names, -math.inf)
+        self._stepped_wall = dict.fromkeys(self.names, 0.0)
+        self._outdated: dict[str, tuple[str, ...] | None] = dict.fromkeys(self.names)
         self._due: list[tuple[int, str, QuorumLossSender, object]] = []
         self.groups = self.groups or dict.fromkeys(self.names, 0)
         for name in self.names:
@@ -156,11 +156,14 @@ class Partitions:
     def start(self, name: str) -> None:
         """A process of the peer starts, with what its file says."""
         self.dead.discard(name)
-        away_s = self.now - self._current_at[name]
         self.machines[name] = QuorumLossSender(
-            name, lambda: f"m{next(self._numbers)}", self._files[name], away_s
+            name,
+            lambda: f"m{next(self._numbers)}",
+            self._files[name],
+            self._stepped_wall[name],
+            maybe_outdated=self._outdated[name],
         )
-        if away_s > AWAY_S:
+        if WALL + self.now - self._stepped_wall[name] > AWAY_S:
             self.absences.append((name, self.now))
 
     def kill(self, name: str) -> None:
@@ -254,7 +257,8 @@ class Partitions:
         for outgoing in machine.step(context, status, own):
             self._due.append((self.now + SENT_S, name, machine, outgoing))
         self._files[name] = machine.alerts
-        self._current_at[name] = self.now if machine.is_current else -math.inf
+        self._stepped_wall[name] = machine.stepped_wall
+        self._outdated[name] = machine.maybe_outdated
         asking = any(isinstance(what, dict) and who == name for _, who, _, what in self._due)
         if not asking and machine.asks(now):
             answers = {one: self.machines[one].answer() for one in self.reached(name)}

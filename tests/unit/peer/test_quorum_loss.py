@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 from msgspec.structs import replace
-from support.core.builders import down, instant, service, settings, view
+from support.core.builders import WALL, down, instant, service, settings, view
 
 from watchtower.cluster.storage import disk, quorum_loss
 from watchtower.cluster.storage.quorum_loss import FILE, AlertFile
@@ -119,6 +119,36 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
         (ALERT,),
         (resolved,),
     ]
+
+
+@pytest.mark.parametrize(
+    ("before", "maybe_outdated", "current_wall"),
+    [
+        pytest.param({"stepped_wall": WALL + 98}, None, WALL + 100, id="quick"),
+        pytest.param({"current_wall": WALL + 98}, None, WALL + 100, id="quick, from an older release"),
+        pytest.param({"stepped_wall": WALL + 98, "maybe_outdated": ()}, (), 0.0, id="still behind"),
+        pytest.param({"stepped_wall": WALL + 90}, ("m1",), 0.0, id="slow"),
+        pytest.param({"stepped_wall": WALL + 102}, ("m1",), 0.0, id="clock set back"),
+    ],
+)
+def test_what_a_restart_leaves_in_doubt(before: dict, maybe_outdated, current_wall: float) -> None:
+    """The file is read at 95 and the first step is at 100. A save after a pause must not hide that pause."""
+    clock = Mock(now=lambda: instant(clock.boot), boot=95)
+    file = AsyncMock()
+    file.load.return_value = msgspec.json.encode(replace(parse_alert_file(WHOLE, "test"), **before))
+    notices = notices_of_b(clock, file)
+
+    async def main() -> None:
+        await notices._load()
+        clock.boot = 100
+        await step(notices)
+        clock.boot = 130
+        await notices._save()
+
+    asyncio.run(main())
+    saved = parse_alert_file(file.save.await_args.args[0], "test")
+    assert saved.stepped_wall == WALL + 100
+    assert (saved.maybe_outdated, saved.current_wall) == (maybe_outdated, current_wall)
 
 
 def test_a_disk_that_takes_nothing_is_reported_once_and_costs_nothing(

@@ -46,7 +46,7 @@ def pending_messages(
     turns = step.turns
     if not (step.is_sender() or step.reported_kinds):
         return
-    sent = SentAlerts(step.context, alerts, turns.maybe_outdated)
+    sent = SentAlerts(step.context, alerts, frozenset(turns.maybe_outdated or ()))
     notice = CLUSTER_SUBJECT, step.primary
     # The notice says where alerts come from, so it waits while that is known only from an earlier round.
     is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.elsewhere)

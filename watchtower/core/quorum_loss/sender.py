@@ -73,7 +73,7 @@ ENDED_KEPT: Final = 200
 class QuorumLossSender:
     """The alerts sent without a majority, and what peer `me` knows of the other peers.
 
-    `new_id` returns a random identifier. `alerts`, `recoveries` and `unsent` were saved `away_s` ago.
+    `new_id` returns a random identifier. The other arguments are what the previous process has saved.
     """
 
     def __init__(
@@ -81,10 +81,11 @@ class QuorumLossSender:
         me: str,
         new_id: Callable[[], str],
         alerts: Iterable[UnconfirmedAlert] = (),
-        away_s: float = math.inf,
+        stepped_wall: float = 0.0,
         recoveries: Iterable[Recovery] = (),
         *,
         unsent: Iterable[Unsent] = (),
+        maybe_outdated: tuple[str, ...] | None = None,
     ) -> None:
         self._me = me
         self._new_id = new_id
@@ -95,7 +96,7 @@ class QuorumLossSender:
         self._incidents = LocalIncidents()
         self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
         self._state = State()
-        self._turns = SenderTurns(me, away_s)
+        self._turns = SenderTurns(me, stepped_wall, maybe_outdated)
         self._has_outdated_alerts = False
         self._noticed_boot = -math.inf
         # These are keyed by a message's first channel: alerts in flight, rate limits, failed attempts.
@@ -127,11 +128,15 @@ class QuorumLossSender:
         return self._unsent.saved + self._missed_alerts.saved
 
     @property
-    def is_current(self) -> bool:
-        """True if there are open alerts without a majority, and no absence may have outdated them."""
-        return not (self._has_quorum or self._turns.is_behind) and any(
-            alert.subjects for alert in self.alerts
-        )
+    def maybe_outdated(self) -> tuple[str, ...] | None:
+        """As in SenderTurns. It is saved, so that a quick restart neither adds nor cancels a repeat."""
+        return self._turns.maybe_outdated
+
+    @property
+    def stepped_wall(self) -> float:
+        """The time of the latest step while there are open alerts and no majority; otherwise 0.0."""
+        has_open_alerts = any(alert.subjects for alert in self.alerts)
+        return self._turns.stepped_wall if has_open_alerts and not self._has_quorum else 0.0
 
     @property
     def is_idle(self) -> bool:

@@ -38,15 +38,14 @@ AWAY_S: Final = 8.0
 class SenderTurns:
     """Decides whether it is the turn of peer `me` to send. Call `observe` in every step.
 
-    `away_s` is how long ago this peer last knew its alerts to be current.
+    `stepped_wall` and `maybe_outdated` are those of its previous process.
     """
 
-    def __init__(self, me: str, away_s: float) -> None:
+    def __init__(self, me: str, stepped_wall: float, maybe_outdated: tuple[str, ...] | None) -> None:
         self._me = me
-        # After an absence, this peer's ledger and the alerts in `maybe_outdated` may be outdated.
-        self._away_s = away_s
-        self.is_behind = False
-        self.maybe_outdated: frozenset[str] = frozenset()
+        self.stepped_wall = stepped_wall
+        self.maybe_outdated = maybe_outdated
+        """The ids of the alerts, if any, from before its latest absence. A majority resets it to None."""
         self.others = PeerAnswers()
         self.must_ask = True
         self.alerter = ""
@@ -66,6 +65,11 @@ class SenderTurns:
     def has_quorum(self) -> bool:
         """True if this peer had a majority in the latest step."""
         return self.back_boot < math.inf
+
+    @property
+    def is_behind(self) -> bool:
+        """True after an absence, while this peer's ledger may be outdated."""
+        return self.maybe_outdated is not None
 
     @property
     def is_notice_undelivered(self) -> bool:
@@ -220,14 +224,17 @@ class SenderTurns:
         self._follow_log(context)
         passed_s, self._stepped_boot = boot - self._stepped_boot, boot
         is_paused = passed_s > PAUSED_S
-        if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
-            self.is_behind, self.must_ask, self.maybe_outdated = True, True, frozenset(ids)
+        # Only the wall clock spans a restart. If it was set back, the length of the absence is unknown.
+        away_s = context.now.wall - self.stepped_wall if passed_s == math.inf else passed_s
+        self.stepped_wall = context.now.wall
+        if not 0 <= away_s <= AWAY_S:
+            self.must_ask, self.maybe_outdated = True, tuple(ids)
         if status.has_quorum:
             self.others.slow_s.clear()
             self.back_boot = boot if is_paused else min(self.back_boot, boot)
             self.without_s = 0.0 if self.is_back(boot) else self.without_s
             if boot - self.back_boot >= LOST_S:
-                self.is_behind, self.maybe_outdated = False, frozenset()
+                self.maybe_outdated = None
         else:
             self._lost_boot = boot if self.has_quorum else self._lost_boot
             self.back_boot = math.inf

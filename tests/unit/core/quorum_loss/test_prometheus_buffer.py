@@ -353,7 +353,7 @@ def test_a_restarted_peer_waits_for_the_resends_that_it_has_missed(peers: Peers)
     peers.keep("Cause", "Effect", "Watchdog", to="b", team="plain", lasts_s=60)
     old = peers.live(55).losses["b"]
     saved = json.decode(json.encode(Posted(alerts=old.alerts, kept=old.posted.kept)), type=Posted)
-    peers.losses["b"] = QuorumLossSender("b", peers.new_id, saved.alerts, away_s=5)
+    peers.losses["b"] = QuorumLossSender("b", peers.new_id, saved.alerts, stepped_wall=WALL + 55)
     peers.losses["b"].posted.learn(saved.kept, State(), WALL + 60)
     peers.now_s, peers.got = 60, []
     assert (peers.live(150).received(), peers.messages("switch")) == (["120 -Cause"], [])

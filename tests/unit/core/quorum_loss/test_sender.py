@@ -529,7 +529,9 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
         peer.loss.sent = lambda *_: None
     peer.live(3, ALONE, up=("web",))
     if restarts:
-        peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, 1.0, peer.loss.recoveries)
+        peer.loss = QuorumLossSender(
+            "a", peer._new_id, peer.loss.alerts, WALL + peer.now, peer.loss.recoveries
+        )
     peer.state = book.state
     peer.live(2, WELL, "web")
     assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
@@ -824,7 +826,7 @@ def test_a_fallback_that_was_being_tried_at_a_stop_gets_the_recovery() -> None:
     context = Context(peer.state, peer.settings, view(), instant(peer.now + 1))
     (message,) = peer.loss.step(context, ALONE, OwnVotes(down={"web": down(WALL)}))
     peer.loss.tries(message, "mail")
-    peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, 1.0)
+    peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, WALL + peer.now)
     assert ("mail", Content.RESOLVED, "web") in peer.live(30, WELL)
 
 
@@ -851,7 +853,7 @@ def test_a_peer_that_was_away_reports_again_and_says_so(away_s: int, again: list
     """The others may have had a majority meanwhile, and reported the recovery."""
     peer = Peer(config())
     peer.live(30, ALONE, "web")
-    peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, away_s)
+    peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, WALL + peer.now - away_s)
     assert peer.live(90, ALONE, "web") == again
     assert [one.is_again for _, one in peer.sent] == [False, False] + [True] * len(again)
 
@@ -929,12 +931,24 @@ def restart(peer: Peer, away_s: float = 1.0) -> None:
     """A new process, with what the file holds."""
     loss = peer.loss
     saved = SavedAlerts(
-        format=1, cluster="c", alerts=loss.alerts, recoveries=loss.recoveries, unsent=loss.unsent
+        format=1,
+        cluster="c",
+        alerts=loss.alerts,
+        recoveries=loss.recoveries,
+        unsent=loss.unsent,
+        stepped_wall=loss.stepped_wall,
+        maybe_outdated=loss.maybe_outdated,
     )
     found = parse_alert_file(json.encode(saved), "c")
     peer.now += away_s
     peer.loss = QuorumLossSender(
-        "a", peer._new_id, found.alerts, away_s, found.recoveries, unsent=found.unsent
+        "a",
+        peer._new_id,
+        found.alerts,
+        found.stepped_wall,
+        found.recoveries,
+        unsent=found.unsent,
+        maybe_outdated=found.maybe_outdated,
     )
 
 
@@ -1171,7 +1185,9 @@ def test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before() -> None:
     """That peer comes first by name, but has nothing left to send."""
     alert = UnconfirmedAlert(id="x", by="a", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
     peer = Peer(config())
-    peer.loss = QuorumLossSender("b", peer._new_id, (replace(alert, attempts={"a": 1, "b": 1}),), 1.0)
+    peer.loss = QuorumLossSender(
+        "b", peer._new_id, (replace(alert, attempts={"a": 1, "b": 1}),), WALL + peer.now
+    )
     ended = replace(alert, subjects=(), attempts={"a": 1})
     peer.answers = {"a": PeerState(has_quorum=True, can_notify=True, alerts=(ended,))}
     assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")]
