@@ -1458,7 +1458,9 @@ def _(patch):
 
 @fault(
     "second-recovery-unmarked",
-    UnitTest("simulation.test_marked_repeats", "test_a_second_recovery_on_a_channel_that_can_be_searched"),
+    UnitTest(
+        "unit.core.quorum_loss.test_sender", "test_a_second_recovery_is_marked_by_a_peer_that_sent_no_first"
+    ),
 )
 def _(patch):
     """A second recovery is not marked as a repeat if a search does not find its new id."""

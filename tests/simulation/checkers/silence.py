@@ -93,8 +93,10 @@ def _unended_notices(history: History) -> Iterator[str]:
             continue
         if changed[service] > history.ended_at - ENDING_S - audience.found_s(history.shape, service):
             continue
-        keys = {one.key for one in history.deliveries if one.id == last.delivery_id}
-        if any(one.closes and one.key in keys and one.at > last.at for one in history.deliveries):
+        here = [one for one in history.deliveries if one.channel == channel]
+        keys = {one.key for one in here if one.id == last.delivery_id}
+        is_closed = any(one.closes and one.key in keys and one.at > last.at for one in here)
+        if is_closed and CHANNEL_KINDS[channel] == "merging":
             continue  # the message that closes a page need not name each of its services
         wipes = delays.forgotten(history, last.peer, last.at)
         if not history.exemptions.grant(Exemption.LOST_DISK, history.ended_at, wipes):

@@ -669,6 +669,15 @@ def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_
     assert ends_after_closing(peer, book) == {"web", "db"}
 
 
+def test_a_second_recovery_is_marked_by_a_peer_that_sent_no_first() -> None:
+    peer, book, (web, _) = crossing_two_alerts()
+    book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
+    peer.loss = QuorumLossSender("a", peer._new_id, [crossed_record((web,))])
+    returns(peer, book)
+    assert ends_after_closing(peer, book) == {"web"}
+    assert peer.sent[-1][1].is_again
+
+
 def test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again() -> None:
     """It was still waiting when the peer looked."""
     book = Book()
