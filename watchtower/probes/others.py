@@ -71,7 +71,9 @@ class Others:
             if was_failing is not is_failing:
                 self.elsewhere[name] = is_failing
             return
-        if not _is_trouble(new):
+        # With `recover.successes: 1`, a vote recovers without ever being suspect.
+        was_failing = old is not None and old.opinion in (Opinion.DOWN, Opinion.DEGRADED)
+        if new is None or not (_is_trouble(new) or (was_failing and is_plainly_up(new))):
             return
         is_failing = sees_trouble(new)
         is_known = _is_trouble(old) and sees_trouble(old) is is_failing

@@ -298,6 +298,17 @@ def test_a_success_elsewhere_triggers_a_probe_where_it_still_fails() -> None:
     assert watch.vantage.others_suspect(watch.book.state, watch.now) == ()
 
 
+def test_a_recovery_elsewhere_that_was_never_suspect_triggers_one_probe() -> None:
+    """With `recover.successes: 1`, a vote goes straight from down to up."""
+    watch = Watch("web")
+    watch.all_up()
+    watch.see("web", DOWN, DOWN)
+    watch.settle()
+    for vote, probed in ((down(), ()), (Vote(opinion=UP), ("web",)), (Vote(opinion=UP, text="OK"), ())):
+        watch.others_see({"web": vote}, "b")
+        assert watch.vantage.others_suspect(watch.book.state, watch.now) == probed
+
+
 def test_an_overdue_probe_is_reported_as_suspect() -> None:
     watch = Watch("web")
     watch.all_up()
