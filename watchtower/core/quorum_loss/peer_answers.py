@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from watchtower.core.quorum_loss.unconfirmed import copy_for
 from watchtower.core.status import PeerState, UnconfirmedAlert
 
 PRESENT_S: Final = 12.0
@@ -15,7 +16,7 @@ PRESENT_S: Final = 12.0
 
 
 class Reply(Struct, frozen=True, kw_only=True):
-    """Another peer's answer and its time. `knows` has the ids of its unresolved alerts.
+    """Another peer's answer and its time. `knows` has the ids of its unresolved alerts and expected copies.
 
     Only the recoveries of these alerts are left to that peer. It stops polling once all its alerts are
     resolved, so it would miss a later repeat.
@@ -57,6 +58,9 @@ class PeerAnswers:
 
     def _record(self, peer: str, answer: PeerState, boot: float) -> None:
         ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
+        if answer.has_quorum:  # it is about to replace each uncertain alert with copies, or to learn them
+            uncertain = (alert for alert in answer.alerts if alert.subjects and not alert.taken_by)
+            ids |= {copy_for(alert, channel).id for alert in uncertain for channel in alert.maybe_delivered}
         self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
 
     def dropped(self, alerts: Iterable[UnconfirmedAlert], answered: Iterable[str]) -> frozenset[str]:

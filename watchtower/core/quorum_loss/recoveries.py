@@ -63,6 +63,11 @@ class SentRecoveries:
             for pair in _pairs(message, taken_by):
                 self.recovered_wall.pop(pair, None)
 
+    def may_repeat(self, message: Outgoing, channel: str) -> bool:
+        """True if another message may have brought one of these recoveries to the channel."""
+        in_flight = (pairs for first, pairs in self._recovering.items() if first != message.channels[0])
+        return not self.announced.union(*in_flight).isdisjoint(product(message.subjects, [channel]))
+
     def crossed(
         self, state: State, known: AbstractSet[str], *, is_final: bool
     ) -> dict[tuple[str, float], list[str]]:

@@ -327,8 +327,12 @@ class QuorumLossSender:
         return Context(known, context.settings, context.view, now), with_posted(own, verdicts)
 
     def for_channel(self, message: Outgoing, channel: str) -> Outgoing:
-        """The message, marked as a repeat if it falls back to a channel that may have one of its alerts."""
-        if message.content is not Content.DOWN or channel == message.channels[0] or channel in self._pagers:
+        """The message, marked as a repeat if it falls back to a channel that may have some of it."""
+        if channel == message.channels[0] or channel in self._pagers:
+            return message
+        if message.content is Content.RESOLVED and self._recoveries.may_repeat(message, channel):
+            return replace(message, is_again=True)
+        if message.content is not Content.DOWN:
             return message
         step = message.alerts[0].step
         others = (alert for alert in self._alerts.values() if alert.id != message.id and alert.step >= step)
@@ -593,9 +597,7 @@ class QuorumLossSender:
         )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
         may_be_second = any(
-            retraction.is_second_recovery(alert)
-            or step.ledger.may_have_ended(subject, channel)
-            or (subject, channel) in self._recoveries.announced
+            retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
             for alert, subject in pairs
         )
         return replace(
@@ -603,7 +605,7 @@ class QuorumLossSender:
             is_confirmed=self._has_quorum,
             channels=(channel, *others),
             is_apart=bool(group),
-            is_again=may_be_second,
+            is_again=may_be_second or self._recoveries.may_repeat(message, channel),
         )
 
     def _would_cross_again(self, alert: UnconfirmedAlert, subject: str) -> bool:

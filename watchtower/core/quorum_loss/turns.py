@@ -54,6 +54,8 @@ class SenderTurns:
         # These track when this peer lost and regained the majority, and since when it can notify.
         self._stepped_boot = self._lost_boot = -math.inf
         self.back_boot = self._able_boot = math.inf
+        self._healed_boot = math.inf
+        """When it first recovered its health in this loss. Later times would let flapping block alerts."""
         self.without_s = 0.0
         self._following_boot, self._applied_boot = math.inf, -math.inf
         """Since when entries of the log keep arriving, and when the latest did."""
@@ -184,7 +186,12 @@ class SenderTurns:
         if self._leaves_to_first(rivals):
             return False
         reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
-        return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
+        is_able = self._able_boot < math.inf
+        # A reserve may still be sending, or may have become healthy at the same time.
+        is_taking_over = 0 <= boot - self._healed_boot < HANDOVER_S
+        if not reserve or (is_able and not is_taking_over):
+            return True
+        return (is_able or self._is_reserve) and self._me < min(reserve)
 
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
@@ -253,6 +260,10 @@ class SenderTurns:
         has_ledger = status.had_quorum and not status.quarantine
         is_fit = self._is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
         self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
+        if self.is_back(boot):
+            self._healed_boot = math.inf
+        elif self._is_reserve and not own.unhealthy_reason:
+            self._healed_boot = min(self._healed_boot, boot)
         self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
 
     def is_back(self, boot: float) -> bool:

@@ -225,6 +225,53 @@ def test_unhealthy_peers_agree_on_one_sender(other: str, answer: PeerState, *, i
     assert peer.loss.answer().is_reserve
 
 
+def test_a_peer_that_becomes_healthy_gives_an_unhealthy_sender_time_to_stop() -> None:
+    peer = Peer(config())
+    peer.answers = {"0": PeerState(has_quorum=False, is_reserve=True)}
+    peer.unhealthy_reason = "its resolver is slow"
+    peer.live(20, ALONE, "web")
+    peer.unhealthy_reason = ""
+    assert peer.live(15, ALONE, "web") == []
+    assert peer.live(2, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")]
+
+
+def test_a_peer_whose_health_flaps_waits_for_an_unhealthy_sender_only_once() -> None:
+    peer = Peer(config())
+    peer.answers = {"0": PeerState(has_quorum=False, is_reserve=True)}
+    for peer.unhealthy_reason in ("it is overloaded", "", "it is overloaded"):
+        assert peer.live(10, ALONE, "web") == []
+    peer.unhealthy_reason = ""
+    assert peer.live(2, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")]
+
+
+def test_the_recovery_of_an_uncertain_alert_is_left_to_the_first_peer_that_knows_the_attempt() -> None:
+    """That peer is about to learn the copy, and would send the same recovery."""
+    peer = Peer(config())
+    uncertain = UnconfirmedAlert(
+        id="a1", by="a", channel="chat", subjects=("web",), at_wall=WALL, maybe_delivered=("chat",)
+    )
+    peer.loss = QuorumLossSender("a", peer._new_id, [uncertain])
+    peer.answers = {"0": PeerState(has_quorum=True, can_notify=True, alerts=(uncertain,))}
+    assert peer.live(20, WELL) == []
+    peer.answers = {}
+    assert peer.live(20, WELL) == [("chat", Content.RESOLVED, "web")]
+
+
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_a_recovery_is_marked_where_it_falls_back_to_a_channel_with_its_own(has_arrived: bool) -> None:
+    peer = Peer(config())
+    peer.live(30, ALONE, "web")
+    peer.live(5, ALONE, up=("web",))
+    recovery = peer.sent[-1][1]
+    peer.loss.tries(recovery, "mail")
+    assert not peer.loss.for_channel(recovery, "mail").is_again
+    of_mail = replace(recovery, channels=("mail",))
+    peer.loss.tries(of_mail, "mail")
+    if has_arrived:
+        peer.loss.sent(of_mail, "mail", instant(peer.now))
+    assert peer.loss.for_channel(recovery, "mail").is_again
+
+
 def test_a_lost_link_is_named_rather_than_the_stall_that_it_causes() -> None:
     """Without a leader no report is applied, of course."""
     peer = Peer(config())
