@@ -55,7 +55,7 @@ class SenderTurns:
         self._stepped_boot = self._lost_boot = -math.inf
         self.back_boot = self._able_boot = math.inf
         self._healed_boot = math.inf
-        """When it first recovered its health in this loss. Later times would let flapping block alerts."""
+        """Its first return to health since a loss began. Later ones would let flapping block alerts."""
         self.without_s = 0.0
         self._following_boot, self._applied_boot = math.inf, -math.inf
         """Since when entries of the log keep arriving, and when the latest did."""
@@ -244,6 +244,7 @@ class SenderTurns:
                 self.maybe_outdated = None
         else:
             self._lost_boot = boot if self.has_quorum else self._lost_boot
+            self._healed_boot = math.inf if self.is_back(boot) else self._healed_boot
             self.back_boot = math.inf
             self.without_s += 0.0 if is_paused else passed_s
             if status.stall and status.can_write:  # a stall is noticed later than a lost link
@@ -260,9 +261,7 @@ class SenderTurns:
         has_ledger = status.had_quorum and not status.quarantine
         is_fit = self._is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
         self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
-        if self.is_back(boot):
-            self._healed_boot = math.inf
-        elif self._is_reserve and not own.unhealthy_reason:
+        if self._is_reserve and not own.unhealthy_reason:
             self._healed_boot = min(self._healed_boot, boot)
         self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
 

@@ -235,6 +235,17 @@ def test_a_peer_that_becomes_healthy_gives_an_unhealthy_sender_time_to_stop() ->
     assert peer.live(2, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")]
 
 
+def test_a_peer_that_becomes_healthy_after_the_loss_also_waits_with_the_recoveries() -> None:
+    peer = Peer(config())
+    peer.live(20)
+    peer.answers = {"0": PeerState(has_quorum=True, is_reserve=True, alerts=peer.loss.alerts)}
+    peer.unhealthy_reason = "its resolver is slow"
+    assert peer.live(20, WELL, "web") == []
+    peer.unhealthy_reason = ""
+    assert peer.live(15, WELL) == []
+    assert peer.live(2, WELL) == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
+
+
 def test_a_peer_whose_health_flaps_waits_for_an_unhealthy_sender_only_once() -> None:
     peer = Peer(config())
     peer.answers = {"0": PeerState(has_quorum=False, is_reserve=True)}
