@@ -72,8 +72,8 @@ class Others:
                 self.elsewhere[name] = is_failing
             return
         # With `recover.successes: 1`, a vote recovers without ever being suspect.
-        was_failing = old is not None and old.opinion in (Opinion.DOWN, Opinion.DEGRADED)
-        if new is None or not (_is_trouble(new) or (was_failing and is_plainly_up(new))):
+        had_failed = old is not None and old.opinion in (Opinion.DOWN, Opinion.DEGRADED)
+        if new is None or not (_is_trouble(new) or (had_failed and is_plainly_up(new))):
             return
         is_failing = sees_trouble(new)
         is_known = _is_trouble(old) and sees_trouble(old) is is_failing

@@ -66,7 +66,8 @@ class SentRecoveries:
     def may_repeat(self, message: Outgoing, channel: str) -> bool:
         """True if another message may have brought one of these recoveries to the channel."""
         in_flight = (pairs for first, pairs in self._recovering.items() if first != message.channels[0])
-        return not self.announced.union(*in_flight).isdisjoint(product(message.subjects, [channel]))
+        known = (self.announced, *in_flight)
+        return any((subject, channel) in pairs for pairs in known for subject in message.subjects)
 
     def crossed(
         self, state: State, known: AbstractSet[str], *, is_final: bool
