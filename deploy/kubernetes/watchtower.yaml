@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 5d6bf35cf6ffaf71
+# Checksum: a1dc82bbbefbc245
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
