@@ -28,7 +28,9 @@ from watchtower.core.alerting import (
     context,
     delivery,
     groups,
+    holds,
     incidents,
+    inhibition,
     muting,
     queue,
     routing,
@@ -70,6 +72,8 @@ from watchtower.peer import quorum_loss as notices
 from watchtower.peer.reloading import Reloader
 from watchtower.probes import proof, votes
 from watchtower.probes.others import Others
+from watchtower.probes.related import DependencyProbes
+from watchtower.probes.track import Track
 from watchtower.web.api import health
 from watchtower.web.api import status as status_api
 from watchtower.web.api.heartbeat_refused import RefusedPings
@@ -895,6 +899,60 @@ def _(patch):
         return bool(is_heard(replace(root, muted=None) if root else None, *arguments))
 
     patch(muting, "_may_suppress", is_any)
+
+
+@fault("pages-before-the-cause", PlanFile("dependent-before-cause"))
+def _(patch):
+    """A dependent does not wait for a need that is being confirmed."""
+    patch(holds, "_is_being_confirmed", lambda *_: False)
+
+
+@fault("pages-after-the-cause", PlanFile("dependent-after-cause"))
+def _(patch):
+    """A dependent has 5 s to recover after its cause, however long its probes take."""
+    patch(holds, "_after_cause_s", lambda *_: 5.0)
+
+
+@fault("trusts-outdated-votes", PlanFile("cause-that-is-never-confirmed"))
+def _(patch):
+    """The recovery of a need does not make the votes on its dependents suspect."""
+    patch(DependencyProbes, "_probe_dependents", lambda *_: None)
+
+
+@fault(
+    "hides-outstanding-probes",
+    UnitTest("unit.probes.test_votes", "test_a_need_is_suspect_while_its_probe_is_outstanding"),
+)
+def _(patch):
+    """A need that is always slow looks healthy until its probe times out."""
+    patch(Track, "show_awaited", lambda *_: None)
+
+
+@fault(
+    "pages-before-the-cause-alone",
+    UnitTest("simulation.test_causes", "test_the_last_peer_waits_for_the_cause"),
+)
+def _(patch):
+    """Without a majority, a dependent does not wait for a need that is being confirmed."""
+    patch(votes.Vantage, "_is_suspect", lambda *_: False)
+
+
+@fault("worsens-before-the-cause", Scenario("dependencies/worse_before_its_cause"))
+def _(patch):
+    """A dependent that gets worse does not wait for its cause."""
+    patch(holds, "_may_hold_worsening", lambda *_: False)
+
+
+@fault("lets-causes-wait", Scenario("dependencies/cause_waits_in_a_group"))
+def _(patch):
+    """A cause waits for its group although it mutes a page."""
+    patch(groups, "waiting_cause", lambda *_: None)
+
+
+@fault("inhibits-by-one-vote", Scenario("muting/one_vote_inhibits_no_outage"))
+def _(patch):
+    """A partial outage inhibits a confirmed one."""
+    patch(inhibition, "_names_partial", lambda *_: True)
 
 
 @fault("flaps-for-ever", Scenario("flapping/flapping_settles_down"))

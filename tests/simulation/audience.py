@@ -84,7 +84,7 @@ def promises(shape: Shape) -> tuple[Promise, ...]:
     for service in settings.watched:
         if service.name == shape.heartbeat:
             continue
-        hold_s = settings.alerting.hold_s * len(service.needs)
+        hold_s = settings.alerting.usual_hold_s * len(service.needs)
         for after_s, name in _steps(service.alert or (), settings):
             found.append(
                 Promise(
@@ -108,7 +108,7 @@ def promises(shape: Shape) -> tuple[Promise, ...]:
                     wait_s=route.group_wait_s,
                     held_s=max(route.group_wait_s, route.group_interval_s),
                     source=SOURCE_OF.get(name, "") if settings.inhibitions else "",
-                    released_s=service.interval_s + settings.alerting.hold_s if service else 0.0,
+                    released_s=service.interval_s + settings.alerting.usual_hold_s if service else 0.0,
                 )
                 for channel in route.notify
             ]

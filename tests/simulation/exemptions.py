@@ -72,10 +72,6 @@ class Exemption(Enum):
     ALERTER_IS_UNHEALTHY = 10, "the alerter's own probes or host have a fault"
     CRASH_LOOP = 600, "the peer has started often enough to be reported as crashing"
 
-    # Known faults of the product. test_saved_plans.py keeps their plans as strict expected failures.
-    DEPENDENT_BEFORE_CAUSE = 10, "known fault: a dependent is alerted while its cause is being confirmed"
-    DEPENDENT_AFTER_CAUSE = 10, "known fault: a dependent is alerted before its recovery can be confirmed"
-
     def __init__(self, after_s: float, cause: str) -> None:
         self.after_s = after_s
         self.cause = cause
@@ -87,7 +83,6 @@ class Exemption(Enum):
 
 
 BY_LABEL = {exemption.label: exemption for exemption in Exemption}
-KNOWN_FAULTS = (Exemption.DEPENDENT_BEFORE_CAUSE, Exemption.DEPENDENT_AFTER_CAUSE)
 
 
 class Delay(Struct, frozen=True):

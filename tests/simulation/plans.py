@@ -342,10 +342,14 @@ def with_long_outages(plan: Plan) -> Plan:
     single, cause, dependent = LONG_OUTAGES
     single_at, cause_at = (round(random.uniform(FIRST_S, plan.faults_s - 2), 2) for _ in range(2))
     of_cause, of_dependent = random.sample(FAILURES, 2)
+    of_single = random.choice(FAILURES)
+    # Some causes end at about the time that it takes to confirm them.
+    is_brief = plan.shape.timers == "default" and random.random() < 0.5
+    kind, for_s = ("fail", round(random.uniform(5, 35), 2)) if is_brief else ("outage", 0.0)
     outages = (
-        Fault(at=single_at, kind="outage", who=(single, random.choice(FAILURES))),
-        Fault(at=cause_at, kind="outage", who=(cause, of_cause)),
-        Fault(at=cause_at, kind="outage", who=(dependent, of_dependent)),
+        Fault(at=single_at, kind="outage", who=(single, of_single)),
+        Fault(at=cause_at, kind=kind, who=(cause, of_cause), for_s=for_s),
+        Fault(at=cause_at, kind=kind, who=(dependent, of_dependent), for_s=for_s),
     )
     ordered = tuple(sorted((*plan.faults, *outages), key=lambda fault: fault.at))
     return replace(plan, faults=ordered, shape=replace(plan.shape, outages="long"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 from simulation import outcome, plans
-from simulation.exemptions import KNOWN_FAULTS
 from simulation.shrink import SEEDS
 
 pytestmark = pytest.mark.slow
@@ -27,20 +26,3 @@ def test_saved_plans(name: str) -> None:
         assert outcome.violations(history, replay) == []
         for label in SAVED[name].needs:
             assert outcome.violations(history, replay, denied=[label]), f"it no longer needs {label}"
-
-
-@pytest.mark.parametrize(
-    "label",
-    [
-        pytest.param(
-            known.label, marks=pytest.mark.xfail(reason=known.cause, raises=AssertionError, strict=True)
-        )
-        for known in KNOWN_FAULTS
-    ],
-)
-def test_known_faults(label: str) -> None:
-    """When one is mended, delete its exemption."""
-    with outcome.simulated(SAVED[label]) as (history, replay):
-        if others := outcome.violations(history, replay):
-            pytest.fail(f"it fails for another reason: {others}")
-        assert outcome.violations(history, replay, denied=[label]) == []

@@ -173,7 +173,7 @@ def _mentions(channel: Channel) -> dict[str, list[str]]:
 
 
 def _service_document(service: Service, settings: Settings) -> dict[str, Any]:
-    hanging_s, refusing_s = _detection_s(service, settings)
+    hanging_s, refusing_s, alert_s = _detection_s(service, settings)
     audience = routing.of_service(service, settings, time.time())
     return {
         "name": service.name,
@@ -181,6 +181,7 @@ def _service_document(service: Service, settings: Settings) -> dict[str, Any]:
         "peers": [] if isinstance(service.target, HeartbeatTarget) else list(service.voters),
         "detection_s": round(hanging_s, 1),
         "refusal_s": round(refusing_s, 1),
+        "alert_s": round(alert_s, 1),
         "alert": list(audience.at_once),
         "later": [
             {"channel": step.channel, "after_s": step.after_s} for step in audience.calls if step.after_s
@@ -189,10 +190,14 @@ def _service_document(service: Service, settings: Settings) -> dict[str, Any]:
     }
 
 
-def _detection_s(service: Service, settings: Settings) -> tuple[float, float]:
-    """The longest time until a failure is detected: if the service hangs, and if it refuses connections."""
+def _detection_s(service: Service, settings: Settings) -> tuple[float, float, float]:
+    """The longest times to detect that the service hangs, that it refuses connections, and to alert."""
     voters, peers = service.voters, service.voters if service.is_placed else settings.cluster.peer_names
-    return estimate.detection_s(service, voters, peers), estimate.refusal_s(service, voters, peers)
+    return (
+        estimate.detection_s(service, voters, peers),
+        estimate.refusal_s(service, voters, peers),
+        estimate.alert_s(service, settings, peers),
+    )
 
 
 def _print_peers(settings: Settings) -> None:
@@ -234,8 +239,8 @@ def _channel_row(channel: Channel) -> Row:
 def _print_services(settings: Settings, loads: list[estimate.Load]) -> None:
     services = list(settings.services.values())
     rows = [_service_row(service, settings) for service in services[:SERVICES_SHOWN_MAX]]
-    columns = ("service", "type", "probed", "detected within", "if refused", "notify")
-    print_table("Services", columns, rows, optional=("if refused",))
+    times = ("detected within", "if refused", *(["alerted within"] if settings.graph.needs else []))
+    print_table("Services", ("service", "type", "probed", *times, "notify"), rows, optional=("if refused",))
     if len(services) > SERVICES_SHOWN_MAX:
         click.echo(f"... and {len(services) - SERVICES_SHOWN_MAX} more")
     columns = ("peer", "probes/s", "by type", "CPU, % of a core", "sockets at most", "processes at most")
@@ -257,11 +262,13 @@ def _service_row(service: Service, settings: Settings) -> Row:
         every = schedule_text(target)
     elif service.is_placed:
         every += f" by {', '.join(service.voters)}{' only' * service.is_pinned}"
+    *detected_s, alert_s = _detection_s(service, settings)
     return [
         service.name,
         service.kind,
         every,
-        *(upper_bound_text(seconds) for seconds in _detection_s(service, settings)),
+        *map(upper_bound_text, detected_s),
+        *([upper_bound_text(alert_s)] if settings.graph.needs else []),
         _recipients(service, settings) or Cell("none", "bad"),
     ]
 

@@ -186,7 +186,7 @@ def _with_defaults(given: Experiment, entry: Keys, settings: Settings) -> Experi
         *(
             one.interval_s
             + one.confirm.failures * (one.timeout_s + one.confirm.recheck_s)
-            + settings.alerting.hold_s
+            + settings.alerting.usual_hold_s
             for one in services
         ),
     ]

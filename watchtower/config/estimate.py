@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from watchtower.core.alerting import holds
 from watchtower.core.rules.schedules import longest_wait_s
 from watchtower.core.settings import (
     CONCURRENCY_MAX,
@@ -209,6 +210,13 @@ def detection_s(service: Service, peers: Sequence[str], everybody: Sequence[str]
 def refusal_s(service: Service, peers: Sequence[str], everybody: Sequence[str] = ()) -> float:
     """Like `detection_s`, for a target that fails at once, for example by refusing the connection."""
     return _detection_s(service, peers, everybody, 0.0)
+
+
+def alert_s(service: Service, settings: Settings, everybody: Sequence[str] = ()) -> float:
+    """Like `detection_s`, including the longest wait for a cause."""
+    confirm = service.confirm
+    failed_s = confirm.failures * service.timeout_s + (confirm.failures - 1) * confirm.recheck_s
+    return detection_s(service, service.voters, everybody) + holds.for_cause_s(service, settings, failed_s)
 
 
 def _detection_s(service: Service, peers: Sequence[str], everybody: Sequence[str], probe_s: float) -> float:

@@ -132,6 +132,7 @@ class Agenda:
             if state.service(one).open
         ]
         inhibited = self._with_other_source(before, context, [*judged, *written])
+        rest += self._sources.inhibited_by(written) if self._sources else ()
         shared = (*_shared_inputs(context), self._deadlines.setbacks)
         if shared != self._shared:
             self._shared = shared

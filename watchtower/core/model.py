@@ -138,7 +138,7 @@ class Result(Struct, frozen=True, kw_only=True):
 
 
 class Vote(Struct, frozen=True, kw_only=True, gc=False):
-    """One peer's confirmed opinion with its evidence; `suspect` if the latest probe contradicts it."""
+    """One peer's confirmed opinion with its evidence; `suspect` while a probe may be about to change it."""
 
     opinion: Opinion
     kind: ResultKind = ResultKind.OK

@@ -636,13 +636,14 @@ class Alerting(Struct, frozen=True, kw_only=True):
         ),
     ] = True
     hold_s: Annotated[
-        float,
+        float | None,
         Key(
             duration(0, 300),
-            "how long the alert of a service with `needs:` waits for its cause to appear; `0s`: it does "
-            "not wait",
+            "how long at most the alert of a service with `needs:` [waits](muting.md#waiting-for-a-cause) for"
+            " its cause to appear; `0s`: it does not wait",
+            unset="as long as the probes take, 5s to 1m",
         ),
-    ] = 5.0
+    ] = None
     suppress_s: Annotated[
         float,
         Key(
@@ -656,6 +657,11 @@ class Alerting(Struct, frozen=True, kw_only=True):
         str, Key(TIMEZONE, "time zone that messages show beside UTC, and that of routes that name none")
     ] = "UTC"
     flap: Annotated[Flap, Key(Section(Flap))] = Flap()
+
+    @property
+    def usual_hold_s(self) -> float:
+        """The length of a hold while no probe is pending."""
+        return 5.0 if self.hold_s is None else self.hold_s
 
 
 class DrillSettings(Struct, frozen=True, kw_only=True):

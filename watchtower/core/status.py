@@ -275,6 +275,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
 
     `down`: failures shown not to be due to its own network; with `is_cut_off`, no target answers at all.
     `up`: those of the requested services that are up.
+    `suspects`: the services with a probe pending that may change the vote. They can be in `down` too.
     `unhealthy_reason`: why some of its probes are inconclusive. `down` has none of those.
     `probe_again`: what to probe early, to rule out its own network.
     `seen_by`: for the services that this peer may not probe, the peer whose vote it has adopted.
@@ -282,6 +283,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
 
     down: Mapping[str, Vote] = {}
     up: frozenset[str] = frozenset()
+    suspects: frozenset[str] = frozenset()
     unhealthy_reason: str = ""
     is_cut_off: bool = False
     probe_again: tuple[str, ...] = ()

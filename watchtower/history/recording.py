@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from watchtower.core.alerting import muting
+from watchtower.core.alerting import holds, muting
 from watchtower.core.changes import changed
 from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.model import Incident, Level, Matcher, MuteReason
@@ -106,7 +106,8 @@ class Recorder:
         for incident in muting.in_maintenance_by_cause(snap.state):
             name, waited_s = incident.service, now_wall - incident.opened_wall
             self._by_cause[name] = Layer.MAINTENANCE
-            if name not in before and 0 <= waited_s <= snap.settings.alerting.hold_s + EARLY_S:
+            service = None if name in before else snap.settings.services.get(name)
+            if service and 0 <= waited_s <= holds.for_cause_s(service, snap.settings) + EARLY_S:
                 self._spans.add(
                     Layer.MAINTENANCE, name, [(int(incident.opened_wall) - EARLY_S, int(now_wall))]
                 )

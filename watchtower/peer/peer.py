@@ -56,7 +56,7 @@ class Peer:
     def attach(self, parts: Parts) -> None:
         """Connect the components, which were built with this peer's callbacks."""
         self._parts = parts
-        self._dependencies = DependencyProbes(parts.scheduler.probe_now)
+        self._dependencies = DependencyProbes(parts.scheduler.probe_now, parts.vantage.await_probes)
         self._shutdown = Shutdown(
             self._me,
             self._clock,
@@ -94,6 +94,7 @@ class Peer:
         if (state.replaced, state.members) != (self._applied.replaced, self._applied.members):
             self._reloader.follow_placement(state)
         is_renewal = state.lease is not self._applied.lease and is_as_before(self._applied, state)
+        self._dependencies.applied(self._local.settings, self._applied, state, self._local.results, now)
         self._applied = state
         self._local.view = listen(self._local.view, state, now)
         parts.lease.observe(state, now)
@@ -154,9 +155,7 @@ class Peer:
     def on_unanswered(self, name: str) -> None:
         """Handle a probe that has been running for UNANSWERED_AFTER_S."""
         if self._parts.vantage.note_unanswered(name, UNANSWERED_AFTER_S):
-            self._dependencies.changed(
-                self._local.settings, {name: True}, self._local.results, self._clock.now()
-            )
+            self._dependencies.unanswered(self._local.settings, name, self._local.results, self._clock.now())
         self._parts.resolver.check_if_due()
         self._reports.wake.set()
 

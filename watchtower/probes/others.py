@@ -73,10 +73,13 @@ class Others:
             return
         # With `recover.successes: 1`, a vote recovers without ever being suspect.
         had_failed = old is not None and old.opinion in (Opinion.DOWN, Opinion.DEGRADED)
-        if new is None or not (_is_trouble(new) or (had_failed and is_plainly_up(new))):
+        has_recovered = had_failed and new is not None and is_plainly_up(new)
+        if new is None or not (_is_trouble(new) or has_recovered):
             return
         is_failing = sees_trouble(new)
         is_known = _is_trouble(old) and sees_trouble(old) is is_failing
+        # The suspicion on a dependent may have meant no more than a pending probe.
+        is_known = is_known and not (has_recovered and name in self._settings.graph.needs)
         if not is_known and self._tracks[name].is_failing is not is_failing:
             self.suspects.put(name, can_wait=not is_failing)
 

@@ -6,34 +6,71 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
+from watchtower.core.changes import written
 from watchtower.core.dependencies import causes
-from watchtower.core.model import Instant, Opinion, Result
+from watchtower.core.model import Instant, Level, Opinion, Result, State
 from watchtower.core.rules.priority import Priority
-from watchtower.core.settings import Settings
+from watchtower.core.settings import UNANSWERED_AFTER_S, Settings
 from watchtower.probes.queues import Priorities
+from watchtower.probes.track import BADNESS
 
 DEPENDENCY_BATCH: Final = 50
 DEPENDENCY_REPEAT_S: Final = 1.0
-_BAD: Final = (Opinion.DOWN, Opinion.DEGRADED)
+SUSPECT_AFTER_S: Final = 0.5
+"""A need that takes longer to answer is voted suspect, in time to keep the alert of its dependent held."""
 
 
 class DependencyProbes:
     """Probes the dependencies and dependents of a service that starts failing or recovers.
 
-    The cause of a failure is then known before its alert is due, and dependents recover soon after it.
+    The cause of a failure is then known before its alert is due, and dependents recover soon after it. Alerts
+    are held for these probes, so `await_probes` (see Vantage) makes the votes show which are pending.
     """
 
-    def __init__(self, probe_now: Callable[[tuple[str, ...], float], None]) -> None:
+    def __init__(
+        self,
+        probe_now: Callable[[tuple[str, ...], float], None],
+        await_probes: Callable[[Iterable[str], float, float], None],
+    ) -> None:
         self._probe_now = probe_now
+        self._await_probes = await_probes
         self._priorities: Priorities | None = None
         self._probed_boot: OrderedDict[str, float] = OrderedDict()
+        self._reprobed_boot: OrderedDict[str, float] = OrderedDict()
+        self._overdue: set[str] = set()
         self._free_boot: dict[Priority, float] = {}
 
     def seen(self, settings: Settings, result: Result, results: Mapping[str, Result], now: Instant) -> None:
         """Handle a new result; `results` are the latest ones before it."""
-        is_failing = result.opinion in _BAD
-        if result.opinion is not Opinion.UNKNOWN and is_failing is not _fails(results, result.service):
-            self.changed(settings, {result.service: is_failing}, results, now)
+        name, before = result.service, results.get(result.service)
+        self._overdue.discard(name)
+        if not settings.graph.needs or result.opinion is Opinion.UNKNOWN:
+            return
+        change = _badness(result) - _badness(before)
+        if change < 0 or (before and _has_hung(result, before)):
+            self._probe_dependents(settings, [name], results, now)
+        if change:
+            self.changed(settings, {name: change > 0}, results, now)
+
+    def unanswered(self, settings: Settings, name: str, results: Mapping[str, Result], now: Instant) -> None:
+        """Handle a probe that is overdue."""
+        self._overdue.add(name)
+        self.changed(settings, {name: True}, results, now)
+
+    def applied(
+        self, settings: Settings, before: State, state: State, results: Mapping[str, Result], now: Instant
+    ) -> None:
+        """Handle the incidents that have opened or ended, also those of jobs and of what others probe."""
+        opened, ended = dict[str, bool](), []
+        for number in written(before.incidents, state.incidents) if settings.graph.needs else ():
+            old, new = before.incidents.get(number), state.incidents[number]
+            if old is None and new.is_open and new.service not in results:
+                opened[new.service] = True
+            elif old and old.is_open and (not new.is_open or old.level is Level.DOWN is not new.level):
+                ended.append(new.service)
+        if opened or ended:
+            self._probe_dependents(settings, ended, results, now)
+            self.changed(settings, opened, results, now)
 
     def suspected(
         self, settings: Settings, names: tuple[str, ...], results: Mapping[str, Result], now: Instant
@@ -45,42 +82,78 @@ class DependencyProbes:
         self, settings: Settings, changed: Mapping[str, bool], results: Mapping[str, Result], now: Instant
     ) -> None:
         """Handle services that started failing (True) or recovered (False)."""
+        if not settings.graph.needs:
+            return
+        wanted, awaited = dict[str, None](), set[str]()
+        for name, is_failing in changed.items():
+            needs = causes.dependencies_of(settings, name)
+            if is_failing:
+                wanted.update(dict.fromkeys(needs))
+                awaited.update(() if _is_down(results, name) else needs)
+            else:
+                related = causes.dependents_of(settings, name) + needs
+                wanted.update((one, None) for one in related if _fails(results, one))
+        due = self._schedule(settings, _not_repeated(wanted, self._probed_boot, now), now)
+        names = (name for name in due if name in awaited and not _is_down(results, name))
+        self._await_probes(names, now.boot, now.boot + SUSPECT_AFTER_S)
+
+    def _probe_dependents(
+        self, settings: Settings, recovered: list[str], results: Mapping[str, Result], now: Instant
+    ) -> None:
+        """Probe the failing dependents of what has `recovered`. Until then their votes are outdated.
+
+        The votes of other peers do not lead here, because suspect votes would then cause each other.
+        """
+        dependents = causes.dependents_of(settings, *recovered)
+        failing = (name for name in dependents if _fails(results, name) or name in self._overdue)
+        due = _not_repeated(failing, self._reprobed_boot, now)
+        _not_repeated(due, self._probed_boot, now)
+        self._await_probes(self._schedule(settings, due, now), now.boot + causes.RECONNECT_S, now.boot)
+
+    def _schedule(self, settings: Settings, names: list[str], now: Instant) -> list[str]:
+        """Request the probes for which there is room, and return their names.
+
+        Each priority is paced separately, so that a dependency does not wait for thousands of recoveries.
+        """
         if self._priorities is None or self._priorities.settings is not settings:
             self._priorities, self._free_boot = Priorities(settings), {}
-        if not self._priorities.needs:
-            return
-        wanted: dict[str, None] = {}
-        for name, is_failing in changed.items():
-            if is_failing:
-                wanted.update(dict.fromkeys(causes.dependencies_of(settings, name)))
-            else:
-                related = causes.dependents_of(settings, name) + causes.dependencies_of(settings, name)
-                wanted.update((one, None) for one in related if _fails(results, one))
-        due: dict[Priority, list[str]] = {}
-        for name in self._not_repeated(wanted, now):
+        due, scheduled = dict[Priority, list[str]](), list[str]()
+        for name in names:
             due.setdefault(self._priorities.of(name), []).append(name)
-        for priority, names in due.items():
-            self._schedule(names, priority, now)
+        for priority, wanted in due.items():
+            in_s = max(0.0, self._free_boot.get(priority, 0.0) - now.boot)
+            fitting = wanted[: max(0, causes.PROBES_MAX - round(in_s * causes.PROBES_PER_S))]
+            for begin in range(0, len(fitting), DEPENDENCY_BATCH):
+                batch = tuple(fitting[begin : begin + DEPENDENCY_BATCH])
+                self._probe_now(batch, in_s)
+                in_s += len(batch) / causes.PROBES_PER_S
+            self._free_boot[priority] = now.boot + in_s
+            scheduled += fitting
+        return scheduled
 
-    def _not_repeated(self, names: Iterable[str], now: Instant) -> list[str]:
-        """The `names` that have had no extra probe within DEPENDENCY_REPEAT_S."""
-        while self._probed_boot and next(iter(self._probed_boot.values())) <= now.boot - DEPENDENCY_REPEAT_S:
-            self._probed_boot.popitem(last=False)
-        due = [name for name in names if name not in self._probed_boot]
-        self._probed_boot.update(dict.fromkeys(due, now.boot))
-        return due
 
-    def _schedule(self, names: list[str], priority: Priority, now: Instant) -> None:
-        """Pace each priority separately, so that a dependency does not wait for thousands of recoveries."""
-        in_s = max(0.0, self._free_boot.get(priority, 0.0) - now.boot)
-        names = names[: max(0, causes.PROBES_MAX - round(in_s * causes.PROBES_PER_S))]
-        for begin in range(0, len(names), DEPENDENCY_BATCH):
-            batch = tuple(names[begin : begin + DEPENDENCY_BATCH])
-            self._probe_now(batch, in_s)
-            in_s += len(batch) / causes.PROBES_PER_S
-        self._free_boot[priority] = now.boot + in_s
+def _not_repeated(names: Iterable[str], probed_boot: OrderedDict[str, float], now: Instant) -> list[str]:
+    """Record and return the `names` that have had no such probe within DEPENDENCY_REPEAT_S."""
+    while probed_boot and next(iter(probed_boot.values())) <= now.boot - DEPENDENCY_REPEAT_S:
+        probed_boot.popitem(last=False)
+    due = [name for name in names if name not in probed_boot]
+    probed_boot.update(dict.fromkeys(due, now.boot))
+    return due
+
+
+def _has_hung(result: Result, before: Result) -> bool:
+    """True if the service has answered unusually late. Its dependents may have failed meanwhile."""
+    is_late = result.duration_ms > max(1000 * UNANSWERED_AFTER_S, 2 * before.duration_ms)
+    return is_late and result.opinion is not Opinion.DOWN
+
+
+def _badness(result: Result | None) -> int:
+    return BADNESS[result.opinion] if result else 0
+
+
+def _is_down(results: Mapping[str, Result], name: str) -> bool:
+    return name in results and results[name].opinion is Opinion.DOWN
 
 
 def _fails(results: Mapping[str, Result], name: str) -> bool:
-    result = results.get(name)
-    return result is not None and result.opinion in _BAD
+    return _badness(results.get(name)) > 0

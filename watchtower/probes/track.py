@@ -16,15 +16,17 @@ from watchtower.core.model import (
     ResultKind,
     Vote,
 )
-from watchtower.core.settings import Service
+from watchtower.core.settings import UNANSWERED_AFTER_S, Service
 from watchtower.probes.health import Cause, explanations
 
 STALE_AFTER_INTERVALS: Final = 3
 STALE_AFTER_AT_LEAST_S: Final = 30.0
-_BADNESS: Final = {Opinion.UNKNOWN: 0, Opinion.UP: 0, Opinion.DEGRADED: 1, Opinion.DOWN: 2}
+BADNESS: Final = {Opinion.UNKNOWN: 0, Opinion.UP: 0, Opinion.DEGRADED: 1, Opinion.DOWN: 2}
 VOIDED_RECHECKS: Final = 3
 """How many times a failing service is rechecked after a lost lookup. Without these rechecks, its alert
 would be delayed by an interval."""
+_TIMING_ERROR_S: Final = 0.1
+"""The start of a probe is computed from its duration, which another process has measured."""
 
 
 class _Streak:
@@ -72,6 +74,10 @@ class Track:
         self._evidence: Result | None = None
         self._inconclusive = ""
         self._unanswered = ""
+        self._awaited_boot = math.inf
+        """A held alert waits for a success, or for a failed probe that has begun at this time or later."""
+        self.is_awaited = False
+        """Whether that wait shows in the vote."""
         self._good, self._not_down, self._bad, self._down = _Streak(), _Streak(), _Streak(), _Streak()
         self._same_findings = self._voided_count = 0
         self._is_steady = False
@@ -96,7 +102,8 @@ class Track:
     @property
     def is_plain(self) -> bool:
         """Whether the service is up and not suspect."""
-        return self.opinion is Opinion.UP and not (self.is_failing or self._unanswered or self.voided)
+        is_suspect = self.is_failing or self._unanswered or self.is_awaited
+        return self.opinion is Opinion.UP and not (is_suspect or self.voided)
 
     @property
     def explanations(self) -> frozenset[Cause]:
@@ -114,7 +121,7 @@ class Track:
     @property
     def got_worse(self) -> bool:
         """True when the latest change of opinion was for the worse."""
-        return _BADNESS[self.opinion] > _BADNESS[self.before]
+        return BADNESS[self.opinion] > BADNESS[self.before]
 
     @property
     def fresh_until_boot(self) -> float:
@@ -124,6 +131,26 @@ class Track:
 
     def take(self, result: Result, now_boot: float) -> float | None:
         """Record a result and return the delay of a recheck, if one is needed. Unknown changes no opinion."""
+        recheck_s = self._take(result, now_boot)
+        if self._awaited_boot == math.inf:
+            return recheck_s
+        took_s = result.duration_ms / 1000
+        if result.opinion is Opinion.UNKNOWN and took_s >= UNANSWERED_AFTER_S:
+            return recheck_s  # the service may hang, although this probe cannot prove it
+        if BADNESS[result.opinion] and now_boot - took_s < self._awaited_boot - _TIMING_ERROR_S:
+            return max(0.0, self._awaited_boot - now_boot) if recheck_s is None else recheck_s
+        self._awaited_boot, self.is_awaited = math.inf, False
+        return recheck_s
+
+    def await_probe(self, since_boot: float) -> None:
+        """Have the service probed again after each failed probe that has begun before `since_boot`."""
+        self._awaited_boot = since_boot
+
+    def show_awaited(self) -> None:
+        """Make the vote suspect if the awaited probe has still not ended."""
+        self.is_awaited = self._awaited_boot != math.inf
+
+    def _take(self, result: Result, now_boot: float) -> float | None:
         self._unanswered, self._down_vote = "", None
         seen = result.opinion
         if seen is Opinion.UNKNOWN:
@@ -149,11 +176,11 @@ class Track:
         self._settle(result)
         is_usual = is_up and result.kind is ResultKind.OK and not result.finding
         self._is_steady = is_usual and seen is self.opinion and not self._is_other_finding(result)
-        if _BADNESS[seen] >= _BADNESS[self.opinion]:  # a first success does not revive an old failure
+        if BADNESS[seen] >= BADNESS[self.opinion]:  # a first success does not revive an old failure
             self.voided = ""
         if seen is self.opinion:
             return self.service.confirm.recheck_s if self._is_other_finding(result) else None
-        is_worse = _BADNESS[seen] > _BADNESS[self.opinion]
+        is_worse = BADNESS[seen] > BADNESS[self.opinion]
         return self.service.confirm.recheck_s if is_worse else self.service.recover.recheck_s
 
     def note_unanswered(self, waited_s: float) -> None:
@@ -203,8 +230,8 @@ class Track:
 
     def _fresh_vote(self) -> Vote:
         last = self._last
-        is_worse = last is not None and _BADNESS[last.opinion] > _BADNESS[self.opinion]
-        is_better = last is not None and _BADNESS[last.opinion] < _BADNESS[self.opinion]
+        is_worse = last is not None and BADNESS[last.opinion] > BADNESS[self.opinion]
+        is_better = last is not None and BADNESS[last.opinion] < BADNESS[self.opinion]
         seen = self._shown()
         if seen is None:
             # Pending votes are not reported, but a known reason should be.
@@ -217,12 +244,12 @@ class Track:
             latency_ms=round(seen.duration_ms, 1),
             since_wall=self._bad.began_wall if is_worse else self._settled_wall,
             suspect=is_worse or is_better or bool(self._unanswered),
-            finding=seen.finding if seen.finding and _BADNESS[self.opinion] else msgspec.UNSET,
+            finding=seen.finding if seen.finding and BADNESS[self.opinion] else msgspec.UNSET,
         )
 
     def _shown(self) -> Result | None:
         last = self._last
-        return last if last and _BADNESS[last.opinion] > _BADNESS[self.opinion] else self._evidence
+        return last if last and BADNESS[last.opinion] > BADNESS[self.opinion] else self._evidence
 
     def steady_answer(self) -> Vote | None:
         """An explicit up vote with the DNS answer that the latest probes have all seen, if there is one."""

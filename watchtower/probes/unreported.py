@@ -16,6 +16,7 @@ import msgspec
 from watchtower.core.model import (
     ANSWER_PREFIX,
     EVIDENCE_TEXT_MAX,
+    MuteReason,
     Opinion,
     ResultKind,
     State,
@@ -52,10 +53,17 @@ class Unreported:
         is_failing = new is not None and (sees_trouble(new) or new.opinion is Opinion.UNKNOWN)
         # A suspicion delays the alerts of dependents and the resolution of an incident.
         has_effect = is_failing and (name in self._causes or state.service(name).open)
+        has_effect = has_effect or (new is not None and new.suspect and self._may_end_hold(name, state))
         is_hint = new is not None and not has_effect and _is_hint(old, new, default)
         queue, other = (self._hints, self._needed) if is_hint else (self._needed, self._hints)
         other.discard(name)
         queue.put(name, can_wait=not is_failing)
+
+    def _may_end_hold(self, name: str, state: State) -> bool:
+        """Whether an alert that waits for its cause could be sent at once without a suspicion on `name`."""
+        incident = state.open_incident(name)
+        why = incident.muted if incident else None
+        return name in self._causes or (why is not None and why.why is MuteReason.HELD and not why.root)
 
     def take(self, now_boot: float) -> Iterator[str]:
         """Remove and yield the services to report, the most urgent first."""

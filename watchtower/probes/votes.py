@@ -64,6 +64,8 @@ class Vantage:
         self._troubles: dict[Cause, str] = {}
         # Services whose probes were invalidated by a resolver fault.
         self._voided: dict[str, None] = {}
+        # A heap of the times at which awaited probes make their votes suspect.
+        self._awaited: list[tuple[float, str]] = []
         self._proof = Proof()
         self.foreign_data = self.slow_disk = ""
         """These are reported like a reason for being unhealthy, but they invalidate no result."""
@@ -202,6 +204,7 @@ class Vantage:
         unhealthy_reason = next(iter(troubles.values()), "")
         if self._health.trouble.is_stalled or Cause.PAUSE in troubles or self._health.is_catching_up(now):
             return OwnVotes(unhealthy_reason=unhealthy_reason)
+        self._show_awaited(now)
         counted = (
             name
             for name in self._notable
@@ -210,7 +213,16 @@ class Vantage:
             and (not troubles or track.explanations.isdisjoint(troubles))
         )
         own = self._proof.votes(self._tracks, counted, asked, now.boot)
-        return replace(own, unhealthy_reason=unhealthy_reason)
+        graph = self._settings.graph
+        related = (name for name in self._notable if name in graph.needs or name in graph.dependents)
+        suspects = frozenset(name for name in related if self._is_suspect(name, own, now))
+        return replace(own, suspects=suspects, unhealthy_reason=unhealthy_reason)
+
+    def _is_suspect(self, name: str, own: OwnVotes, now: Instant) -> bool:
+        track = self._tracks[name]
+        vote = track.vote(now.boot)
+        is_unproven = vote.opinion is Opinion.DOWN and name not in own.down
+        return track.is_awaited or vote.suspect or vote.kind is ResultKind.PENDING or is_unproven
 
     def report(
         self, state: State, now: Instant, boot_id: str, blocked: Mapping[str, str], revision: int = 0
@@ -262,6 +274,19 @@ class Vantage:
             self._notable[name] = self._touched[name] = None
         return track is not None and track.is_failing_or_overdue
 
+    def await_probes(self, names: Iterable[str], since_boot: float, suspect_boot: float) -> None:
+        """Vote suspect from `suspect_boot` until a probe succeeds, or one begun after `since_boot` fails."""
+        for name in filter(self.probes, names):
+            self._tracks[name].await_probe(since_boot)
+            heapq.heappush(self._awaited, (suspect_boot, name))
+
+    def _show_awaited(self, now: Instant) -> None:
+        while self._awaited and self._awaited[0][0] <= now.boot:
+            name = heapq.heappop(self._awaited)[1]
+            if track := self._tracks.get(name):
+                track.show_awaited()
+                self._notable[name] = self._touched[name] = None
+
     def others_suspect(self, state: State, now: Instant) -> tuple[str, ...]:
         """Services to probe now because a new vote of another peer contradicts our latest result.
 
@@ -292,6 +317,7 @@ class Vantage:
 
     def _touch_due(self, now: Instant) -> None:
         """Touch the services whose vote changes with time."""
+        self._show_awaited(now)
         while self._expiries and self._expiries[0][0] < now.boot:
             name = self._expiries[0][1]
             until_boot = self._tracks[name].fresh_until_boot
@@ -389,6 +415,8 @@ class Vantage:
         vote = track.vote(now.boot)
         if track.voided:
             return _unknown(vote, f"unhealthy: {track.voided}")
+        if track.is_awaited and not vote.suspect and vote.opinion is not Opinion.UNKNOWN:
+            vote = replace(vote, suspect=True, text="" if vote.opinion is Opinion.UP else vote.text)
         is_failure = vote.opinion in (Opinion.DOWN, Opinion.DEGRADED)
         causes = track.explanations if is_failure or vote.suspect else frozenset()
         if self._troubles and self._proof.is_proven(track.service.name) and vote.kind is not ResultKind.DNS:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulation import audience
-from simulation.exemptions import Exemption, Span, longer
+from simulation.exemptions import Exemption, longer
 from simulation.history import History
 from simulation.plans import LONG_OUTAGES
 from simulation.receivers import Word, read
@@ -17,24 +17,14 @@ _, CAUSE, DEPENDENT = LONG_OUTAGES
 def check(history: History, replay: Replay) -> Iterator[str]:
     """The first alert of the dependent during their common outage, if it has one."""
     suppress_s = audience.settings_of(history.shape).alerting.suppress_s
-    for outage in set(history.failures(CAUSE)) & set(history.failures(DEPENDENT)):
-        since, _ = outage
+    for since, _ in set(history.failures(CAUSE)) & set(history.failures(DEPENDENT)):
         alerts = (one for one in history.deliveries if read(one).get(DEPENDENT) is Word.DOWN)
         first = next(alerts, None)
-        if (
-            first
-            and since < first.at < since + suppress_s
-            and not _is_exempt(history, first.posted_at, outage)
-        ):
+        if first and since < first.at < since + suppress_s and not _is_exempt(history, first.posted_at):
             yield f"{first.at:.2f} {first.channel} gets {first.subject!r}, though {CAUSE} is its cause"
 
 
-def _is_exempt(history: History, at: float, outage: Span) -> bool:
+def _is_exempt(history: History, at: float) -> bool:
     shape, grant = history.shape, history.exemptions.grant
-    since, until = outage
     faults = longer(history.hindrances(*audience.listeners(shape, CAUSE)), audience.round_s(shape, CAUSE))
-    return (
-        grant(Exemption.DEPENDENT_BEFORE_CAUSE, at, [(since, since + audience.found_s(shape, CAUSE))])
-        or grant(Exemption.DEPENDENT_AFTER_CAUSE, at, [(until, until + audience.found_s(shape, DEPENDENT))])
-        or grant(Exemption.UNKNOWN_CAUSE, at, longer(faults, history.pause_s))
-    )
+    return grant(Exemption.UNKNOWN_CAUSE, at, longer(faults, history.pause_s))

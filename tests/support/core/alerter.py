@@ -42,6 +42,7 @@ class Alerter:
         self.broken: set[str] = set()
         self.annotations: dict[str, str] = {}
         self.down: set[str] = set()
+        self.votes: dict[str, Vote] = {}
         self.view, self.observer, self.agenda = (
             View(me="a", started_boot=0.0),
             CheckedObserver(),
@@ -83,7 +84,7 @@ class Alerter:
             now = Instant(wall=WALL + self.now_s, boot=self.now_s)
             votes = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
             for peer in PEERS:
-                book.report(peer, votes, at_wall=now.wall)
+                book.report(peer, votes | self.votes, at_wall=now.wall)
             view = listen(self.view, book.state, now)
             self.view = replace(
                 view, held_verdicts=self.observer.observe(book.state, self.settings, view, now)

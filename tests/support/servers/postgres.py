@@ -67,6 +67,19 @@ class Postgres:
         return subprocess.check_output(command, input=statements, text=True, cwd=self.folder).strip()
 
 
+def initialize(programs: Path, folder: Path, superuser: str = USER) -> None:
+    """Create the folder `data` in `folder`."""
+    options = ("-E", "UTF8", "--no-locale", "-N", "-U", superuser, "--no-instructions", "-A", "trust")
+    command = as_user(USER, programs / "initdb", "-D", folder / "data", *options)
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, cwd=folder)
+    (folder / "data/pg_hba.conf").write_text(_HBA)
+
+
+def debian_programs() -> Path:
+    """The programs of the installed package."""
+    return max(Path("/usr/lib/postgresql").glob("*/bin"))
+
+
 @contextlib.contextmanager
 def newest_programs() -> Iterator[Path]:
     """The programs of conda-forge. They are copied, because USER may be unable to enter the checkout."""
@@ -94,26 +107,10 @@ def pgbouncer(server: Postgres) -> Iterator[int]:
 @contextlib.contextmanager
 def postgres(authority: Authority, programs: Path | None = None) -> Iterator[Postgres]:
     """A primary with the roles and the table of this file; its certificate is good for localhost."""
-    programs = programs or max(Path("/usr/lib/postgresql").glob("*/bin"))
+    programs = programs or debian_programs()
     with folder_of(USER) as folder:
         data = folder / "data"
-        made = as_user(
-            USER,
-            programs / "initdb",
-            "-D",
-            data,
-            "-E",
-            "UTF8",
-            "--no-locale",
-            "-N",
-            "-U",
-            USER,
-            "--no-instructions",
-            "-A",
-            "trust",
-        )
-        subprocess.run(made, check=True, stdout=subprocess.DEVNULL, cwd=folder)
-        (data / "pg_hba.conf").write_text(_HBA)
+        initialize(programs, folder)
         pem = shutil.copy(authority.pem("localhost"), data / "server.pem")
         own(Path(pem), USER, 0o600)
         own(Path(shutil.copy(authority.ca_file, data / "authority.pem")), USER)

@@ -54,7 +54,7 @@ def test_a_heartbeat_may_need_and_be_needed(tmp_path: Path) -> None:
 
 def test_hold_and_suppress(tmp_path: Path) -> None:
     plain, said = Alerting(), load_text(tmp_path, "alerting: {hold: 0s, suppress: 2h}", peer=None).alerting
-    assert (plain.hold_s, plain.suppress_s) == (5.0, 1800.0)
+    assert (plain.hold_s, plain.usual_hold_s, plain.suppress_s) == (None, 5.0, 1800.0)
     assert (said.hold_s, said.suppress_s) == (0.0, 7200.0)
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from support.core.builders import instant, service, settings
 
 from watchtower.core.dependencies.causes import PROBES_MAX, PROBES_PER_S
-from watchtower.core.model import Opinion, Result, ResultKind
+from watchtower.core.model import Incident, Level, Opinion, Result, ResultKind, State
 from watchtower.core.schema.parts import Need
 from watchtower.probes.related import DEPENDENCY_BATCH, DependencyProbes
 
@@ -15,6 +16,13 @@ class Planned:
 
     def __init__(self) -> None:
         self.asked: list[tuple[tuple[str, ...], float]] = []
+        self.awaited: dict[str, tuple[float, float]] = {}
+
+    def probes(self) -> DependencyProbes:
+        return DependencyProbes(self.probe_now, self.await_probes)
+
+    def await_probes(self, names, since_boot: float, suspect_boot: float) -> None:
+        self.awaited |= dict.fromkeys(names, (since_boot, suspect_boot))
 
     def probe_now(self, names: tuple[str, ...], in_s: float = 0.0) -> None:
         """Written down."""
@@ -45,7 +53,7 @@ def probed(name: str, opinion: Opinion, **bad: Opinion) -> list[tuple[tuple[str,
     """What is asked for when a probe ends like this, while others are like that."""
     planned = Planned()
     others = WELL | {other: result(other, how) for other, how in bad.items()}
-    DependencyProbes(planned.probe_now).seen(FILE, result(name, opinion), others, instant(10.0))
+    planned.probes().seen(FILE, result(name, opinion), others, instant(10.0))
     return planned.asked
 
 
@@ -67,14 +75,14 @@ def test_the_first_success_probes_failing_dependents_and_dependencies() -> None:
 def test_votes_of_other_peers_trigger_related_probes() -> None:
     planned = Planned()
     here = WELL | {"db": result("db", Opinion.DOWN), "search": result("search", Opinion.DOWN)}
-    DependencyProbes(planned.probe_now).suspected(FILE, ("db",), here, instant(10.0))
-    DependencyProbes(planned.probe_now).suspected(FILE, ("shop",), WELL, instant(10.0))
+    planned.probes().suspected(FILE, ("db",), here, instant(10.0))
+    planned.probes().suspected(FILE, ("shop",), WELL, instant(10.0))
     assert planned.asked == [(("search",), 0.0), (("db", "disk"), 0.0)]
 
 
 def test_one_cause_is_probed_once_a_second() -> None:
     planned = Planned()
-    beside = DependencyProbes(planned.probe_now)
+    beside = planned.probes()
     beside.changed(FILE, {"shop": True}, WELL, instant(10.0))
     beside.changed(FILE, {"search": True}, WELL, instant(10.9))
     beside.changed(FILE, {"search": True}, WELL, instant(11.1))
@@ -86,7 +94,7 @@ def test_probes_of_many_dependents_are_rate_limited() -> None:
     big = settings(service("db"), *(service(name, needs=needs("db")) for name in names))
     bad = {name: result(name, Opinion.DOWN) for name in big.services}
     planned = Planned()
-    related = DependencyProbes(planned.probe_now)
+    related = planned.probes()
     related.seen(big, result("db", Opinion.UP), bad, instant(10.0))
     assert sum(len(some) for some, _ in planned.asked) == PROBES_MAX
     assert [round(in_s, 6) for _, in_s in planned.asked[:3]] == [
@@ -97,3 +105,28 @@ def test_probes_of_many_dependents_are_rate_limited() -> None:
     assert all(len(some) <= DEPENDENCY_BATCH for some, _ in planned.asked)
     related.changed(big, {"s0": True}, bad, instant(11.0))
     assert planned.asked[-1] == (("db",), 0.0), "a cause does not wait for them"
+
+
+def test_needs_are_awaited_when_a_service_gets_worse() -> None:
+    planned = Planned()
+    here = WELL | {"shop": result("shop", Opinion.DEGRADED), "disk": result("disk", Opinion.DOWN)}
+    planned.probes().seen(FILE, result("shop", Opinion.DOWN), here, instant(10.0))
+    assert planned.awaited == {"db": (10.0, 10.5)}
+
+
+def test_failing_and_hanging_dependents_are_awaited_after_a_late_answer() -> None:
+    planned, here = Planned(), WELL | {"shop": result("shop", Opinion.DOWN)}
+    related = planned.probes()
+    related.unanswered(FILE, "search", here, instant(3.0))
+    planned.awaited.clear()
+    related.seen(FILE, replace(result("db", Opinion.UP), duration_ms=7_000), here, instant(10.0))
+    assert planned.awaited == dict.fromkeys(("shop", "search"), (13.0, 10.0))
+
+
+def test_incidents_of_what_this_peer_does_not_probe_trigger_probes() -> None:
+    planned, here = Planned(), {"shop": result("shop", Opinion.DOWN)}
+    incident = Incident(number=1, service="db", level=Level.DOWN, reason="", since_wall=1, opened_wall=1)
+    opened, closed = (State(incidents={1: one}) for one in (incident, replace(incident, closed_wall=2)))
+    planned.probes().applied(FILE, State(), opened, here, instant(10.0))
+    planned.probes().applied(FILE, opened, closed, here, instant(20.0))
+    assert planned.awaited == {"disk": (10.0, 10.5), "shop": (23.0, 20.0)}

@@ -476,3 +476,25 @@ def test_a_down_vote_on_a_peer_ends_when_it_answers_that_it_is_not_ready() -> No
     watch.vantage.take(replace(result("peer/b", UNKNOWN), facts={"status": 503}), watch.now)
     watch.see("peer/b", UP)
     assert watch.vote("peer/b").opinion is UP
+
+
+def test_a_need_is_suspect_while_its_probe_is_outstanding() -> None:
+    watch = Watch("db")
+    watch.all_up()
+    watch.vantage.await_probes(["db", "elsewhere"], watch.boot, watch.boot + 0.5)
+    assert not watch.vote("db").suspect
+    watch.pass_s(0.5)
+    assert (watch.vote("db").opinion, watch.vote("db").suspect) == (UP, True)
+    watch.see("db", UP)
+    assert not watch.vote("db").suspect
+
+
+def test_only_a_fresh_failure_confirms_that_a_dependent_still_fails() -> None:
+    watch = Watch("shop", alone=True)
+    watch.see("shop", DOWN, DOWN)
+    watch.vantage.await_probes(["shop"], watch.boot + 3, watch.boot)
+    assert watch.see("shop", DOWN).in_s == 3
+    assert (watch.vote("shop").opinion, watch.vote("shop").suspect) == (DOWN, True)
+    watch.pass_s(3)
+    assert watch.see("shop", DOWN) is None
+    assert not watch.vote("shop").suspect

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import groups, muting, routing
+from watchtower.core.alerting import groups, holds, muting, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
@@ -89,7 +89,7 @@ def mute_reason(context: Context, incident: Incident) -> Muted | None:
         muting.silences(context).matching(incident)
         or muting.inhibited(context, incident)
         or muting.suppressed(context, incident)
-        or muting.held(context, incident)
+        or holds.held(context, incident)
         or flapping_mute(context, incident)
         or _unrouted(context, incident)
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Any, TypeVar, TypeVarTuple
 
@@ -24,6 +24,7 @@ from watchtower.core.model import (
     Opinion,
     Severity,
     State,
+    Vote,
     finding_of,
 )
 from watchtower.core.probing.redundancy import is_watched
@@ -40,7 +41,8 @@ class Context(Struct, frozen=True):
     """The input of one pass. `memo` holds the results of `per_pass` functions.
 
     The rules for incidents are applied only to `subjects`; None means all. The `sources` of inhibition are
-    recomputed unless they are given.
+    recomputed unless they are given. Without a majority, `own_votes` has this peer's failing and suspect
+    votes.
     """
 
     state: State
@@ -49,6 +51,7 @@ class Context(Struct, frozen=True):
     now: Instant
     subjects: AbstractSet[str] | None = None
     sources: Sources | None = None
+    own_votes: Mapping[str, Vote] | None = None
     memo: dict[object, Any] = field(default_factory=dict)
 
     def enqueue(self, incident: int, draft: Draft) -> Enqueue:

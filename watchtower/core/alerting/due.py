@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from watchtower.core.alerting import announce, assignment, groups, incidents, muting
+from watchtower.core.alerting import announce, assignment, groups, holds, incidents, muting
 from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
 from watchtower.core.ledger import outbox
@@ -21,6 +21,8 @@ def is_polled(context: Context, subject: str) -> bool:
     """True if the subject may need a command at any time."""
     incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
     if incident and (incident.is_flapping or alternated_wall(incident) is not None):
+        return True
+    if incident and groups.waiting_cause(context, incident, groups.held_subjects(context)):
         return True
     return any(assignment.may_be_copied(context, item) for item in items)
 
@@ -53,7 +55,7 @@ def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
         yield muting.limit_wall(context, incident) - now_wall
     if incident.muted:
         yield incident.muted.until_wall - now_wall
-        yield incident.opened_wall + muting.EARLY_S - now_wall
+        yield holds.ends_wall(context, incident) - now_wall
 
 
 def _follow_ups_s(context: Context, incident: Incident, items: list[Notification]) -> Iterator[float]:

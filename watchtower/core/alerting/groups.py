@@ -8,19 +8,27 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import routing
-from watchtower.core.alerting.context import Context, notifications_of, per_pass
+from watchtower.core.alerting import muting, routing
+from watchtower.core.alerting.context import Context, notifications_of, open_incidents, per_pass
 from watchtower.core.alerting.muting import Silences
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import flushed_wall, row_of
-from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, zero_if_future
+from watchtower.core.model import (
+    Incident,
+    MuteReason,
+    Notice,
+    NoticeKind,
+    Notification,
+    State,
+    zero_if_future,
+)
 from watchtower.core.rules import matching
 from watchtower.core.rules.matching import Facts
 from watchtower.core.schema.routes import ALL_LABELS, Route
@@ -143,6 +151,41 @@ def due_wall(context: Context, row: str) -> float:
     if is_late or any(item.kind.is_follow_up or item.kind is NoticeKind.WORSENED for item in items):
         return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
     return regular_wall
+
+
+@per_pass
+def held_subjects(context: Context) -> frozenset[str]:
+    """The subjects with an alert that waits for its group."""
+    return frozenset(item.service for items in held(context).values() for item in items if item.kind.is_alert)
+
+
+def overdue_causes(context: Context, waiting: Container[str]) -> frozenset[str]:
+    """Those of the `waiting` subjects that mute an alert which would have been sent by now."""
+    found = (waiting_cause(context, incident, waiting) for incident in open_incidents(context))
+    return frozenset(cause for cause, wall in filter(None, found) if wall <= context.now.wall)
+
+
+def waiting_cause(context: Context, incident: Incident, waiting: Container[str]) -> tuple[str, float] | None:
+    """The `waiting` subject that mutes the incident, and when the incident's own alert would be sent.
+
+    None if each of its channels gets the cause at once, or in the group in which it would wait itself. As in
+    Alertmanager, an inhibition between two groups changes no timer, unless it hides a page.
+    """
+    state, settings, why = context.state, context.settings, incident.muted
+    if not waiting or why is None or why.why not in (MuteReason.SUPPRESSED, MuteReason.INHIBITED):
+        return None
+    root = state.incidents.get(why.root) or state.open_incident(muting.inhibitor(context, incident))
+    if root is None or root.service not in waiting or root.ack:
+        return None
+    waits_s = []
+    for channel in routing.channels(context, incident):
+        key = of(context, incident, channel)
+        route = route_of(key, settings)
+        is_covered = channel in routing.channels(context, root) and of(context, root, channel) in ("", key)
+        if not is_covered and (why.root or route is None or settings.is_pager(channel)):
+            waits_s.append(route.group_wait_s if route else 0.0)
+    opened_wall = zero_if_future(incident.opened_wall, context.now.wall)
+    return (root.service, opened_wall + min(waits_s)) if waits_s else None
 
 
 def scheduled_wall(route: Route, sent_wall: float, changed_wall: float, *, is_active: bool) -> float:

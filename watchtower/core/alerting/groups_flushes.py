@@ -53,14 +53,21 @@ def _has_room(context: Context, channel: str, lengths: Counter[str]) -> bool:
 
 
 def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
-    """True if the group is due, or blocks a later message that another route put in one of its lanes."""
+    """True if the group is due, or delays an alert that it mutes or that another route put in its lanes."""
     if groups.due_wall(context, row) <= context.now.wall:
+        return True
+    if any(item.kind.is_alert and item.service in _overdue_causes(context) for item in items):
         return True
     lanes = _lanes(context)
     return any(
         lanes[item.lane][-1].notice.group != item.notice.group or not lanes[item.lane][-1].is_held
         for item in items
     )
+
+
+@per_pass
+def _overdue_causes(context: Context) -> frozenset[str]:
+    return groups.overdue_causes(context, groups.held_subjects(context))
 
 
 @per_pass

@@ -5,9 +5,7 @@ match, the one that ends last is named. The dispatcher checks them again right b
 
 An incident that a failed dependency explains is grouped under its root cause for at most `alerting.suppress`.
 That limit pauses while the cause is in maintenance or silenced, and does not apply to services that were
-failing when the cause was acknowledged. A service with dependencies is held for `alerting.hold` after it
-fails, so that its cause can be detected first, and again after the cause is resolved, so that it can recover
-too. Recoveries are never muted.
+failing when the cause was acknowledged. holds.py has the waits before and after. Recoveries are never muted.
 """
 
 from __future__ import annotations
@@ -42,7 +40,6 @@ from watchtower.core.model import (
     MuteReason,
     NoticeKind,
     Notification,
-    Opinion,
     Severity,
     Silence,
     SilenceKind,
@@ -51,17 +48,13 @@ from watchtower.core.model import (
 from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.rules import matching, schedules
 from watchtower.core.rules.matching import Index
-from watchtower.core.schema.parts import Need
-from watchtower.core.settings import Service, Settings
-from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.settings import Settings
 from watchtower.core.versions import GROUPING_PAUSES_SINCE, GROUPS_SINCE
 
 DAY_S: Final = 86_400.0
 SWEPT_MAX: Final = 200
 """The limit of silences that one command deletes."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
-EARLY_S: Final = 1.0
-"""After this time every peer has probed the dependencies; if all are up, the hold ends early."""
 AWAITED_S: Final = 30.0
 """For this long after a start, a service with an open incident counts as a cause even without a status."""
 REPROBED_MAX_S: Final = 60.0
@@ -327,17 +320,22 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
     settings, before = context.settings, incident.muted
     if not settings.inhibitions or context.state.gate < GROUPS_SINCE:
         return None
-    found = _sources(context).inhibiting(incident.service, matching.incident_facts(incident, settings))
-    if source := next(found, ""):
+    if source := inhibitor(context, incident):
         name = alert_title(source) if is_posted(source) else source
         return Muted(why=MuteReason.INHIBITED, text=f"inhibited by {name}")
     service = settings.services.get(incident.service)
     if service is None or before is None or before.why is not MuteReason.INHIBITED:
         return None
-    wait_s = settings.alerting.hold_s + min(service.interval_s, REPROBED_MAX_S)
+    wait_s = settings.alerting.usual_hold_s + min(service.interval_s, REPROBED_MAX_S)
     until_wall = min(before.until_wall or math.inf, context.now.wall + wait_s)
     text = f"waiting up to {wait_s:g} s: its inhibition has ended"
     return Muted(why=before.why, text=text, until_wall=until_wall) if context.now.wall < until_wall else None
+
+
+def inhibitor(context: Context, incident: Incident) -> str:
+    """The subject that inhibits the incident, or ""."""
+    facts = matching.incident_facts(incident, context.settings)
+    return next(_sources(context).inhibiting(incident.service, facts), "")
 
 
 @per_pass
@@ -373,7 +371,7 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
     # Maintenance is planned, so unlike a silence it also covers incidents more severe than the cause.
     if why := _by_planned_work(context, incident, (MuteReason.MAINTENANCE,), MuteReason.MAINTENANCE):
         return why
-    names = _roots(context, incident)
+    names = roots(context, incident)
     if not names:  # whoever acknowledges a cause knows of it, even if it has no route
         return _by_acknowledgement(context, incident)
     if why := _by_planned_work(context, incident, _MENTIONED, MuteReason.SUPPRESSED):
@@ -385,7 +383,8 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
     return Muted(why=MuteReason.SUPPRESSED, text=text, until_wall=until_wall, root=number) if number else None
 
 
-def _roots(context: Context, incident: Incident) -> tuple[str, ...]:
+def roots(context: Context, incident: Incident) -> tuple[str, ...]:
+    """The root causes that may mute the incident."""
     return _causes(context, incident.severity).roots(incident.service, incident.level)
 
 
@@ -415,11 +414,7 @@ def _by_planned_work(
 
 def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
     """Group the incident under an acknowledged cause, unless it began or worsened after that."""
-    steps = pairwise(incident.timeline)
-    worsened = [
-        step.at_wall for before, step in steps if incidents.move(before.level, step.level) is Move.WORSENED
-    ]
-    since_wall = worsened[-1] if worsened else incident.since_wall
+    since_wall = worsened_wall(context, incident) or incident.since_wall
     names = _acknowledged_causes(context, incident.severity).roots(incident.service, incident.level)
     opened = filter(None, map(context.state.open_incident, names))
     covering = tuple(other.service for other in opened if other.ack and since_wall <= other.ack.at_wall)
@@ -429,6 +424,16 @@ def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
         if number
         else None
     )
+
+
+def worsened_wall(context: Context, incident: Incident) -> float | None:
+    """When the incident last got worse, if it has. That is now if the ledger has yet to record it."""
+    recorded = context.state.incidents.get(incident.number, incident)
+    if incidents.move(recorded.level, incident.level) is Move.WORSENED:
+        return context.now.wall
+    steps = pairwise(reversed(incident.timeline))
+    worse = (step for step, before in steps if incidents.move(before.level, step.level) is Move.WORSENED)
+    return next((step.at_wall for step in worse), None)
 
 
 def _root_of(context: Context, incident: Incident, names: tuple[str, ...]) -> tuple[int, str]:
@@ -442,73 +447,24 @@ def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, 
     """The root's number and the mute text; 0 if no cause explains an incident that was `announced`."""
     names, known = key
     opened = (context.state.open_incident(name) for name in names)
-    roots = [
+    found = [
         one
         for one in opened
         if one is not None and (announced is None or _may_explain(context, one, announced))
     ]
-    if not roots:
+    if not found:
         return 0, ""
     # Keep the current root, or else take the oldest.
-    root = min(roots, key=lambda incident: (incident.number != known, incident.number))
-    text = f"caused by {_root_text(root)}"
-    if len(roots) > 1:
-        text += f" and {len(roots) - 1} more"
+    root = min(found, key=lambda incident: (incident.number != known, incident.number))
+    text = f"caused by {root_text(root)}"
+    if len(found) > 1:
+        text += f" and {len(found) - 1} more"
     if work := _planned_work(context, root.service, _MENTIONED):
         text += f", which is muted: {work.text}"
     return root.number, text
 
 
 _shared_root = per_pass(_root)
-
-
-def held(context: Context, incident: Incident) -> Muted | None:
-    """Delay the alert until a cause appears, or until the recovery of the cause reaches this service."""
-    service = context.settings.services.get(incident.service)
-    hold_s, before = context.settings.alerting.hold_s, incident.muted
-    if service is None or not service.needs or not hold_s:
-        return None
-    if incident.number not in context.state.incidents:
-        return _holding(context, context.now.wall + hold_s, f"waiting up to {hold_s:g} s for its cause")
-    if before is not None and before.why is MuteReason.HELD:
-        is_first = before.root == 0
-        is_early = is_first and context.now.wall - incident.opened_wall >= EARLY_S
-        if is_early and all(_is_safe(context, need) for need in service.needs):
-            return None
-        if not is_first:
-            hold_s += _reprobed_within_s(context, service, 0)
-        until_wall = min(before.until_wall, context.now.wall + hold_s)
-        return _holding(context, until_wall, before.text, before.root)
-    if before is None or not before.is_grouped or _roots(context, incident):  # the grouping timed out
-        return None
-    root = context.state.incidents.get(before.root)
-    hold_s += _reprobed_within_s(context, service, before.root)
-    how = "is resolved" if root is None or not root.is_open else "is no longer its cause"
-    name = _root_text(root) if root else f"#{before.root}"
-    return _holding(
-        context, context.now.wall + hold_s, f"waiting up to {hold_s:g} s: {name} {how}", before.root
-    )
-
-
-def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
-    """How much longer than usual the votes on `service` may predate the recovery of the incident `root`."""
-    count = _failed_dependents(context, root)
-    if count <= causes.PROBES_PER_S:
-        return 0
-    # Allow twice the probing time, because there are as many votes and transitions to write.
-    early_s = 2 * count / causes.PROBES_PER_S if count <= causes.PROBES_MAX else math.inf
-    return math.ceil(min(early_s, evaluate.probed_within_s(service), context.settings.alerting.suppress_s))
-
-
-@per_pass
-def _failed_dependents(context: Context, number: int) -> int:
-    """How many dependents were failing when that incident ended; an upper bound if it is unknown."""
-    state, root = context.state, context.state.incidents.get(number)
-    if root is None:
-        return len(context.settings.graph.needs)
-    since_wall = (root.closed_wall or context.now.wall) - context.settings.alerting.hold_s
-    rows = map(state.service, causes.dependents_of(context.settings, root.service))
-    return sum(row.open or max(row.turns, default=0.0) >= since_wall for row in rows)
 
 
 def grouping_note(context: Context, incident: Incident) -> str:
@@ -518,25 +474,21 @@ def grouping_note(context: Context, incident: Incident) -> str:
     if grouped is None or root is None:
         return ""
     if not root.is_open:
-        return f"{_root_text(root)} is resolved, but this incident is still open"
+        return f"{root_text(root)} is resolved, but this incident is still open"
     minutes = round((context.now.wall - grouped.since_wall) / 60)
-    return f"was grouped under {_root_text(root)} for {minutes} min, still {incident.level.value}"
+    return f"was grouped under {root_text(root)} for {minutes} min, still {incident.level.value}"
 
 
-def _root_text(root: Incident) -> str:
+def root_text(root: Incident) -> str:
+    """A cause as reasons name it: `db (#12)`."""
     return f"{root.service} (#{root.number})"
-
-
-def _holding(context: Context, until_wall: float, text: str, root: int = 0) -> Muted | None:
-    if context.now.wall >= until_wall:
-        return None
-    return Muted(why=MuteReason.HELD, text=text, until_wall=until_wall, root=root)
 
 
 def _may_explain(context: Context, root: Incident, announced: Incident) -> bool:
     """An announced incident is grouped only under a cause that began first and is still failing."""
     has_ended = context.view.held_verdicts[root.service].level is Level.UP
-    return not has_ended and root.since_wall <= announced.opened_wall + context.settings.alerting.hold_s
+    failed_wall = worsened_wall(context, announced) or announced.opened_wall
+    return not has_ended and root.since_wall <= failed_wall + context.settings.alerting.usual_hold_s
 
 
 @per_pass
@@ -606,22 +558,3 @@ def _may_suppress(root: Incident | None, severities: tuple[Severity, ...], unkno
     if root is None or root.severity not in severities or root.number in unknown:
         return False
     return root.muted is None or root.muted.why not in (MuteReason.UNROUTED, MuteReason.INHIBITED)
-
-
-def _is_safe(context: Context, need: Need) -> bool:
-    """True if enough members of the need are up and not suspected by any voter."""
-    return sum(_is_clearly_up(context, name) for name in need.names) >= need.at_least
-
-
-def _is_clearly_up(context: Context, name: str) -> bool:
-    current = context.view.held_verdicts.get(name)
-    if current is None or current.level is not Level.UP or current.verdict.level is not Level.UP:
-        return False
-    votes = (context.state.row(peer).vote(name) for peer in _eligible_peers(context))
-    return not any(vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in votes)
-
-
-@per_pass
-def _eligible_peers(context: Context) -> list[str]:
-    state = context.state
-    return [peer for peer in state.members if not quorum.ineligible(state, peer, context.view, context.now)]

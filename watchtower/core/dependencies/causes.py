@@ -24,6 +24,8 @@ PROBES_MAX: Final = 2_000
 
 The others wait for their turn.
 """
+RECONNECT_S: Final = 3.0
+"""A probe that begins sooner after the recovery of a cause does not show that a dependent fails by itself."""
 _MILD: Final = (Level.DEGRADED, Level.PARTIAL)
 
 

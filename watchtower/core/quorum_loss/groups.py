@@ -93,7 +93,8 @@ class LocalGroups:
         if held := [subject for subject in subjects if changed[subject] > sent_wall]:
             first_wall = min(changed[subject] for subject in held)
             is_active = row in self._known_wall or row in self._flushed_wall
-            if groups.scheduled_wall(route, sent_wall, first_wall, is_active=is_active) <= now_wall:
+            due_wall = groups.scheduled_wall(route, sent_wall, first_wall, is_active=is_active)
+            if due_wall <= now_wall or step.incidents.mutes_due_alert(held):
                 sent_wall = self._flushed_wall[row] = now_wall
         return [subject for subject in subjects if changed[subject] <= sent_wall]
 

@@ -13,8 +13,8 @@ from functools import cached_property
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, muting, routing
-from watchtower.core.alerting.context import Context
+from watchtower.core.alerting import announce, groups, muting, routing
+from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import DEBOUNCE_S, transitions
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
@@ -60,6 +60,7 @@ class LocalIncidents:
         self._origin: Mapping[int, Incident] | None = None
         self._state = State()
         self._held: dict[str, HeldVerdict] = {}
+        self._votes: dict[str, Vote] = {}
         self._due_boot: dict[int, float] = {}
         self._context: Context | None = None
         self._seen_down: set[str] = set()
@@ -83,6 +84,10 @@ class LocalIncidents:
         incident = self._state.open_incident(service)
         return incident is not None and incident.is_flapping
 
+    def mutes_due_alert(self, subjects: Iterable[str]) -> bool:
+        """True if one of the subjects mutes an alert that would have been sent by now."""
+        return self._context is not None and not _overdue_causes(self._context).isdisjoint(subjects)
+
     def has_seen_failing(self, incident: Incident, state: State, me: str) -> bool:
         """True if this peer has seen the failure itself.
 
@@ -102,6 +107,10 @@ class LocalIncidents:
         self._seen_down.update(subject for subject in own.down if not is_posted(subject))
         before = self._unmuted()
         self._held = self._verdicts(context, own)
+        self._votes = {**own.down} | {
+            name: replace(own.down.get(name) or Vote(opinion=Opinion.UNKNOWN), suspect=True)
+            for name in own.suspects
+        }
         local = self._local_context(context)
         self._state = _applied(local.state, transitions(local))
         local = self._local_context(context)
@@ -169,7 +178,7 @@ class LocalIncidents:
         )
         started_boot = min(context.view.started_boot, context.now.boot - muting.AWAITED_S)
         view = replace(context.view, held_verdicts=self._held, started_boot=started_boot)
-        return Context(state, context.settings, view, context.now)
+        return Context(state, context.settings, view, context.now, own_votes=self._votes)
 
     def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
         """This peer's votes as Verdicts. Repeated probes have confirmed them, so they count at once."""
@@ -196,6 +205,11 @@ class LocalIncidents:
             since_boot = before.since_boot if before and before.level is level else boot - 2 * DEBOUNCE_S
             held[name] = HeldVerdict(verdict=verdict, level=level, since_boot=since_boot, held_boot=boot)
         return held
+
+
+@per_pass
+def _overdue_causes(context: Context) -> frozenset[str]:
+    return groups.overdue_causes(context, context.own_votes or ())
 
 
 def _has_voted(incident: Incident, state: State, peer: str) -> bool:

@@ -53,7 +53,8 @@ class AdoptedVotes:
         """Add the vote of the first named peer that has one. Only an affected peer can end an outage."""
         services, me = context.settings.services, context.settings.me
         down, up, seen_by = {}, set(), dict[str, str]()
-        for peer, reply in sorted(turns.others.present(context.now.boot).items()):
+        present = turns.others.present(context.now.boot)
+        for peer, reply in sorted(present.items()):
             votes = reply.answer.votes
             names = (name for name in (*votes.down, *votes.up) if name in services)
             for name in (name for name in names if not services[name].allows(me)):
@@ -64,7 +65,10 @@ class AdoptedVotes:
                 elif name not in seen_by and peer in self._affected.get(name, (peer,)):
                     seen_by[name] = peer
                     up.add(name)
-        return replace(own, down={**own.down, **down}, up=own.up | up, seen_by=seen_by) if seen_by else own
+        # A named peer lists a service on neither side while it is confirming a change.
+        unlisted = (one for one in context.settings.pinned if not one.allows(me) and one.name not in seen_by)
+        suspects = own.suspects | {one.name for one in unlisted if present.keys() & one.voters}
+        return replace(own, down={**own.down, **down}, up=own.up | up, suspects=suspects, seen_by=seen_by)
 
 
 def unprobed(context: Context, turns: SenderTurns) -> tuple[str, ...]:

@@ -318,3 +318,34 @@ def test_a_full_outbox_loses_no_member(tmp_path: Path, monkeypatch: pytest.Monke
     it.until(60).broken = set()
     received = {name for line in it.until(200).received() for name in line.split()}
     assert received >= {f"A{number}" for number in range(12)}
+
+
+@pytest.mark.parametrize(
+    "link", ["needs: db}", "}\ninhibitions: [{source: {service: db}, target: {service: shop}}]"]
+)
+@pytest.mark.parametrize(
+    ("route", "sent_s"),
+    [
+        ("{match: {service: shop}, notify: pager}", 20),
+        ("{match: {service: shop}, notify: pager, group_by: [], group_wait: 10s}", 30),
+        ("{match: {service: shop}, notify: []}", 60),
+        ("{match: {service: [shop, db]}, notify: pager, continue: true}", 60),
+        ("{match: {service: other}, notify: pager, continue: true}", 60),
+    ],
+)
+def test_a_cause_waits_no_longer_than_what_it_mutes(
+    tmp_path: Path, link: str, route: str, sent_s: int
+) -> None:
+    text = f"""
+notify: {{hook: {{url: "json://hook.test", format: alertmanager}}, pager: "pagerduty://key@token"}}
+routes: [{route}, {{notify: hook, group_by: [], group_interval: 1m}}]
+services:
+  other: http://other.test
+  db: http://db.test
+  shop: {{url: "http://shop.test", {link}
+"""
+    it = Alerter(tmp_path, text)
+    it.down = {"other"}
+    it.until(20).down |= {"db", "shop"}
+    assert [line.split()[0] for line in it.until(70).received() if "db" in line] == [str(sent_s)]
+    assert it.incident("shop").muted

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from support.core.alerter import Alerter
 
+from watchtower.core.alerting.inhibition import Sources
+
 FILE = """
 notify: {hook: {url: "json://hook.test", format: alertmanager}}
 services:
@@ -76,3 +78,25 @@ def test_several_sources_and_a_reload(tmp_path: Path) -> None:
     it.post("Source", lasts_s=35, pod="2")
     it.until(25).load(text)
     assert it.until(70).received() == ["50 Lasting"]
+
+
+@pytest.mark.parametrize(
+    ("named", "source", "target", "is_inhibited"),
+    [
+        ("", "partial", "down", False),
+        ("", "partial", "degraded", False),
+        ("", "partial", "partial", True),
+        ("", "degraded", "down", True),
+        ("", "down", "partial", True),
+        (", level: '*'", "partial", "down", False),
+        (", level: [down, partial]", "partial", "down", True),
+    ],
+)
+def test_a_partial_source(
+    tmp_path: Path, named: str, source: str, target: str, *, is_inhibited: bool
+) -> None:
+    settings = Alerter(
+        tmp_path, FILE % f"{{source: {{service: db{named}}}, target: {{service: web}}}}"
+    ).settings
+    sources = Sources(settings, {"db": {"service": "db", "level": source}})
+    assert any(sources.inhibiting("web", {"service": "web", "level": target})) is is_inhibited

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, service, settings, view
 
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.muting import grouping_note, held, suppressed
+from watchtower.core.alerting.holds import held
+from watchtower.core.alerting.muting import grouping_note, suppressed
 from watchtower.core.model import Grouped, Incident, Level, Muted, MuteReason, State, Verdict
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Alerting

@@ -1,0 +1,259 @@
+"""Holds the alert of a service with `needs:` while probes may still show that it is not to blame.
+
+A hold begins when the service fails or gets worse, and again when its cause ends. Its latest end is fixed at
+that moment, so nothing extends or restarts it. It ends earlier once no probe that matters is pending. Peers
+show such probes as suspect votes (probes/related.py).
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from watchtower.core.alerting import muting
+from watchtower.core.alerting.context import Context, notifications_of, per_pass
+from watchtower.core.dependencies import causes
+from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger.incidents import Move
+from watchtower.core.model import Incident, Level, Muted, MuteReason, Opinion, ResultKind, Vote
+from watchtower.core.rules import placement
+from watchtower.core.schema.graph import names_in
+from watchtower.core.schema.parts import Need
+from watchtower.core.settings import Service, Settings
+from watchtower.core.targets import HeartbeatTarget
+from watchtower.core.verdicts import evaluate, quorum
+
+EARLY_S: Final = 1.0
+"""After this time every peer has probed the needs or voted that it is still waiting for them."""
+AGREE_S: Final = 3.0
+"""The time for all peers to begin probing, and for their votes to open or close an incident."""
+WAIT_MAX_S: Final = 60.0
+_FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+
+
+def held(context: Context, incident: Incident) -> Muted | None:
+    """Delay the alert until a cause appears, or until the recovery of the cause reaches this service."""
+    service, before = context.settings.services.get(incident.service), incident.muted
+    if service is None or not service.needs or not context.settings.alerting.usual_hold_s:
+        return None
+    if before is None:
+        is_new = incident.number not in context.state.incidents
+        return _for_cause(context, service) if is_new or _may_hold_worsening(context, incident) else None
+    if before.why is MuteReason.HELD:
+        if context.now.wall >= ends_wall(context, incident):
+            return None
+        until_wall = _until_wall(context, service, before)
+        return Muted(why=MuteReason.HELD, text=before.text, until_wall=until_wall, root=before.root)
+    if not before.is_grouped or muting.roots(context, incident):  # the grouping timed out
+        return None
+    return _after_cause(context, service, before.root)
+
+
+def _for_cause(context: Context, service: Service) -> Muted:
+    failing = (vote.since_wall for vote in _votes(context, service) if vote.opinion in _FAILING)
+    failed_s = context.now.wall - max(failing, default=context.now.wall)
+    hold_s = for_cause_s(service, context.settings, failed_s)
+    text = f"waiting up to {hold_s:g} s for its cause"
+    return Muted(why=MuteReason.HELD, text=text, until_wall=context.now.wall + hold_s)
+
+
+def _after_cause(context: Context, service: Service, number: int) -> Muted:
+    root = context.state.incidents.get(number)
+    hold_s = _after_cause_s(service, context.settings) + _reprobed_within_s(context, service, number)
+    how = "is resolved" if root is None or not root.is_open else "is no longer its cause"
+    text = f"waiting up to {hold_s:g} s: {muting.root_text(root) if root else f'#{number}'} {how}"
+    return Muted(why=MuteReason.HELD, text=text, until_wall=context.now.wall + hold_s, root=number)
+
+
+def _may_hold_worsening(context: Context, incident: Incident) -> bool:
+    """True if the incident has just got worse, nobody was notified of that, and a need is being confirmed."""
+    since_wall = muting.worsened_wall(context, incident)
+    # The end of a hold is a later line in the timeline.
+    if since_wall is None or any(step.at_wall > since_wall for step in incident.timeline):
+        return False
+    sent = (item for item in notifications_of(context, incident) if outbox.announces(context.state, item))
+    return (
+        abs(context.now.wall - since_wall) < context.settings.alerting.usual_hold_s
+        and all(item.notice.level is not incident.level for item in sent)
+        and bool(_needs_pending_s(context, incident.service))
+    )
+
+
+def ends_wall(context: Context, incident: Incident) -> float:
+    """When the incident's hold ends if no vote changes; 0.0 if it is not held."""
+    settings, hold = context.settings, incident.muted
+    service = settings.services.get(incident.service)
+    if service is None or not service.needs or hold is None or hold.why is not MuteReason.HELD:
+        return 0.0
+    until_wall, usual_s = _until_wall(context, service, hold), settings.alerting.usual_hold_s
+    votes, pending_s = _votes(context, service), _needs_pending_s(context, service.name)
+    # One peer is enough: its success makes the others probe.
+    if any(vote.suspect and vote.opinion in _FAILING for vote in votes) or _is_up(context, service.name):
+        return until_wall
+    if hold.root:
+        # A probe from before the recovery may still hang, and older releases do not vote so.
+        hanging_s = service.timeout_s if any(vote.kind is ResultKind.TIMEOUT for vote in votes) else 0.0
+        began_wall = until_wall - _after_cause_s(service, settings)
+        if any(vote.opinion is Opinion.UP and vote.since_wall > began_wall for vote in votes):
+            return until_wall
+        return min(until_wall, began_wall + max(usual_s + hanging_s, pending_s))
+    probed_wall = until_wall - for_cause_s(service, settings)
+    began_wall = muting.worsened_wall(context, incident) or incident.opened_wall
+    if began_wall > until_wall:  # a clock was ahead
+        began_wall = probed_wall
+    if not pending_s and all(_is_safe(context, need) for need in service.needs):
+        return min(until_wall, began_wall + EARLY_S)
+    return min(until_wall, max(began_wall + usual_s, probed_wall + pending_s))
+
+
+# The longest holds
+
+
+def for_cause_s(service: Service, settings: Settings, failed_s: float = 0.0) -> float:
+    """The longest wait for a cause, if the first failed probe of `service` began `failed_s` ago.
+
+    Its needs have been probed since that probe ended, which was one timeout later at most.
+    """
+    usual_s = settings.alerting.usual_hold_s
+    if not (service.needs and _follows_probes(settings)):
+        return usual_s if service.needs else 0.0
+    spent_s = 0 if _is_job(service) else max(0, math.floor(failed_s - service.timeout_s))
+    return max(usual_s, settings.cached(_slowest_needs_s)[service.name] - spent_s)
+
+
+def _after_cause_s(service: Service, settings: Settings) -> float:
+    """The longest wait for a probe from before the recovery to end, and for the successes after it."""
+    recover, hold_s = service.recover, for_cause_s(service, settings)
+    if not _follows_probes(settings) or _is_job(service):
+        return hold_s
+    stale_s = causes.RECONNECT_S + service.timeout_s
+    return max(hold_s, min(stale_s + _streak_s(service, recover.successes, recover.recheck_s), WAIT_MAX_S))
+
+
+def _until_wall(context: Context, service: Service, hold: Muted) -> float:
+    """The latest end of a running hold. A clock that was ahead does not prolong it."""
+    longest_s = for_cause_s(service, context.settings)
+    if hold.root:
+        longest_s = _after_cause_s(service, context.settings) + _reprobed_within_s(context, service, 0)
+    return min(hold.until_wall, context.now.wall + longest_s)
+
+
+def _follows_probes(settings: Settings) -> bool:
+    """False if the file sets the time, or no cause could mute anything."""
+    return settings.alerting.hold_s is None and bool(settings.alerting.suppress_s)
+
+
+def _slowest_needs_s(settings: Settings) -> dict[str, float]:
+    """For each service, the longest time to confirm anything that it needs, directly or not."""
+    graph, found = settings.graph, dict[str, float]()
+    for name in sorted(graph.needs, key=graph.depths.__getitem__):
+        needed = filter(None, map(settings.services.get, names_in(graph.needs[name])))
+        found[name] = max((max(_confirm_s(one), found.get(one.name, 0.0)) for one in needed), default=0.0)
+    return found
+
+
+def _confirm_s(service: Service) -> float:
+    confirm = service.confirm
+    return AGREE_S if _is_job(service) else _streak_s(service, confirm.failures, confirm.recheck_s)
+
+
+def _streak_s(service: Service, count: int, recheck_s: float) -> float:
+    return min(count * service.timeout_s + (count - 1) * recheck_s + AGREE_S, WAIT_MAX_S)
+
+
+def _is_job(service: Service) -> bool:
+    return isinstance(service.target, HeartbeatTarget)
+
+
+def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
+    """How much longer than usual the votes on `service` may predate the recovery of the incident `root`."""
+    count = _failed_dependents(context, root)
+    if count <= causes.PROBES_PER_S:
+        return 0
+    # Allow twice the probing time, because there are as many votes and transitions to write.
+    early_s = 2 * count / causes.PROBES_PER_S if count <= causes.PROBES_MAX else math.inf
+    return math.ceil(min(early_s, evaluate.probed_within_s(service), context.settings.alerting.suppress_s))
+
+
+@per_pass
+def _failed_dependents(context: Context, number: int) -> int:
+    """How many dependents were failing when that incident ended; an upper bound if it is unknown."""
+    state, root = context.state, context.state.incidents.get(number)
+    if root is None:
+        return len(context.settings.graph.needs)
+    since_wall = (root.closed_wall or context.now.wall) - context.settings.alerting.usual_hold_s
+    rows = map(state.service, causes.dependents_of(context.settings, root.service))
+    return sum(row.open or max(row.turns, default=0.0) >= since_wall for row in rows)
+
+
+# What the probes say
+
+
+def _needs_pending_s(context: Context, name: str) -> float:
+    """The time to confirm the slowest need that is being confirmed, directly or not; 0.0 if none is."""
+    return _of_needs_s(context, name, _pending_s(context))
+
+
+@per_pass
+def _pending_s(context: Context) -> dict[str, float]:
+    """Like `_needs_pending_s`, for what the subjects of this pass need, including its own confirmation."""
+    settings, found = context.settings, dict[str, float]()
+    subjects = settings.graph.needs if context.subjects is None else context.subjects
+    needed = filter(None, map(settings.services.get, causes.dependencies_of(settings, *subjects)))
+    for service in sorted(needed, key=lambda one: settings.graph.depths.get(one.name, 0)):
+        own_s = _confirm_s(service) if _is_being_confirmed(context, service) else 0.0
+        found[service.name] = max(own_s, _of_needs_s(context, service.name, found))
+    return found
+
+
+def _of_needs_s(context: Context, name: str, pending_s: dict[str, float]) -> float:
+    """A group is not waited for while it has enough members that are beyond doubt."""
+    doubtful = (
+        need
+        for need in context.settings.graph.needs.get(name, ())
+        if sum(_is_up(context, one) and not pending_s.get(one) for one in need.names) < need.at_least
+    )
+    return max((pending_s.get(one, 0.0) for one in names_in(doubtful)), default=0.0)
+
+
+def _is_being_confirmed(context: Context, service: Service) -> bool:
+    """True from a suspicion or a first probe until the failure has its incident."""
+    current = context.view.held_verdicts.get(service.name)
+    incident = context.state.open_incident(service.name)
+    level = current.verdict.level if current else None
+    if level and incidents.move(incident.level if incident else None, level) in (Move.OPENED, Move.WORSENED):
+        return True
+    votes = _votes(context, service)
+    return any(vote.suspect or (level is None and _is_first_probe(vote)) for vote in votes)
+
+
+def _is_first_probe(vote: Vote) -> bool:
+    return vote.opinion is Opinion.UNKNOWN and not vote.text
+
+
+def _is_safe(context: Context, need: Need) -> bool:
+    """True if enough members of the need are up for every voter."""
+    members = filter(None, map(context.settings.services.get, need.names))
+    up = (_votes(context, one) for one in members if _is_up(context, one.name))
+    clear = sum(not any(vote.suspect or vote.opinion in _FAILING for vote in votes) for votes in up)
+    return clear >= need.at_least
+
+
+def _is_up(context: Context, name: str) -> bool:
+    current = context.view.held_verdicts.get(name)
+    return current is not None and current.level is current.verdict.level is Level.UP
+
+
+def _votes(context: Context, service: Service) -> list[Vote]:
+    if context.own_votes is not None:
+        return [vote] if (vote := context.own_votes.get(service.name)) else []
+    voters = () if _is_job(service) else placement.voters(context.state, service)
+    return [placement.vote(context.state, peer, service) for peer in voters if peer in _reporting(context)]
+
+
+@per_pass
+def _reporting(context: Context) -> frozenset[str]:
+    """The peers whose votes are current. One that is drained or has another file probes too."""
+    boots = context.view.reported_boot.items()
+    fresh = (peer for peer, boot in boots if context.now.boot - boot <= quorum.FRESH_S)
+    return frozenset(peer for peer in fresh if context.state.row(peer).boot_id)
