@@ -913,7 +913,12 @@ def _(patch):
     patch(holds, "_after_cause_s", lambda *_: 5.0)
 
 
-@fault("trusts-outdated-votes", PlanFile("cause-that-is-never-confirmed"))
+@fault(
+    "trusts-outdated-votes",
+    UnitTest(
+        "unit.probes.test_related", "test_failing_and_hanging_dependents_are_awaited_after_a_late_answer"
+    ),
+)
 def _(patch):
     """The recovery of a need does not make the votes on its dependents suspect."""
     patch(DependencyProbes, "_probe_dependents", lambda *_: None)
@@ -941,6 +946,12 @@ def _(patch):
 def _(patch):
     """A dependent that gets worse does not wait for its cause."""
     patch(holds, "_may_hold_worsening", lambda *_: False)
+
+
+@fault("forgets-held-outages", Scenario("dependencies/ends_while_waiting_for_its_cause"))
+def _(patch):
+    """An outage that ends while it waits for a cause is never mentioned."""
+    patch(holds, "is_prolonged", lambda *_: False)
 
 
 @fault("lets-causes-wait", Scenario("dependencies/cause_waits_in_a_group"))

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import decide
-from watchtower.core.alerting import due, muting, routing
+from watchtower.core.alerting import due, groups, muting, routing
 from watchtower.core.alerting.context import Context, is_full, queued
 from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.changes import changed, with_changed_incidents
@@ -132,7 +132,7 @@ class Agenda:
             if state.service(one).open
         ]
         inhibited = self._with_other_source(before, context, [*judged, *written])
-        rest += self._sources.inhibited_by(written) if self._sources else ()
+        rest += self._inhibited_by_waiting(context, written)
         shared = (*_shared_inputs(context), self._deadlines.setbacks)
         if shared != self._shared:
             self._shared = shared
@@ -158,6 +158,21 @@ class Agenda:
                 for name, one in incidents.items()
             },
         )
+
+    def _inhibited_by_waiting(self, context: Context, written: Iterable[str]) -> list[str]:
+        """What these subjects inhibit, directly or not, if an alert that waits for its group may be why."""
+        if self._sources is None or not (waiting := groups.held_subjects(context)):
+            return []
+        opened = filter(None, map(context.state.open_incident, written))
+        ring, found = (
+            [one.service for one in opened if one.muted or one.service in waiting],
+            dict[str, None](),
+        )
+        while ring:
+            sources = (*ring, *causes.dependents_of(context.settings, *ring))
+            ring = [one for one in self._sources.inhibited_by(sources) if one not in found]
+            found |= dict.fromkeys(ring)
+        return list(found)
 
     def _queue_after_change(self, context: Context, subject: str) -> SubjectQueue:
         incident = context.state.open_incident(subject)

@@ -228,10 +228,12 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
 class Close(Transition, frozen=True, kw_only=True, tag="close"):
     """Close an incident. `notice`, if any, goes to every channel that may have been notified of it.
 
-    The channels in `declined` do not want recovery messages and are left out.
+    The channels in `declined` do not want recovery messages and are left out. The `unsent` alerts are
+    added and cancelled in one step, so that a summary lists the outage and nobody is paged.
     """
 
     notice: Notice | None = None
+    unsent: tuple[Draft, ...] | UnsetType = UNSET
     declined: tuple[str, ...] | UnsetType = UNSET
 
 

@@ -97,3 +97,6 @@ PLACEMENT_SINCE: Final = 14
 """The ledger lists the peers that have substitutes. An incident can change in its reason alone."""
 LARGE_REVISIONS_SINCE: Final = 14
 """Every peer can load a revision of more than 10,000 services or 4 MiB. `apply` does not depend on this."""
+
+HELD_SUMMARIES_SINCE: Final = 15
+"""An outage that ends while it waits for a cause is summarized."""

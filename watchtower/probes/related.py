@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
+from itertools import chain
 from typing import Final
 
 from watchtower.core.changes import written
@@ -37,6 +38,8 @@ class DependencyProbes:
         self._priorities: Priorities | None = None
         self._probed_boot: OrderedDict[str, float] = OrderedDict()
         self._reprobed_boot: OrderedDict[str, float] = OrderedDict()
+        # Services whose needs had been probed just before they failed. The next failure tries again.
+        self._too_soon: set[str] = set()
         self._overdue: set[str] = set()
         self._free_boot: dict[Priority, float] = {}
 
@@ -49,8 +52,11 @@ class DependencyProbes:
         change = _badness(result) - _badness(before)
         if change < 0 or (before and _has_hung(result, before)):
             self._probe_dependents(settings, [name], results, now)
-        if change:
-            self.changed(settings, {name: change > 0}, results, now)
+        is_retry = name in self._too_soon and _badness(result) > 0
+        if change or is_retry:
+            self.changed(settings, {name: change >= 0}, results, now)
+        if change <= 0:
+            self._too_soon.discard(name)
 
     def unanswered(self, settings: Settings, name: str, results: Mapping[str, Result], now: Instant) -> None:
         """Handle a probe that is overdue."""
@@ -84,17 +90,20 @@ class DependencyProbes:
         """Handle services that started failing (True) or recovered (False)."""
         if not settings.graph.needs:
             return
-        wanted, awaited = dict[str, None](), set[str]()
+        wanted, awaited = dict[str, None](), dict[str, tuple[str, ...]]()
         for name, is_failing in changed.items():
             needs = causes.dependencies_of(settings, name)
             if is_failing:
                 wanted.update(dict.fromkeys(needs))
-                awaited.update(() if _is_down(results, name) else needs)
+                if name in self._too_soon or not _is_down(results, name):
+                    awaited[name] = needs
             else:
                 related = causes.dependents_of(settings, name) + needs
                 wanted.update((one, None) for one in related if _fails(results, one))
-        due = self._schedule(settings, _not_repeated(wanted, self._probed_boot, now), now)
-        names = (name for name in due if name in awaited and not _is_down(results, name))
+        due = set(self._schedule(settings, _not_repeated(wanted, self._probed_boot, now), now))
+        self._too_soon.update(name for name, needs in awaited.items() if not due.issuperset(needs))
+        needed = dict.fromkeys(chain.from_iterable(awaited.values()))
+        names = (name for name in needed if name in due and not _is_down(results, name))
         self._await_probes(names, now.boot, now.boot + SUSPECT_AFTER_S)
 
     def _probe_dependents(

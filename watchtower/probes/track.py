@@ -136,8 +136,10 @@ class Track:
             return recheck_s
         took_s = result.duration_ms / 1000
         if result.opinion is Opinion.UNKNOWN and took_s >= UNANSWERED_AFTER_S:
-            return recheck_s  # the service may hang, although this probe cannot prove it
-        if BADNESS[result.opinion] and now_boot - took_s < self._awaited_boot - _TIMING_ERROR_S:
+            # The service may hang, although this probe cannot prove it.
+            if now_boot - self._awaited_boot < 2 * self.service.timeout_s:
+                return self.service.confirm.recheck_s
+        elif BADNESS[result.opinion] and now_boot - took_s < self._awaited_boot - _TIMING_ERROR_S:
             return max(0.0, self._awaited_boot - now_boot) if recheck_s is None else recheck_s
         self._awaited_boot, self.is_awaited = math.inf, False
         return recheck_s

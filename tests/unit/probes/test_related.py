@@ -130,3 +130,13 @@ def test_incidents_of_what_this_peer_does_not_probe_trigger_probes() -> None:
     planned.probes().applied(FILE, State(), opened, here, instant(10.0))
     planned.probes().applied(FILE, opened, closed, here, instant(20.0))
     assert planned.awaited == {"disk": (10.0, 10.5), "shop": (23.0, 20.0)}
+
+
+def test_a_need_that_was_probed_just_before_the_first_failure_is_probed_at_the_second() -> None:
+    planned, failure = Planned(), result("shop", Opinion.DOWN)
+    related = planned.probes()
+    related.changed(FILE, {"search": True}, WELL, instant(10.0))
+    related.seen(FILE, failure, WELL, instant(10.5))
+    for boot in (11.5, 13.0):
+        related.seen(FILE, failure, WELL | {"shop": failure}, instant(boot))
+    assert planned.awaited["db"] == (11.5, 12.0)

@@ -22,7 +22,7 @@ def is_polled(context: Context, subject: str) -> bool:
     incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
     if incident and (incident.is_flapping or alternated_wall(incident) is not None):
         return True
-    if incident and groups.waiting_cause(context, incident, groups.held_subjects(context)):
+    if incident and _cause_due_in_s(context, incident) <= 0:
         return True
     return any(assignment.may_be_copied(context, item) for item in items)
 
@@ -55,7 +55,13 @@ def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
         yield muting.limit_wall(context, incident) - now_wall
     if incident.muted:
         yield incident.muted.until_wall - now_wall
+        yield _cause_due_in_s(context, incident)
         yield holds.ends_wall(context, incident) - now_wall
+
+
+def _cause_due_in_s(context: Context, incident: Incident) -> float:
+    found = groups.waiting_cause(context, incident, groups.held_subjects(context))
+    return found[1] - context.now.wall if found else math.inf
 
 
 def _follow_ups_s(context: Context, incident: Incident, items: list[Notification]) -> Iterator[float]:

@@ -155,8 +155,9 @@ def due_wall(context: Context, row: str) -> float:
 
 @per_pass
 def held_subjects(context: Context) -> frozenset[str]:
-    """The subjects with an alert that waits for its group."""
-    return frozenset(item.service for items in held(context).values() for item in items if item.kind.is_alert)
+    """The subjects with an alert that waits for its group. Reminders and escalation steps do not count."""
+    alerts = (item for items in held(context).values() for item in items if item.kind.is_alert)
+    return frozenset(item.service for item in alerts if not item.kind.is_follow_up)
 
 
 def overdue_causes(context: Context, waiting: Container[str]) -> frozenset[str]:
@@ -171,11 +172,9 @@ def waiting_cause(context: Context, incident: Incident, waiting: Container[str])
     None if each of its channels gets the cause at once, or in the group in which it would wait itself. As in
     Alertmanager, an inhibition between two groups changes no timer, unless it hides a page.
     """
-    state, settings, why = context.state, context.settings, incident.muted
-    if not waiting or why is None or why.why not in (MuteReason.SUPPRESSED, MuteReason.INHIBITED):
-        return None
-    root = state.incidents.get(why.root) or state.open_incident(muting.inhibitor(context, incident))
-    if root is None or root.service not in waiting or root.ack:
+    settings, why = context.settings, incident.muted
+    root = _unmuted_cause(context, incident) if waiting and why else None
+    if why is None or root is None or root.service not in waiting or root.ack:
         return None
     waits_s = []
     for channel in routing.channels(context, incident):
@@ -186,6 +185,18 @@ def waiting_cause(context: Context, incident: Incident, waiting: Container[str])
             waits_s.append(route.group_wait_s if route else 0.0)
     opened_wall = zero_if_future(incident.opened_wall, context.now.wall)
     return (root.service, opened_wall + min(waits_s)) if waits_s else None
+
+
+def _unmuted_cause(context: Context, incident: Incident) -> Incident | None:
+    """The incident at the end of the chain of causes and inhibitions that mutes this one."""
+    state, seen = context.state, set[int]()
+    while (why := incident.muted) and why.why in (MuteReason.SUPPRESSED, MuteReason.INHIBITED):
+        seen.add(incident.number)
+        cause = state.incidents.get(why.root) or state.open_incident(muting.inhibitor(context, incident))
+        if cause is None or cause.number in seen:
+            return None
+        incident = cause
+    return incident if seen else None
 
 
 def scheduled_wall(route: Route, sent_wall: float, changed_wall: float, *, is_active: bool) -> float:

@@ -1,14 +1,16 @@
 """Holds the alert of a service with `needs:` while probes may still show that it is not to blame.
 
-A hold begins when the service fails or gets worse, and again when its cause ends. Its latest end is fixed at
-that moment, so nothing extends or restarts it. It ends earlier once no probe that matters is pending. Peers
-show such probes as suspect votes (probes/related.py).
+A hold begins when the service fails, gets worse or is unmuted, and when its cause ends. Its latest end is
+fixed at that moment, so nothing extends or restarts it. It ends earlier once no probe that matters is
+pending. Peers show such probes as suspect votes (probes/related.py).
 """
 
 from __future__ import annotations
 
 import math
 from typing import Final
+
+from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
@@ -29,6 +31,8 @@ AGREE_S: Final = 3.0
 """The time for all peers to begin probing, and for their votes to open or close an incident."""
 WAIT_MAX_S: Final = 60.0
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+_ENDED: Final = (MuteReason.SILENCED, MuteReason.MAINTENANCE, MuteReason.INHIBITED)
+"""These take precedence over a hold, so `held` sees them only when they have just ended."""
 
 
 def held(context: Context, incident: Incident) -> Muted | None:
@@ -36,17 +40,19 @@ def held(context: Context, incident: Incident) -> Muted | None:
     service, before = context.settings.services.get(incident.service), incident.muted
     if service is None or not service.needs or not context.settings.alerting.usual_hold_s:
         return None
-    if before is None:
-        is_new = incident.number not in context.state.incidents
-        return _for_cause(context, service) if is_new or _may_hold_worsening(context, incident) else None
-    if before.why is MuteReason.HELD:
-        if context.now.wall >= ends_wall(context, incident):
-            return None
-        until_wall = _until_wall(context, service, before)
-        return Muted(why=MuteReason.HELD, text=before.text, until_wall=until_wall, root=before.root)
-    if not before.is_grouped or muting.roots(context, incident):  # the grouping timed out
+    if incident.number not in context.state.incidents:
+        return _for_cause(context, service)
+    if before is not None and before.why is MuteReason.HELD:
+        is_running = context.now.wall < ends_wall(context, incident)
+        return replace(before, until_wall=_until_wall(context, service, before)) if is_running else None
+    if before is None or not before.is_grouped:
+        is_due = (before is not None and before.why in _ENDED) or _may_hold_worsening(context, incident)
+        return _for_cause(context, service) if is_due and _needs_pending_s(context, service.name) else None
+    if muting.roots(context, incident):  # the grouping timed out
         return None
-    return _after_cause(context, service, before.root)
+    root = context.state.incidents.get(before.root)
+    is_worse = root is not None and root.is_open and muting.has_just_worsened(context, incident)
+    return _for_cause(context, service) if is_worse else _after_cause(context, service, before.root)
 
 
 def _for_cause(context: Context, service: Service) -> Muted:
@@ -66,17 +72,17 @@ def _after_cause(context: Context, service: Service, number: int) -> Muted:
 
 
 def _may_hold_worsening(context: Context, incident: Incident) -> bool:
-    """True if the incident has just got worse, nobody was notified of that, and a need is being confirmed."""
-    since_wall = muting.worsened_wall(context, incident)
-    # The end of a hold is a later line in the timeline.
-    if since_wall is None or any(step.at_wall > since_wall for step in incident.timeline):
-        return False
+    """True if the incident has just got worse, and nobody was notified of that."""
     sent = (item for item in notifications_of(context, incident) if outbox.announces(context.state, item))
-    return (
-        abs(context.now.wall - since_wall) < context.settings.alerting.usual_hold_s
-        and all(item.notice.level is not incident.level for item in sent)
-        and bool(_needs_pending_s(context, incident.service))
-    )
+    is_unsent = all(item.notice.level is not incident.level for item in sent)
+    return is_unsent and muting.has_just_worsened(context, incident)
+
+
+def is_prolonged(context: Context, incident: Incident) -> bool:
+    """True if nobody knows of the incident only because pending probes have prolonged its hold."""
+    is_held = incident.muted is not None and incident.muted.why is MuteReason.HELD and not incident.grouped
+    is_late = context.now.wall - incident.opened_wall > context.settings.alerting.usual_hold_s
+    return is_held and is_late and not notifications_of(context, incident)
 
 
 def ends_wall(context: Context, incident: Incident) -> float:

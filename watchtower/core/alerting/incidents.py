@@ -11,8 +11,15 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, groups, routing
-from watchtower.core.alerting.context import Context, agreed_finding, notice, notifications_of, open_incidents
+from watchtower.core.alerting import announce, groups, holds, routing
+from watchtower.core.alerting.context import (
+    Context,
+    agreed_finding,
+    notice,
+    notice_of,
+    notifications_of,
+    open_incidents,
+)
 from watchtower.core.commands import Close, Command, Draft, Open, Shift
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
@@ -23,7 +30,7 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.verdicts.placement import is_unconfirmed
-from watchtower.core.versions import GROUPS_SINCE, PLACEMENT_SINCE
+from watchtower.core.versions import GROUPS_SINCE, HELD_SUMMARIES_SINCE, PLACEMENT_SINCE
 from watchtower.core.view import HeldVerdict
 
 DEBOUNCE_S: Final = 0.5
@@ -71,7 +78,8 @@ def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[C
     if incident is None:
         yield _open(context, subject, held)
     elif move is Move.RESOLVED:
-        yield _close(context, incident, held.verdict.reason)
+        close = _close(context, incident, held.verdict.reason)
+        yield replace(close, unsent=_held_alerts(context, incident) or UNSET)
     elif move is Move.WORSENED:
         yield _shift(context, incident, held, NoticeKind.WORSENED)
     elif not _lacks_votes(context, incident, held):
@@ -258,6 +266,23 @@ def _close(context: Context, incident: Incident, reason: str) -> Close:
         notice=content if context.settings.alerting.resolved else None,
         declined=_channels_without_recovery(context, incident) or UNSET,
     )
+
+
+def _held_alerts(context: Context, incident: Incident) -> tuple[Draft, ...]:
+    """The alerts that would have been sent, had the incident not waited for a cause in vain."""
+    if context.state.gate < HELD_SUMMARIES_SINCE or not holds.is_prolonged(context, incident):
+        return ()
+    routes = {
+        channel: groups.route_of(groups.of(context, incident, channel), context.settings)
+        for channel in routing.channels(context, incident)
+    }
+    due = tuple(
+        channel
+        for channel, route in routes.items()
+        if not groups.is_in_group_wait(route, incident.opened_wall, context.now.wall)
+    )
+    content = notice_of(context, incident)
+    return _drafts(context, incident, NoticeKind.FIRING, str(incident.number), content, channels=due)
 
 
 def _channels_without_recovery(context: Context, incident: Incident) -> tuple[str, ...]:

@@ -55,6 +55,8 @@ DAY_S: Final = 86_400.0
 SWEPT_MAX: Final = 200
 """The limit of silences that one command deletes."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
+JUST_S: Final = 10.0
+"""A transition is followed by another pass within this time, even if the alerter is replaced."""
 AWAITED_S: Final = 30.0
 """For this long after a start, a service with an open incident counts as a cause even without a status."""
 REPROBED_MAX_S: Final = 60.0
@@ -326,6 +328,8 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
     service = settings.services.get(incident.service)
     if service is None or before is None or before.why is not MuteReason.INHIBITED:
         return None
+    if not before.until_wall and has_just_worsened(context, incident):
+        return None  # no source has recovered: the rule does not cover the new status
     wait_s = settings.alerting.usual_hold_s + min(service.interval_s, REPROBED_MAX_S)
     until_wall = min(before.until_wall or math.inf, context.now.wall + wait_s)
     text = f"waiting up to {wait_s:g} s: its inhibition has ended"
@@ -434,6 +438,14 @@ def worsened_wall(context: Context, incident: Incident) -> float | None:
     steps = pairwise(reversed(incident.timeline))
     worse = (step for step, before in steps if incidents.move(before.level, step.level) is Move.WORSENED)
     return next((step.at_wall for step in worse), None)
+
+
+def has_just_worsened(context: Context, incident: Incident) -> bool:
+    """True for a moment after the incident has got worse, until it is muted or unmuted."""
+    since_wall = worsened_wall(context, incident)
+    if since_wall is None or any(step.at_wall > since_wall for step in incident.timeline):
+        return False
+    return abs(context.now.wall - since_wall) < JUST_S
 
 
 def _root_of(context: Context, incident: Incident, names: tuple[str, ...]) -> tuple[int, str]:

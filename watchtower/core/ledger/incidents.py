@@ -281,6 +281,7 @@ def closed(transaction: Transaction, incident: Incident, command: Close) -> None
     transaction.put_service(command.service, replace(row, open=False))
     drafts = _resolved_drafts(transaction, incident, command)
     outbox.add(transaction, incident.number, command.service, drafts, command.at_wall)
+    outbox.add(transaction, incident.number, command.service, command.unsent or (), incident.opened_wall)
 
 
 def _resolved_drafts(transaction: Transaction, incident: Incident, command: Close) -> tuple[Draft, ...]:

@@ -65,6 +65,8 @@ class LocalIncidents:
         self._context: Context | None = None
         self._seen_down: set[str] = set()
         self._changed_wall: dict[str, float] = {}
+        self.missed: list[DueStep] = []
+        """The alerts of the outages that the latest `advance` has ended while they waited for a cause."""
 
     def opened(self, subject: str) -> Incident | None:
         """The subject's open incident, if any."""
@@ -112,7 +114,14 @@ class LocalIncidents:
             for name in own.suspects
         }
         local = self._local_context(context)
-        self._state = _applied(local.state, transitions(local))
+        commands = list(transitions(local))
+        self.missed = [
+            DueStep(local.state.incidents[command.incident], draft.channel, 0)
+            for command in commands
+            if isinstance(command, Close)
+            for draft in command.unsent or ()
+        ]
+        self._state = _applied(local.state, commands)
         local = self._local_context(context)
         muted = {
             number: incidents.with_muting(incident, announce.mute_reason(local, incident), context.now.wall)
@@ -224,7 +233,7 @@ def _applied(state: State, commands: Iterable[Command]) -> State:
     transaction = Transaction(state)
     for command in commands:
         if isinstance(command, Close):
-            decisions.transition(transaction, replace(command, notice=None))
+            decisions.transition(transaction, replace(command, notice=None, unsent=()))
         elif isinstance(command, Open | Shift):
             decisions.transition(transaction, replace(command, drafts=()))
     known = transaction.state.incidents

@@ -57,6 +57,9 @@ def pending_messages(
             subjects=(CLUSTER_SUBJECT,),
             is_again=notice in sent.perhaps,
         )
+    if step.may_alert_alone and step.is_sender() and not step.status.has_quorum:
+        for due in step.incidents.missed:
+            unsent.wait(due.incident.service, due.channel, (due.incident.since_wall, step.context.now.wall))
     needed: dict[PendingMessage, dict[str, None]] = {}
     for due in _due(step, sent):
         subject, key = due.incident.service, (due.incident.service, due.channel)

@@ -65,7 +65,7 @@ class AdoptedVotes:
                 elif name not in seen_by and peer in self._affected.get(name, (peer,)):
                     seen_by[name] = peer
                     up.add(name)
-        # A named peer lists a service on neither side while it is confirming a change.
+        # A named peer lists a service on neither side while it is confirming a change, or sees it degraded.
         unlisted = (one for one in context.settings.pinned if not one.allows(me) and one.name not in seen_by)
         suspects = own.suspects | {one.name for one in unlisted if present.keys() & one.voters}
         return replace(own, down={**own.down, **down}, up=own.up | up, suspects=suspects, seen_by=seen_by)

@@ -108,3 +108,17 @@ def test_check_includes_the_wait(tmp_path: Path, more: str, expected_s: float) -
     settings = Alerter(tmp_path, FILE % "db" + more).settings
     times_s = [estimate.alert_s(settings.services[name], settings) for name in ("db", "shop")]
     assert times_s == pytest.approx([36, expected_s])
+
+
+def test_a_service_that_gets_a_route_by_getting_worse_waits_too(tmp_path: Path) -> None:
+    routes = "routes: [{match: {severity: critical}, notify: hook}, {notify: []}]"
+    it = failing(tmp_path, more=routes, shop=DEGRADED).until(60)
+    it.votes = {"shop": replace(DOWN, since_wall=WALL + 59), "db": SUSPECT}
+    assert alerts(it, 90) == [85]
+
+
+def test_a_service_that_gets_worse_than_its_inhibition_does_not_wait(tmp_path: Path) -> None:
+    rule = "inhibitions: [{source: {service: cache}, target: {level: degraded}}]"
+    it = failing(tmp_path, more=rule, shop=DEGRADED, cache=DOWN).until(60)
+    it.votes["shop"] = DOWN
+    assert alerts(it, 65) == [61]
