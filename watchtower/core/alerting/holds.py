@@ -21,7 +21,7 @@ from watchtower.core.model import Incident, Level, Muted, MuteReason, Opinion, R
 from watchtower.core.rules import placement
 from watchtower.core.schema.graph import names_in
 from watchtower.core.schema.parts import Need
-from watchtower.core.settings import Service, Settings
+from watchtower.core.settings import UNANSWERED_AFTER_S, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
 
@@ -58,7 +58,7 @@ def held(context: Context, incident: Incident) -> Muted | None:
 def _for_cause(context: Context, service: Service) -> Muted:
     failing = (vote.since_wall for vote in _votes(context, service) if vote.opinion in _FAILING)
     failed_s = context.now.wall - max(failing, default=context.now.wall)
-    hold_s = for_cause_s(service, context.settings, failed_s)
+    hold_s = for_cause_s(service, context.settings, failed_s, is_alone=context.own_votes is not None)
     text = f"waiting up to {hold_s:g} s for its cause"
     return Muted(why=MuteReason.HELD, text=text, until_wall=context.now.wall + hold_s)
 
@@ -115,15 +115,20 @@ def ends_wall(context: Context, incident: Incident) -> float:
 # The longest holds
 
 
-def for_cause_s(service: Service, settings: Settings, failed_s: float = 0.0) -> float:
+def for_cause_s(
+    service: Service, settings: Settings, failed_s: float = 0.0, *, is_alone: bool = False
+) -> float:
     """The longest wait for a cause, if the first failed probe of `service` began `failed_s` ago.
 
-    Its needs have been probed since that probe ended, which was one timeout later at most.
+    Its needs have been probed since that probe ended, which was one timeout later at most. A peer that
+    probes alone may have noticed the failure a whole interval late. To alert within a minute, it counts from
+    the time at which that probe was overdue, when the needs of all but slow services are probed.
     """
     usual_s = settings.alerting.usual_hold_s
     if not (service.needs and _follows_probes(settings)):
         return usual_s if service.needs else 0.0
-    spent_s = 0 if _is_job(service) else max(0, math.floor(failed_s - service.timeout_s))
+    unprobed_s = 2 * UNANSWERED_AFTER_S if is_alone or len(service.voters) == 1 else service.timeout_s
+    spent_s = 0 if _is_job(service) else max(0, math.floor(failed_s - unprobed_s))
     return max(usual_s, settings.cached(_slowest_needs_s)[service.name] - spent_s)
 
 

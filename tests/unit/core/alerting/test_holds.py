@@ -122,3 +122,8 @@ def test_a_service_that_gets_worse_than_its_inhibition_does_not_wait(tmp_path: P
     it = failing(tmp_path, more=rule, shop=DEGRADED, cache=DOWN).until(60)
     it.votes["shop"] = DOWN
     assert alerts(it, 65) == [61]
+
+
+def test_a_single_peer_alerts_within_a_minute(tmp_path: Path) -> None:
+    settings = Alerter(tmp_path, FILE % "db").settings
+    assert estimate.alert_s(replace(settings.services["shop"], voters=("a",)), settings) == 60
