@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 
@@ -23,6 +24,7 @@ from watchtower.core import decide as deciding
 from watchtower.core import rollout
 from watchtower.core import view as views
 from watchtower.core.alerting import (
+    active_hours,
     announce,
     assignment,
     context,
@@ -36,6 +38,7 @@ from watchtower.core.alerting import (
     routing,
 )
 from watchtower.core.alerting import digests as digest_rules
+from watchtower.core.alerting import pagers as pager_rules
 from watchtower.core.commands import Answer, ClaimLease, Release
 from watchtower.core.ledger import decisions, outbox, pagers, peers, pruning, state_machine
 from watchtower.core.ledger import digests as ledger_digests
@@ -1035,6 +1038,92 @@ def _(patch):
 def _(patch):
     """A digest pages under the key of its first member."""
     patch(digest_rules, "DIGEST_PAGES_SINCE", math.inf)
+
+
+_extra_pages = partial(UnitTest, "unit.core.alerting.test_extra_pages")
+
+
+@fault("worse-joins-the-page", PlanFile("worse-and-escalated"))
+def _(patch):
+    """An incident that gets more severe only updates its page."""
+    occasion = pager_rules._occasion
+    patch(pager_rules, "_occasion", lambda new, earlier: occasion(new, earlier) * new.kind.is_follow_up)
+
+
+@fault("step-joins-the-page", PlanFile("worse-and-escalated"))
+def _(patch):
+    """An escalation step only updates the page."""
+    occasion = pager_rules._occasion
+    patch(pager_rules, "_occasion", lambda new, earlier: occasion(new, earlier) * (not new.kind.is_follow_up))
+
+
+@fault("teams-share-a-key", _extra_pages("test_a_fallback_of_the_same_account_is_woken"))
+def _(patch):
+    """A second team of the same account gets the key of the first."""
+    patch(pager_rules, "_may_share_account", lambda *_: False)
+
+
+@fault("extra-pages-stay-open", _extra_pages("test_each_severity_wakes_once"))
+def _(patch):
+    """A recovery closes only the first page."""
+    patch(pagers, "extra_to_close", lambda *_: [])
+
+
+@fault("closes-one-page-alone", _extra_pages("test_a_peer_without_a_majority_knows_every_page"))
+def _(patch):
+    """A peer without a majority closes only the first page."""
+    unended = LedgerAlerts.unended
+    patch(
+        LedgerAlerts,
+        "unended",
+        lambda self: (one for one in unended(self) if not outbox.is_extra_page(one[1])),
+    )
+
+
+@fault(
+    "recovery-waits-for-itself", _extra_pages("test_another_peer_can_take_over_the_recovery_of_an_extra_page")
+)
+def _(patch):
+    """The claimed recovery of an extra page counts as an alert that may open it, and is never taken over."""
+    patch(
+        queue,
+        "_blocked_recoveries",
+        lambda _, queued: {one.id for one in queued if one.stage is Stage.CLAIMED and one.notice.page},
+    )
+
+
+@fault("joins-an-acknowledged-page", _extra_pages("test_no_member_joins_an_acknowledged_page"))
+def _(patch):
+    """A member of a digest that gets worse joins an extra page which somebody has acknowledged."""
+    patch(pager_rules, "_spent_pages", lambda _: set())
+
+
+@fault(
+    "closes-a-joined-page",
+    _extra_pages("test_a_page_stays_open_for_a_member_that_joins_as_the_last_one_leaves"),
+)
+def _(patch):
+    """A queued recovery closes an extra page that another incident has joined since."""
+    patch(pagers, "is_overtaken", lambda *_: False)
+
+
+@fault("new-route-gets-no-alert", Scenario("routing/hours_begin_during_an_outage"))
+def _(patch):
+    """A route that becomes active gets no alert of an open incident."""
+    patch(announce, "_has_come_on_duty", lambda *_: False)
+
+
+@fault("new-route-escalates-at-once", Scenario("routing/hours_begin_during_an_outage"))
+def _(patch):
+    """The steps of a route that becomes active count from the first alert of another."""
+    due_s = active_hours.due_s
+    patch(active_hours, "due_s", lambda *given: {call: call.after_s for call in due_s(*given)})
+
+
+@fault("returning-route-is-not-reminded", Scenario("routing/hours_end_and_begin_again"))
+def _(patch):
+    """A route that becomes active again escalates without a reminder to its first step."""
+    patch(announce, "_is_back_on_duty", lambda *_: False)
 
 
 @fault("first-recovery-closes", PlanFile("page-of-a-digest"))

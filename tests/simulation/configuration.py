@@ -107,10 +107,22 @@ def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Set
     """What `me` reads from its file."""
     found = _plain(me, peers, version, shape)
     found = _with_all_features(found) if shape.features else found
+    found = _with_paging_steps(found) if shape.steps else found
     found = grouping.with_groups(found) if shape.has_groups else found
     found = _with_long_outages(found) if shape.outages == "long" else found
     found = found if shape.timers == "short" else timers.with_timers(found, shape.timers)
     return placement.with_placement(found, shape) if shape.placed else found
+
+
+def _with_paging_steps(plain: Settings) -> Settings:
+    """The nodes page their team again, and then a second team."""
+    steps = (
+        EscalationStep(after_s=0.0, notify=("pager", "chat")),
+        EscalationStep(after_s=15.0, notify=("pager",)),
+        EscalationStep(after_s=25.0, notify=("standby",)),
+    )
+    nodes = {name: replace(plain.services[name], alert=("teams",)) for name in NODES}
+    return replace(plain, services=plain.services | nodes, escalations=plain.escalations | {"teams": steps})
 
 
 def _with_long_outages(plain: Settings) -> Settings:

@@ -44,6 +44,7 @@ from simulation.checkers import (
     sessions,
     silence,
     terms,
+    wakes,
 )
 from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemptions
@@ -66,6 +67,7 @@ CHECKERS: Final[dict[str, Checker]] = {
     "repeats": repeats.check,
     "order": order.check,
     "pages": pages.check,
+    "wakes": wakes.check,
     "mentions": mentions.check,
     "quiet": quiet.check,
     "causes": causes.check,

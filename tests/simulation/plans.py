@@ -69,6 +69,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `placed`: how many peers probe each service (placement.py), or 0 for all.
     - `timers`: `short`, `default`, or the name of a mixture such as `mixed-17` (timers.py).
     - `outages`: `long` adds the services of LONG_OUTAGES, and the time to judge them.
+    - `steps`: with `features all`, `pagers` makes the nodes escalate on their pager and to a second one.
     """
 
     witness: str = ""
@@ -83,6 +84,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     placed: int = 0
     timers: str = "short"
     outages: str = "short"
+    steps: str = ""
 
     @property
     def has_groups(self) -> bool:

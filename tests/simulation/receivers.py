@@ -154,10 +154,14 @@ class Reader:
 
 
 class Pager:
-    """An on-call service. An event with the key of an open page joins that page."""
+    """An on-call service. An event with the key of an open page joins that page, and notifies nobody."""
 
     def __init__(self) -> None:
         self.pages: dict[str, tuple[frozenset[str], Delivery]] = {}
+
+    def joined_by(self, delivery: Delivery) -> Delivery | None:
+        """The event that has opened the page which this one would join; None if it would notify somebody."""
+        return self.pages[delivery.key][1] if delivery.key in self.pages else None
 
     def take(self, delivery: Delivery) -> None:
         """Open, extend or close a page."""

@@ -15,7 +15,7 @@ from simulation.plans import names
 
 from watchtower.core import commands as c
 from watchtower.core.ledger import state_machine
-from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
+from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Severity, Stage, State
 from watchtower.core.rules.placement import voters as placed_voters
 
 
@@ -59,6 +59,8 @@ class Item(Struct, frozen=True, kw_only=True):
     channel: str
     incident: int
     instead_of: str
+    severity: Severity
+    step: int
     group: str = ""
     members: tuple[str, ...] = ()
 
@@ -288,6 +290,8 @@ class Replay:
                     service=item.service,
                     channel=item.channel,
                     incident=item.incident,
+                    severity=item.notice.severity,
+                    step=item.notice.step,
                     instead_of=item.notice.instead_of,
                     group=item.notice.group or "",
                     members=item.members,

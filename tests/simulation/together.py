@@ -24,6 +24,8 @@ FILTERED: Final = 0.35
 GROUPED: Final = 0.5
 GROUPED_FROM: Final = 100
 """The share of plans with `features groups`, from this seed on. Lower ones keep the plans that CI runs."""
+ESCALATED: Final = 0.5
+"""The share of the other plans from that seed on with `steps pagers`."""
 NEEDS: Final = {"shop": "db", "login": "db", "cart": "cache"}
 FEATURES: Final = (
     "dependencies", "silences", "maintenance", "acknowledgements", "rotations", "heartbeats", "alerts",
@@ -49,10 +51,13 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
     faults += _filtered(Random(f"filtered {seed}"), faults)  # noqa: S311 - as above
     faults += _posts(Random(f"posts {seed}"), lasts)  # noqa: S311 - as above
     of_groups = _of_groups(Random(f"groups {seed}"), lasts) * (seed >= GROUPED_FROM)  # noqa: S311 - as above
-    faults += of_groups
+    is_ungrouped = seed >= GROUPED_FROM and not of_groups
+    worsening = _worsening(Random(f"worsening {seed}"), faults) * is_ungrouped  # noqa: S311 - as above
+    faults += of_groups + worsening
     shape = replace(
         plan.shape,
         features="groups" if of_groups else "all",
+        steps="pagers" if worsening else "",
         hourly=random.choice((2, 4, 8)) if random.random() < SLOWED else 0,
         repeat=random.choice((0, 0, 40)),
     )
@@ -97,6 +102,19 @@ def _waves(random: Random, lasts: float) -> list[Fault]:
             own_s = random.choice((for_s, random.uniform(6, for_s + 20)))
             faults.append(_at(at + random.uniform(0, 1), "fail", (name, "refuses"), own_s))
     return faults
+
+
+def _worsening(random: Random, faults: list[Fault]) -> list[Fault]:
+    """Most nodes are slow before they first fail."""
+    if random.random() >= ESCALATED:
+        return []
+    outages = (one for one in faults if one.kind == "fail" and one.who[0] in NODES)
+    first_at = {one.who[0]: one.at for one in sorted(outages, key=lambda one: -one.at)}
+    return [
+        _at(FIRST_S, "fail", (name, "slow"), max(at - FIRST_S - 0.02, 0.01))
+        for name, at in first_at.items()
+        if random.random() < 0.8
+    ]
 
 
 def _spared(random: Random, peers: Sequence[str], faults: list[Fault]) -> list[Fault]:

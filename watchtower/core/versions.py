@@ -100,3 +100,5 @@ LARGE_REVISIONS_SINCE: Final = 14
 
 HELD_SUMMARIES_SINCE: Final = 15
 """An outage that ends while it waits for a cause is summarized."""
+EXTRA_PAGES_SINCE: Final = 15
+"""An incident can have several pages on a channel, each with a recovery of its own."""

@@ -1,4 +1,4 @@
-"""On-call services such as PagerDuty: one alert per incident, closed when the incident is resolved.
+"""On-call services such as PagerDuty: each message opens, updates or closes the alert with its key.
 
 Each service groups events by a key. apprise's plugins use one key for all messages or derive it from the
 title, which changes on recovery, so the key is set here. `watchtower check` warns of plugins without a key.

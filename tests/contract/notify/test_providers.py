@@ -27,6 +27,8 @@ from support.sinks.records import Received
 
 from watchtower.cli.main import main
 from watchtower.config.loader import load
+from watchtower.core.ledger.outbox import extra_page
+from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import NoticeKind, Notification, Outcome
 from watchtower.core.settings import PAGERS, Channel, Settings
 from watchtower.notify import pagers, recorder, transport
@@ -215,6 +217,15 @@ def test_an_incident_is_one_alert_that_its_end_closes(providers: Providers, name
         *[(f"prod/{thread}", OPENS)] * 3,
         (f"prod/{thread}", CLOSES),
     ]
+
+
+@pytest.mark.parametrize("name", ON_CALL)
+def test_an_extra_page_is_opened_and_closed_under_its_whole_key(providers: Providers, name: str) -> None:
+    key, before = extra_page(group_page("a" * 24), name, "critical-step1-1"), len(providers.sink.received)
+    for kind in (NoticeKind.ESCALATION, NoticeKind.RESOLVED):
+        _send(providers.settings.channels[name], replace(_notified(kind)[1], root=key))
+    events = [ON_CALL[name][1](item) for item in providers.sink.received[before:]]
+    assert events == [(f"prod/{key}", OPENS), (f"prod/{key}", CLOSES)]
 
 
 @pytest.mark.parametrize("name", CHATS)

@@ -2,29 +2,29 @@
 
 `announcements` compares each open incident with its notifications and proposes what is missing, so an expired
 silence, a lost command and a new alerter need no special handling. Escalation steps and reminders are timed
-from the first alert at the current severity and stop at an acknowledgement. Only the latest one due is sent.
+from the first alert at the current severity, or as active_hours.py says, and stop at an acknowledgement. Only
+the latest one due is sent.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import groups, holds, muting, routing
+from watchtower.core.alerting import active_hours, groups, holds, muting, pagers, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
     is_full,
-    narrowed,
     notice_of,
     notifications_of,
     open_incidents,
 )
-from watchtower.core.alerting.routing import Audience, Recipient
+from watchtower.core.alerting.routing import Recipient
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
-from watchtower.core.ledger import incidents, outbox, pagers
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
@@ -182,6 +182,8 @@ def _missing_notifications(
             yield channel, NoticeKind.WORSENED
         elif item is None and (other := _sent_without(context, incident, channel, latest.values())):
             yield channel, other.kind
+        elif item is None and _has_come_on_duty(context, incident, channel, items):
+            yield channel, NoticeKind.FIRING
         elif item is not None and not item.notice.instead_of and _is_behind(context, incident, item):
             yield channel, NoticeKind.SETTLED if item.kind is NoticeKind.FLAPPING else NoticeKind.WORSENED
         elif item is not None and not item.notice.instead_of and _has_changed(context, incident, item):
@@ -199,6 +201,15 @@ def _sent_without(
         return None
     then = routing.at_time_of(context, incident, other.notice, other.created_wall)
     return other if channel in then.at_once else None
+
+
+def _has_come_on_duty(context: Context, incident: Incident, channel: str, items: list[Notification]) -> bool:
+    """True if active hours have made the channel a first recipient of an unacknowledged incident."""
+    first = first_alert(context, incident, items)
+    if first is None or incident.ack is not None:
+        return False
+    late = active_hours.since_walls(context, incident, elapsed_since_s(context, first))
+    return any(call.channel == channel and not call.after_s for call in late)
 
 
 def _is_on_removed_channel(context: Context, item: Notification) -> bool:
@@ -276,28 +287,9 @@ def enqueued(
     notice = groups.with_group(context, incident, channel, notice_of(context, incident, step))
     if note:
         notice = replace(notice, reason=f"{notice.reason}; {note}")
-    if context.settings.is_pager(channel) and (page := _page(context, incident, channel, items)):
-        notice = replace(notice, page=page)
+    notice = pagers.with_page(context, incident, channel, kind, notice)
     draft = Draft(id=id_, channel=channel, kind=kind, sender=state.lease.holder, notice=notice)
     yield context.enqueue(incident.number, draft)
-
-
-def _page(context: Context, incident: Incident, channel: str, items: list[Notification]) -> str:
-    """The page key for an alert on a pager, or "" if the incident's own key applies."""
-    state = context.state
-    mine = [item for item in items if item.channel == channel]
-    if any(item.is_retracted for item in mine):
-        if (key := pagers.opening_key(state, mine)) is not None:
-            return key  # it must lead to the same page if the first is retracted too
-        # The peer that has reported the recovery may close the old page at any time.
-        return f"{outbox.incident_key(narrowed(context), incident.number)}-{state.last_order}"
-    # A renamed pager still has the page that was opened under its old name.
-    return next(
-        filter(
-            None, (pagers.shared_key(state, item) for item in items if _is_on_removed_channel(context, item))
-        ),
-        "",
-    )
 
 
 # Escalation and reminders
@@ -321,11 +313,13 @@ def follow_ups(
         return  # follow-ups are timed from the new alert
     if _is_only_seen_up(context, incident):
         return
-    audience = routing.of(context, incident)
-    steps = tuple(_steps(context, incident, audience, first=first, items=items))
+    elapsed_s = elapsed_since_s(context, first)
+    due_s = active_hours.due_s(context, incident, elapsed_s, items, just_notified)
+    steps = tuple(_steps(context, incident, due_s, first=first, items=items))
     yield from steps
     skipped = just_notified | {step.draft.channel for step in steps}
-    others = tuple(call for call in follow_up_recipients(context, incident) if call.channel not in skipped)
+    reached = (call for call in follow_up_recipients(context, incident) if due_s[call] <= elapsed_s)
+    others = tuple(call for call in reached if call.channel not in skipped)
     yield from _reminders(context, incident, others, first=first, items=items)
 
 
@@ -379,11 +373,14 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
     return min(alerts, key=lambda item: (item.flush or item.order, item.order), default=None)
 
 
-def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[tuple[Recipient, int]]:
+def due_steps(
+    incident: Incident, due_s: Mapping[Recipient, float], elapsed_s: float
+) -> list[tuple[Recipient, int]]:
     """The latest step that is due for each channel `elapsed_s` after the first alert, which is step 0."""
-    times = sorted({call.after_s for call in audience.calls})
+    times = sorted({call.after_s for call in due_s})
     reached_s = elapsed_s if incident.ack is None else 0.0
-    due = {call.channel: call for call in audience.calls if call.after_s <= reached_s}
+    calls = sorted(due_s, key=lambda call: due_s[call] if call.after_s else 0.0)
+    due = {call.channel: call for call in calls if due_s[call] <= reached_s}
     return [(call, times.index(call.after_s)) for call in due.values()]
 
 
@@ -397,11 +394,18 @@ def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipie
     if not (first or held) or incident.muted or not is_supported(context, incident):
         return None
     elapsed_s = elapsed_since_s(context, first) if first else now.wall - min(held)
-    calls = () if _is_only_seen_up(context, incident) else routing.of(context, incident).calls
-    for after_s in sorted({call.after_s for call in calls if call.after_s > max(elapsed_s, 0)}):
-        then = Instant(wall=now.wall + after_s - elapsed_s, boot=now.boot + after_s - elapsed_s)
-        audience = routing.of(replace(context, now=then, memo={}), incident)
-        if due := [call for call, _ in due_steps(incident, audience, after_s) if call.after_s == after_s]:
+    if incident.ack is not None or _is_only_seen_up(context, incident):
+        return None
+    due_s = active_hours.due_s(context, incident, elapsed_s, items)
+    for at_s in sorted({at_s for at_s in due_s.values() if at_s > max(elapsed_s, 0)}):
+        then = Instant(wall=now.wall + at_s - elapsed_s, boot=now.boot + at_s - elapsed_s)
+        steps = {call.after_s for call in due_s if due_s[call] == at_s}
+        later = replace(context, now=then, memo={})
+        due_then_s = active_hours.due_s(later, incident, at_s, [item for item in items if not item.is_held])
+        # The two times are rounded differently.
+        if due := [
+            call for call, _ in due_steps(incident, due_then_s, at_s + 0.001) if call.after_s in steps
+        ]:
             return then.wall, due
     return None
 
@@ -409,13 +413,13 @@ def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipie
 def _steps(
     context: Context,
     incident: Incident,
-    audience: Audience,
+    due_s: Mapping[Recipient, float],
     *,
     first: Notification,
     items: list[Notification],
 ) -> Iterator[Enqueue]:
     """Queue the latest escalation step that is due for each channel."""
-    for call, step in due_steps(incident, audience, elapsed_since_s(context, first)):
+    for call, step in due_steps(incident, due_s, elapsed_since_s(context, first)):
         channel, earlier = call.channel, _before_handover(context, call, first, items)
         if not step or any(
             item.kind is NoticeKind.ESCALATION and item.notice.step >= step for item in earlier
@@ -436,8 +440,12 @@ def _reminders(
 ) -> Iterator[Enqueue]:
     """Queue the latest reminder that is due for each channel that the incident has reached."""
     elapsed_s = elapsed_since_s(context, first)
-    reached = {call.channel: call for call in calls if call.after_s <= elapsed_s}
-    for channel, call in reached.items():
+    late = active_hours.since_walls(context, incident, elapsed_s)
+    back = {call.channel for call, wall in late.items() if _is_back_on_duty(context, call, wall, items)}
+    for channel, call in {call.channel: call for call in calls}.items():
+        if channel in back:
+            yield from _next_reminder(context, incident, channel, items)
+            continue
         if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:
             if due_wall <= context.now.wall:
                 yield from _next_reminder(context, incident, channel, items)
@@ -451,6 +459,18 @@ def _reminders(
         number = f"{incident.number}.{first.created_wall}.{reminder_at(step, call.repeat_s):g}"
         number += _repeat_suffix(context, mine, NoticeKind.REMINDER, channel, step)
         yield from enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items, step=step)
+
+
+def _is_back_on_duty(context: Context, call: Recipient, since_wall: float, items: list[Notification]) -> bool:
+    """True for a first recipient that has had no notification since its route became active."""
+    state = context.state
+    return not call.after_s and not any(
+        outbox.is_unfinished(state, item)
+        or max(item.created_wall, outbox.message_of(state, item).settled_wall) >= since_wall
+        for item in items
+        if outbox.announces(state, item)
+        if item.channel == call.channel or routing.went_to(context, call, item)
+    )
 
 
 def _next_reminder(

@@ -21,11 +21,12 @@ from watchtower.core.alerting.delivery import (
     is_unanswered,
     next_attempt,
 )
+from watchtower.core.alerting.pagers import with_page
 from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
-from watchtower.core.model import NoticeKind, Notification, Stage, State
+from watchtower.core.model import Notice, NoticeKind, Notification, Stage, State
 from watchtower.core.rules.priority import by_priority
 from watchtower.core.settings import CHANNEL_PREFIX
 from watchtower.core.verdicts import quorum
@@ -121,17 +122,19 @@ def fallbacks(context: Context) -> Iterator[Command]:
         if key in drafted or is_full(context, found.channel):
             continue
         drafted.add(key)
-        # Only a flush can decide when a group's page may be closed, and copies are not flushed.
-        page = UNSET if pagers.is_of_group(item.notice.page or "") else item.notice.page
-        copy = _copy(
-            state,
-            replace(item, notice=replace(item.notice, page=page)),
-            found,
-            latest.get((item.channel, key), 0),
-        )
+        paged = replace(item, notice=_for_fallback(context, item, found.channel))
+        copy = _copy(state, paged, found, latest.get((item.channel, key), 0))
         copies.setdefault(item.service, []).append(context.enqueue(item.incident, copy))
     for commands in routing.in_order(context, copies):
         yield from commands
+
+
+def _for_fallback(context: Context, item: Notification, channel: str) -> Notice:
+    """The item's notice with its page on the fallback, which may be a team of the same account."""
+    notice = replace(item.notice, page=UNSET, instead_of=item.channel)
+    if not item.kind.is_alert:
+        return notice
+    return with_page(context, context.state.incidents[item.incident], channel, item.kind, notice)
 
 
 def may_be_copied(context: Context, item: Notification) -> bool:
@@ -158,13 +161,17 @@ def successors(context: Context) -> Iterator[Command]:
     ]
     if not recoveries:
         return
-    known = {outbox.transition_key(item, item.channel) for item in items}
+    known = {(outbox.transition_key(item, item.channel), outbox.extra_page_of(state, item)) for item in items}
     closed = Transaction(state, {item.incident for item in recoveries})
     for item in recoveries:
         incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
-        for name in routing.channels(context, incident) if incident.closed_wall <= context.now.wall else ():
-            key = outbox.transition_key(item, name)
-            if key in known or is_full(context, name) or pagers.stays_open(closed, item.incident, name):
+        for name, extra in _successors_of(context, item) if incident.closed_wall <= context.now.wall else ():
+            key = outbox.transition_key(item, name), extra
+            if (
+                key in known
+                or is_full(context, name)
+                or (not extra and pagers.stays_open(closed, item.incident, name))
+            ):
                 continue
             if not routing.wants_recovery(
                 context, incident, name, replace(item.notice, level=incident.level)
@@ -174,9 +181,18 @@ def successors(context: Context) -> Iterator[Command]:
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             # If that is the same pager under a new name, it has the page of the old one.
             mine = (other for other in notifications_of(context, incident) if other.channel == item.channel)
-            page = next(filter(None, (pagers.shared_key(state, item) for item in mine)), UNSET)
+            page = extra or next(filter(None, (pagers.shared_key(state, item) for item in mine)), UNSET)
             paged = replace(item, notice=replace(item.notice, page=page))
             yield context.enqueue(item.incident, _copy(state, paged, found, 0))
+
+
+def _successors_of(context: Context, recovery: Notification) -> list[tuple[str, str]]:
+    """The channels that get a recovery, each with the extra page to close. Any pager may have that."""
+    audience = routing.of(context, context.state.incidents[recovery.incident])
+    found = dict.fromkeys(audience.at_once, "")
+    if extra := outbox.extra_page_of(context.state, recovery):
+        found |= {call.channel: extra for call in audience.calls if context.settings.is_pager(call.channel)}
+    return list(found.items())
 
 
 def stranded_channel_alerts(context: Context) -> Iterator[Command]:

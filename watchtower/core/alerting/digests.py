@@ -185,14 +185,19 @@ def _by_page(
     ahead = {item.lane for item in mine.notifications.values() if _is_ahead(state, item, known)}
     pages = Pages(mine) if state.gate >= DIGEST_PAGES_SINCE else None
     found: dict[str, list[Notification]] = {"": []}
+    waiting = lanes(state, known) if known else set()
+    of_lane = dict.fromkeys(waiting, _existing_page(known)) if known else {}
     for item in joining:
-        if item.lane in ahead or item.kind is NoticeKind.RESOLVED:
+        page = _page_of(pages, item, follows_new=of_lane.get(item.lane) == "") if pages else ""
+        if (
+            item.lane in ahead
+            or item.kind is NoticeKind.RESOLVED
+            or of_lane.setdefault(item.lane, page) != page
+        ):
             ahead.add(item.lane)
-            continue
-        inherited = item.notice.page if item.notice.page and is_shared(item.notice.page) else ""
-        page = (pages.opened(item.incident, item.channel) or inherited) if pages else ""
-        found.setdefault(page, []).append(item)
-    if known is not None and (waiting := lanes(state, known)):
+        else:
+            found.setdefault(page, []).append(item)
+    if known is not None and waiting:
         # Items that follow a member of the known digest can only join that one.
         fits = _existing_page(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
         found = {
@@ -200,6 +205,13 @@ def _by_page(
             for page, some in found.items()
         }
     return [(page, some) for page, some in found.items() if some]
+
+
+def _page_of(pages: Pages, item: Notification, *, follows_new: bool) -> str:
+    """The page that the alert is bound to, or "" if the new page of a digest serves as well."""
+    if pages.all_opened(item.incident, item.channel):
+        return pages.key(item)
+    return item.notice.page if item.notice.page and is_shared(item.notice.page) and not follows_new else ""
 
 
 def _is_ahead(state: State, item: Notification, known: Notification | None) -> bool:
@@ -339,11 +351,13 @@ def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
 
 
 def _drop_outdated(context: Context, items: list[Notification]) -> Iterator[Command]:
-    """Withdraw outdated limit notices and audits, deleted posts, and alerts for a public channel."""
+    """Withdraw outdated limit notices, audits, recoveries and posts, and alerts for a public channel."""
     state = context.state
     for item in items:
         is_public = item.kind is NoticeKind.POST or context.settings.is_public(item.channel)
-        if (is_public or item.kind in (NoticeKind.CEILING, NoticeKind.AUDIT)) and outbox.is_waiting(item):
+        may_expire = item.kind in (NoticeKind.CEILING, NoticeKind.AUDIT)
+        closes_extra = item.kind is NoticeKind.RESOLVED and outbox.extra_page_of(state, item)
+        if (is_public or may_expire or closes_extra) and outbox.is_waiting(item):
             reason = muting.unwanted(state, context.settings, item, context.now.wall)
             if reason:
                 yield context.drop(item, reason)

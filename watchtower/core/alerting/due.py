@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from watchtower.core.alerting import announce, assignment, groups, holds, incidents, muting
+from watchtower.core.alerting import active_hours, announce, assignment, groups, holds, incidents, muting
 from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
 from watchtower.core.ledger import outbox
@@ -70,8 +70,9 @@ def _follow_ups_s(context: Context, incident: Incident, items: list[Notification
         return
     elapsed_s, now_wall = announce.elapsed_since_s(context, first), context.now.wall
     yield first.created_wall - CLOCKS_DIFFER_S - now_wall
+    due_s = active_hours.due_s(context, incident, elapsed_s, items)
     for call in announce.follow_up_recipients(context, incident):
-        yield call.after_s - elapsed_s
+        yield due_s[call] - elapsed_s
         if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:
             yield due_wall - now_wall
         elif call.repeat_s > 0:

@@ -145,19 +145,27 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
     """
     found, new = dict[str, list[Notification]](), []
     for item in items:
-        opened = _pages(context).opened(item.incident, item.channel)
+        opened = _pages(context).all_opened(item.incident, item.channel)
         follows = any(
             other.incident == item.incident and not other.is_held for other in _lanes(context)[item.lane]
         )
-        if not item.kind.is_alert or item.notice.page or follows:
+        extra = outbox.extra_page_of(context.state, item)
+        if not item.kind.is_alert or (item.notice.page and not extra) or follows:
             found.setdefault("", []).append(item)
-        elif opened:
-            found.setdefault(opened if pagers.is_shared(opened) else "", []).append(item)
+        elif opened or pagers.is_shared(extra) or (extra and _is_sent_apart(context, item)):
+            page = _pages(context).key(item)
+            found.setdefault(page if pagers.is_shared(page) else "", []).append(item)
         else:
             new.append(item)
     if new:
         found.setdefault(_page_to_join(context, new) or pagers.group_page(new[0].id), []).extend(new)
     return found
+
+
+def _is_sent_apart(context: Context, item: Notification) -> bool:
+    """True if the item and its incident's first alert wait for an older message, and so are not combined."""
+    older = {other.incident for other in _lanes(context)[item.lane] if other.order < item.order}
+    return older > {item.incident}
 
 
 def _page_to_join(context: Context, new: list[Notification]) -> str:

@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, groups, holds, routing
+from watchtower.core.alerting import announce, groups, holds, pagers, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
@@ -244,7 +244,9 @@ def _drafts(
             channel=channel,
             kind=kind,
             sender=state.lease.holder,
-            notice=groups.with_group(context, incident, channel, content),
+            notice=pagers.with_page(
+                context, incident, channel, kind, groups.with_group(context, incident, channel, content)
+            ),
         )
         for channel in channels
     )

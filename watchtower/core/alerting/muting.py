@@ -26,7 +26,7 @@ from watchtower.core.commands import Command, Sweep
 from watchtower.core.dependencies import causes
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import utc
-from watchtower.core.ledger import incidents, outbox, statuspage
+from watchtower.core.ledger import incidents, outbox, pagers, statuspage
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -264,7 +264,7 @@ def unwanted(
 
 def _unwanted_alert(state: State, settings: Settings, item: Notification, active: Silences) -> str:
     if item.kind is NoticeKind.RESOLVED or not item.kind.is_of_incident:
-        return ""
+        return "another incident keeps the page open" if pagers.is_overtaken(state, item) else ""
     incident = state.incidents.get(item.incident)
     if incident is None or not incident.is_open:
         return "the incident ended before it was sent"

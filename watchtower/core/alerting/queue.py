@@ -95,7 +95,10 @@ def _parts(state: State, item: Notification) -> list[Notification]:
 def _blocked_recoveries(state: State, queued: list[Notification]) -> set[str]:
     """The recoveries that would close a page while another peer may be opening it again."""
     claimed = [
-        item for item in queued if item.stage is Stage.CLAIMED and (item.kind.is_alert or item.notice.page)
+        item
+        for item in queued
+        if item.stage is Stage.CLAIMED and item.kind is not NoticeKind.RESOLVED
+        if item.kind.is_alert or item.notice.page
     ]
     busy = {item.channel for item in claimed}
     ends = [item for item in queued if item.kind is NoticeKind.RESOLVED and item.channel in busy]

@@ -6,7 +6,7 @@ A service's own `alert:` wins. Otherwise the first matching route applies, and l
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from msgspec import Struct
@@ -138,8 +138,13 @@ def by_routes(
     found: Facts, settings: Settings, at_wall: float, index: matching.Index | None = None
 ) -> Audience:
     """The audience according to the routes, or the default if none matches. It is not `resolved` yet."""
+    return among(_matching(found, settings, index), settings, at_wall)
+
+
+def among(places: Iterable[int], settings: Settings, at_wall: float) -> Audience:
+    """Like `by_routes`, given the positions of the routes whose matchers fit."""
     matches = []
-    for number, route in fitting(found, settings, at_wall, index):
+    for number, route in _applying(places, settings, at_wall):
         repeat_s = settings.alerting.repeat_s if route.repeat_s is None else route.repeat_s
         matches.append(replace(_rule_match(name(number, route), route.notify, repeat_s), route=number))
     return _merge(tuple(matches) or (_default(settings),), settings)
@@ -149,8 +154,18 @@ def fitting(
     found: Facts, settings: Settings, at_wall: float, index: matching.Index | None = None
 ) -> Iterator[tuple[int, Route]]:
     """The routes that apply, with their numbers. An `index` of their matchers saves trying them all."""
-    for place in index.fitting(found) if index else range(len(settings.routes)):
-        if is_fit(route := settings.routes[place], found, at_wall):
+    return _applying(_matching(found, settings, index), settings, at_wall)
+
+
+def _matching(found: Facts, settings: Settings, index: matching.Index | None) -> Iterable[int]:
+    if index:
+        return index.fitting(found)
+    return (place for place, route in enumerate(settings.routes) if matching.fits(route.match, found))
+
+
+def _applying(places: Iterable[int], settings: Settings, at_wall: float) -> Iterator[tuple[int, Route]]:
+    for place in places:
+        if _is_active(route := settings.routes[place], at_wall):
             yield place + 1, route
             if not route.is_continued:
                 return
@@ -192,8 +207,11 @@ def by_default(settings: Settings) -> tuple[str, ...]:
 
 def is_fit(route: Route, found: Facts, at_wall: float) -> bool:
     """True if the route matches these facts and is active."""
-    is_meant = matching.fits(route.match, found)
-    return is_meant and (not route.active or schedules.is_active(route.active, at_wall))
+    return matching.fits(route.match, found) and _is_active(route, at_wall)
+
+
+def _is_active(route: Route, at_wall: float) -> bool:
+    return not route.active or schedules.is_active(route.active, at_wall)
 
 
 def of(context: Context, incident: Incident) -> Audience:
@@ -212,12 +230,13 @@ def _audience_now(context: Context, subject: str, level: Level, severity: Severi
         alert=(context.state.alerts or {}).get(subject),
         swaps=context.state.swaps,
         broken=broken_channels(context),
-        index=_route_index(context),
+        index=route_index(context),
     )
 
 
 @per_pass
-def _route_index(context: Context) -> matching.Index:
+def route_index(context: Context) -> matching.Index:
+    """The index of the routes' matchers."""
     return matching.Index(route.match for route in context.settings.routes)
 
 
@@ -260,7 +279,7 @@ def at_time_of(context: Context, incident: Incident, notice: Notice, at_wall: fl
         at_wall=at_wall,
         alert=incident.alert or None,
         swaps=context.state.swaps,
-        index=_route_index(context),
+        index=route_index(context),
     )
 
 

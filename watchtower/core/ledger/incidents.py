@@ -287,7 +287,7 @@ def closed(transaction: Transaction, incident: Incident, command: Close) -> None
 def _resolved_drafts(transaction: Transaction, incident: Incident, command: Close) -> tuple[Draft, ...]:
     """One recovery per channel that may have been notified. Only `apply` can know these without a race.
 
-    A page that stays open for other incidents gets none.
+    Each extra page gets another. A page that stays open for other incidents gets none.
     """
     notice, kind, number = command.notice, NoticeKind.RESOLVED, str(incident.number)
     if notice is None:
@@ -295,15 +295,17 @@ def _resolved_drafts(transaction: Transaction, incident: Incident, command: Clos
     state, items = transaction.state, transaction.notifications_of(incident.number)
     grouped = (item for item in items if item.notice.group and outbox.has_left(state, item))
     groups = {item.channel: item.notice.group for item in sorted(grouped, key=lambda item: item.order)}
+    usual = outbox.notified_channels(state, (item for item in items if not outbox.extra_page_of(state, item)))
+    pages = pagers.extra_to_close(transaction, incident.number)
+    pages += [(name, "") for name in usual if not pagers.stays_open(transaction, incident.number, name)]
     return tuple(
         Draft(
-            id=outbox.notification_id(state, incident.service, kind, number, channel),
+            id=outbox.notification_id(state, incident.service, kind, number + page, channel),
             channel=channel,
             kind=kind,
             sender=state.lease.holder,
-            notice=replace(notice, group=groups.get(channel, UNSET)),
+            notice=replace(notice, group=groups.get(channel, UNSET), page=page or notice.page),
         )
-        for channel in outbox.notified_channels(state, items)
+        for channel, page in pages
         if channel not in (command.declined or ())
-        and not pagers.stays_open(transaction, incident.number, channel)
     )

@@ -51,6 +51,7 @@ REPEATED: Final = frozenset((NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKin
 _WITHDRAWN: Final = frozenset((Stage.CANCELLED, Stage.SUPERSEDED))
 _NEVER_SHED: Final = (NoticeKind.RESOLVED, NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.POST)
 TransitionKey = tuple[int, NoticeKind, float | Level, str]
+Place = tuple[int, str, str]
 ATTEMPTS_KEPT: Final = 10
 _STAGE_AFTER: Final = {
     Outcome.NOT_SENT: Stage.PENDING,
@@ -59,6 +60,8 @@ _STAGE_AFTER: Final = {
     Outcome.DEAD: Stage.DEAD,
     Outcome.SUPERSEDED: Stage.SUPERSEDED,
 }
+_EXTRA: Final = "--"
+"""Only the key of an extra page contains this."""
 _MARK_CHARS: Final = 8
 _PLAIN_CHARS: Final = 16
 DIGEST_SUBJECT: Final = "*"
@@ -81,7 +84,7 @@ def add(
 ) -> None:
     """Add the drafts as pending notifications, skipping known ids. A full outbox sheds and counts them.
 
-    Recoveries (at most one per lane), digests (which make room), and tests and posts (which have their own
+    Recoveries (one per lane or page), digests (which make room), and tests and posts (which have their own
     limits) are never shed.
     """
     for draft in drafts:
@@ -372,9 +375,9 @@ def may_have_opened(state: State, item: Notification) -> bool:
 
 def openers(state: State, items: Iterable[Notification]) -> Iterator[Notification]:
     """The alerts that determine the key of each page, in order, up to the first that is not retracted."""
-    opened: set[tuple[int, str]] = set()
+    opened: set[Place] = set()
     for item in sorted(items, key=lambda item: item.order):
-        place = item.incident, item.channel
+        place = place_of(state, item)
         if item.incident and place not in opened and may_have_opened(state, item):
             opened |= set() if item.is_retracted else {place}
             yield item
@@ -573,6 +576,31 @@ def _mark(state: State) -> str:
         return ""
     founding = f"{state.cluster}\x1f{state.founded_wall!r}"
     return hashlib.sha256(founding.encode()).hexdigest()[:_MARK_CHARS]
+
+
+# Extra pages
+
+
+def extra_page(first: str, channel: str, name: str) -> str:
+    """The key of a page that is opened on a channel in addition to the page `first`."""
+    mark = hashlib.sha256(channel.encode()).hexdigest()[:_MARK_CHARS]
+    return f"{first.partition(_EXTRA)[0]}{_EXTRA}{name}-{mark}"
+
+
+def is_extra_page(key: str) -> bool:
+    """True for an `extra_page`."""
+    return _EXTRA in key
+
+
+def extra_page_of(state: State, item: Notification) -> str:
+    """The key of the extra page that the item is about, or ""."""
+    key = message_of(state, item).notice.page or ""
+    return key if is_extra_page(key) else ""
+
+
+def place_of(state: State, item: Notification) -> Place:
+    """The item's incident, channel and extra page. Alerts with the same place need one recovery."""
+    return item.incident, item.channel, extra_page_of(state, item)
 
 
 # Digests

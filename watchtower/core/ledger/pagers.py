@@ -1,8 +1,8 @@
 """Pages: the alerts that an on-call service keeps open under a key until it is told to close them.
 
-An incident has one page on each channel, chosen by its first alert there. That is its own, or that of the
-digest which carried the alert. All later messages about the incident go under the same key, and a page that
-several incidents share is closed by the recovery of the last one.
+An incident's first alert on a channel chooses its page there. That is its own, or that of the digest which
+carried the alert. Later messages go under the same key, unless they name an extra page (alerting/pagers.py).
+Each page has a recovery of its own. One that several incidents share is closed by the last of them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import chain
 
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import Transaction
-from watchtower.core.model import Notification, State
+from watchtower.core.model import Arrival, NoticeKind, Notification, State
 
 
 class Pages:
@@ -23,21 +23,31 @@ class Pages:
         self._own: dict[int, str] = {}
         self._keys: dict[tuple[int, str], str] = {}
         self._open: set[tuple[int, str]] = set()
+        self._extra: dict[tuple[int, str], list[str]] = {}
         for item in sorted(state.notifications.values(), key=lambda item: item.order):
             if item.incident:
                 self._own.setdefault(item.incident, outbox.key_by_first(item))
         for item in outbox.openers(state, state.notifications.values()):
             place = item.incident, item.channel
+            if extra := outbox.extra_page_of(state, item):
+                self._extra.setdefault(place, []).extend(() if item.is_retracted else (extra,))
+                continue
             # After a retraction, a follow-up that was sent before it still has the old key.
-            self._keys[place] = _written_key(state, item) or self._keys.get(place, self._own[item.incident])
+            self._keys[place] = written_key(state, item) or self._keys.get(place, self._own[item.incident])
             self._open |= set() if item.is_retracted else {place}
 
     def opened(self, incident: int, channel: str) -> str:
-        """The key of the page that the incident has or may have on the channel, or ""."""
+        """The key of the page, other than an extra one, that the incident may have on the channel, or ""."""
         return self._keys[incident, channel] if (incident, channel) in self._open else ""
+
+    def all_opened(self, incident: int, channel: str) -> list[str]:
+        """The keys of all pages that the incident has or may have on the channel."""
+        return list(filter(None, (self.opened(incident, channel), *self._extra.get((incident, channel), ()))))
 
     def key(self, item: Notification) -> str:
         """The key under which a notification about one incident is sent."""
+        if extra := outbox.extra_page_of(self._state, item):
+            return extra
         key = self.opened(item.incident, item.channel) or item.notice.page or self._own.get(item.incident)
         return key or outbox.incident_key(self._state, item.incident)
 
@@ -50,9 +60,34 @@ def stays_open(transaction: Transaction, incident: int, channel: str) -> bool:
     return any(one.channel == channel for key in keys for one in _sharing(transaction, key))
 
 
+def extra_to_close(transaction: Transaction, incident: int) -> list[tuple[str, str]]:
+    """The channels and keys of the extra pages that end with an incident, the latest first."""
+    state = transaction.state
+    items = sorted(transaction.notifications_of(incident), key=lambda item: -item.order)
+    places = dict.fromkeys(outbox.place_of(state, item) for item in items if outbox.has_left(state, item))
+    return [(channel, key) for _, channel, key in places if key and not _is_in_use(transaction, channel, key)]
+
+
+def is_overtaken(state: State, item: Notification) -> bool:
+    """True for the recovery of an extra page that another incident has joined since, and will close."""
+    key = outbox.extra_page_of(state, item) if item.kind is NoticeKind.RESOLVED else ""
+    return _is_in_use(Transaction(state), item.channel, key)
+
+
+def _is_in_use(transaction: Transaction, channel: str, key: str) -> bool:
+    """True if an open incident is on the extra page. One whose alert may yet fail would never close it."""
+    state = transaction.state
+    return is_shared(key) and any(
+        outbox.is_open(state, item) and outbox.has_left(state, item) and written_key(state, item) == key
+        for one in transaction.with_page(key)
+        if one.channel == channel and one.arrival is not Arrival.NO
+        for item in chain((one,), outbox.carried_by(state, one))
+    )
+
+
 def shared_key(state: State, item: Notification) -> str:
-    """The key of the digest's page that `item` has or may have opened, or ""."""
-    key = _written_key(state, item)
+    """The key of the digest's page that `item` has or may have opened, or "". Extra pages do not count."""
+    key = "" if outbox.extra_page_of(state, item) else written_key(state, item)
     return key if is_shared(key) and not item.is_retracted and outbox.may_have_opened(state, item) else ""
 
 
@@ -62,11 +97,11 @@ def opening_key(state: State, items: Iterable[Notification]) -> str | None:
     standing = [
         one for one in alerts if outbox.may_have_opened(state, one) or outbox.is_unfinished(state, one)
     ]
-    return _written_key(state, min(standing, key=lambda item: item.order)) if standing else None
+    return written_key(state, min(standing, key=lambda item: item.order)) if standing else None
 
 
 def is_shared(key: str) -> bool:
-    """True for the key of a digest's page."""
+    """True for the key of a digest's page, or of one of its extra pages."""
     return key.startswith(outbox.digest_page(""))
 
 
@@ -90,5 +125,6 @@ def _sharing(transaction: Transaction, key: str) -> Iterator[Notification]:
     return (item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key)
 
 
-def _written_key(state: State, item: Notification) -> str:
+def written_key(state: State, item: Notification) -> str:
+    """The key in the message that carries the item, or ""."""
     return outbox.message_of(state, item).notice.page or ""

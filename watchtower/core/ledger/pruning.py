@@ -59,19 +59,20 @@ def _obsolete(state: State) -> list[Notification]:
     waiting = [item for item in (*state.queued(), *state.held()) if outbox.is_waiting(item)]
     unsent = [item for item in outbox.with_members(state, waiting) if item.kind.is_of_incident]
     ended = {item.incident for item in unsent if item.kind is NoticeKind.RESOLVED}
-    notified = {
-        (item.incident, item.channel)
-        for item in (state.notifications.values() if ended else ())
-        if item.incident in ended and outbox.has_left(state, item)
-    }
+    notified: dict[tuple[int, str], set[str]] = {}
+    for item in state.notifications.values() if ended else ():
+        if item.incident in ended and outbox.has_left(state, item):
+            notified.setdefault((item.incident, item.channel), set()).add(outbox.extra_page_of(state, item))
     return [item for item in unsent if _is_obsolete(state, item, notified)]
 
 
-def _is_obsolete(state: State, item: Notification, notified: set[tuple[int, str]]) -> bool:
+def _is_obsolete(state: State, item: Notification, notified: dict[tuple[int, str], set[str]]) -> bool:
     """True for a retracted alert, an alert of a closed incident, and the recovery of an unsent alert."""
     if item.kind is NoticeKind.RESOLVED:
         # A recovery on a fallback belongs to the alert on the original channel.
-        return item.attempt == 0 and (item.incident, item.notice.instead_of or item.channel) not in notified
+        pages = notified.get((item.incident, item.notice.instead_of or item.channel), ())
+        is_needed = bool(pages) if item.notice.instead_of else outbox.extra_page_of(state, item) in pages
+        return item.attempt == 0 and not is_needed
     return not outbox.is_open(state, item) or bool(item.is_retracted)
 
 

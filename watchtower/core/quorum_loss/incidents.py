@@ -13,7 +13,7 @@ from functools import cached_property
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, groups, muting, routing
+from watchtower.core.alerting import active_hours, announce, groups, muting
 from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import DEBOUNCE_S, transitions
 from watchtower.core.commands import Close, Command, Open, Shift
@@ -176,7 +176,8 @@ class LocalIncidents:
                 context.now.wall - alerted_wall.get(incident.service, context.now.wall),
                 announce.elapsed_since_s(context, first) if first else 0.0,
             )
-            for call, step in announce.due_steps(incident, routing.of(context, incident), elapsed_s):
+            due_s = active_hours.due_s(context, incident, elapsed_s, items.get(incident.number, []))
+            for call, step in announce.due_steps(incident, due_s, elapsed_s):
                 yield DueStep(incident, call.channel, step)
 
     def _local_context(self, context: Context) -> Context:
@@ -320,7 +321,7 @@ class LedgerAlerts:
 
     def has_page(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the open incident of `service` uses the page that `alert` opened."""
-        return self._pages.opened(self._state.service(service).incident, alert.taken_by) == alert.thread
+        return alert.thread in self._pages.all_opened(self._state.service(service).incident, alert.taken_by)
 
     @cached_property
     def _pages(self) -> Pages:
@@ -338,5 +339,10 @@ class LedgerAlerts:
         state = self._state
         for (number, channel), items in self._left.items():
             ends = (end for end in self._ends.get((items[0].service, channel), ()) if end.incident == number)
-            if outbox.is_open(state, items[0]) or any(outbox.is_unfinished(state, end) for end in ends):
-                yield channel, self._pages.opened(number, channel), items
+            unsent = {outbox.extra_page_of(state, end) for end in ends if outbox.is_unfinished(state, end)}
+            by_page: dict[str, list[Notification]] = {}
+            for item in items:
+                by_page.setdefault(outbox.extra_page_of(state, item), []).append(item)
+            for extra, some in by_page.items():
+                if outbox.is_open(state, items[0]) or extra in unsent:
+                    yield channel, extra or self._pages.opened(number, channel), some

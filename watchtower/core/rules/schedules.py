@@ -28,7 +28,9 @@ _SAMPLES: Final = 400
 DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 EVERY_DAY: Final = tuple(range(7))
 _MINUTE_S: Final = 60
-_HORIZON_S: Final = 8 * 86_400
+DAY_S: Final = 86_400
+_HORIZON_S: Final = 8 * DAY_S
+_QUARTER_MINUTES: Final = 15
 _RANGE_MIN: Final = 3
 """This many consecutive days are shown as a range."""
 JUMP_MAX_S: Final = 10_800.0
@@ -144,6 +146,22 @@ def next_change(hours: Iterable[Hours], at_wall: float) -> float | None:
     is_now, start = is_active(hours, at_wall), int(at_wall // _MINUTE_S) * _MINUTE_S
     minutes = range(start + _MINUTE_S, start + _HORIZON_S, _MINUTE_S)
     return next((float(minute) for minute in minutes if is_active(hours, minute) is not is_now), None)
+
+
+def changes(hours: Iterable[Hours], after_wall: float, until_wall: float) -> list[float]:
+    """The times at which any of `hours` begins or ends, after `after_wall` and up to `until_wall`."""
+    days = range(int(after_wall // DAY_S), int(until_wall // DAY_S) + 1)
+    walls = {wall for one in hours for day in days for wall in _changes_on(one, day)}
+    return sorted(wall for wall in walls if after_wall < wall <= until_wall)
+
+
+@lru_cache(maxsize=8192)
+def _changes_on(hours: Hours, day: int) -> tuple[float, ...]:
+    # Zones differ from UTC, and change their clocks, at whole quarters of an hour.
+    minutes = {minute % _QUARTER_MINUTES for minute in (0, hours.from_minute, hours.until_minute)}
+    quarters = range(day * DAY_S, (day + 1) * DAY_S, _QUARTER_MINUTES * _MINUTE_S)
+    walls = (quarter + minute * _MINUTE_S for quarter in quarters for minute in minutes)
+    return tuple(float(wall) for wall in walls if _holds(hours, wall) is not _holds(hours, wall - 1))
 
 
 def shown(hours: Hours) -> str:

@@ -169,10 +169,12 @@ def test_a_month_of_reminders_does_not_grow_the_ledger() -> None:
 
 
 def test_what_proves_that_a_channel_was_notified_is_not_pruned() -> None:
-    """A daytime route reminds a channel that got no alert before; it must get the recovery."""
-    minute = int((WALL + OPENED_S) % 86_400 // MINUTE_S)
-    day = Hours(days=tuple(range(7)), from_minute=minute + 5, until_minute=minute + 120, timezone="UTC")
-    story = Story(config(Route(notify=("boss",), active=(day,)), Route(notify=("pager",)), repeat_s=600.0))
+    """After a handover, a channel that got no alert is reminded; it must get the recovery."""
+    minute = int((WALL + OPENED_S) % 86_400 // MINUTE_S) + 5
+    duty = Rotation(
+        people=("boss", "pager"), weekday=0, minute=minute, timezone="UTC", start=date(1970, 1, 12)
+    )
+    story = Story(config(Route(notify=("duty",)), repeat_s=600.0, rotations={"duty": duty}))
     for number in range(1, 4):
         assert story.at(OPENED_S + number * 600) == [("boss", "reminder", number)]
     story.at(OPENED_S + 4 * 600, is_delivered=False)

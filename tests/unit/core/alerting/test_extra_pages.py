@@ -1,0 +1,227 @@
+"""Whom an on-call service wakes: only an event that opens a page notifies, and every page must be closed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+from msgspec.structs import replace
+from support.core.alerter import Alerter
+from support.core.builders import WALL
+
+from watchtower.core.alerting import queue
+from watchtower.core.commands import Retract
+from watchtower.core.ledger import outbox
+from watchtower.core.model import NoticeKind, Opinion, Vote
+from watchtower.core.quorum_loss.incidents import LedgerAlerts
+from watchtower.core.versions import EXTRA_PAGES_SINCE
+
+NAMES = tuple(f"s{number}" for number in range(1, 8))
+FILE = """
+notify:
+  chat: json://chat.test
+  web: {url: "jira://key/%23web", fallback: spare}
+  platform: jira://key/%23platform
+  spare: jira://key/%23spare
+  duty: pagerduty://key@token
+escalation:
+  again: [{notify: web}, {after: 5s, notify: web}, {after: 10s, notify: web}]
+  teams: [{notify: web}, {after: 5s, notify: platform}]
+services: {SERVICES}
+routes: [{match: {service: "s*"}, ROUTE}]
+""".replace("SERVICES", ", ".join(f'{name}: "http://{name}.test"' for name in NAMES))
+GROUPED = ", group_by: [team], group_wait: 2s, group_interval: 2s"
+
+
+class OnCall(Alerter):
+    """An alerter, and the accounts of its on-call services."""
+
+    def __init__(self, route: str) -> None:
+        self.text = FILE.replace("ROUTE", route)
+        super().__init__(Path(), self.text)
+        self.pages: dict[tuple[str, str], str] = {}
+        """The channel of each open page, by service and key."""
+
+    def load(self, text: str) -> None:
+        """The tests take no `tmp_path`, so that planted faults can call them."""
+        with TemporaryDirectory() as folder:
+            self.path = Path(folder, self.path.name)
+            super().load(text)
+
+    def woken(
+        self, for_s: float = 3, *, down: tuple[str, ...] = (), degraded: tuple[str, ...] = ()
+    ) -> list[str]:
+        """Let time pass with these statuses. The channel and severity of each page that is opened."""
+        before, found = len(self.got), []
+        self.down = set(down)
+        self.votes = {
+            name: Vote(opinion=Opinion.DEGRADED, text="slow") for name in degraded if name not in down
+        }
+        for _, channel, message in self.until(self.now_s + for_s).got[before:]:
+            if not self.settings.is_pager(channel):
+                continue
+            page = self.settings.channels[channel].schema, message.thread
+            if message.kind == NoticeKind.RESOLVED:
+                self.pages.pop(page, None)
+            elif page not in self.pages:
+                self.pages[page] = channel
+                found.append(f"{channel} {message.severity}")
+        return found
+
+    def storm(self) -> None:
+        """All services are degraded, and a digest or their group has opened one page."""
+        self.broken = {"web"}
+        self.woken(2, degraded=NAMES)
+        self.broken = set()
+        assert self.woken(2, degraded=NAMES) == ["web warning"]
+
+    def recover(self) -> None:
+        """All services recover, which wakes nobody and closes every page."""
+        assert (self.woken(8), self.pages, outbox.unfinished(self.book.state)) == ([], {}, [])
+
+
+ONE = NAMES[:1]
+
+
+def test_each_severity_wakes_once() -> None:
+    """The first page has the incident's key. Reminders open none, and their pruning loses none."""
+    it = OnCall("notify: web, repeat: 10s")
+    assert it.woken(degraded=ONE) == ["web warning"]
+    assert list(it.pages) == [("jira", outbox.incident_key(it.book.state, 1))]
+    assert it.woken(down=ONE) == ["web critical"]
+    assert it.woken(degraded=ONE) + it.woken(35, down=ONE) == []
+    assert len({one.thread for one in it.messages("web")[1:]}) == 1
+    it.recover()
+
+
+@pytest.mark.parametrize("grouped", ["", GROUPED], ids=["alone", "grouped"])
+@pytest.mark.parametrize(
+    ("notify", "expected"),
+    [("again", ["web"] * 3), ("teams", ["web", "platform"]), ("[web, platform]", ["web", "platform"])],
+)
+def test_steps_and_teams_are_woken(notify: str, expected: list[str], grouped: str) -> None:
+    it = OnCall(f"notify: {notify}{grouped}")
+    assert sorted(it.woken(18, down=NAMES if grouped else ONE)) == sorted(
+        f"{one} critical" for one in expected
+    )
+    it.recover()
+
+
+def test_different_services_all_get_the_key_of_the_incident() -> None:
+    it = OnCall("notify: [chat, web, duty]")
+    assert len(it.woken(down=ONE)) == 2
+    assert {key for _, key in it.pages} == {outbox.incident_key(it.book.state, 1)}
+
+
+def test_a_step_does_not_wake_again_when_the_incident_eases() -> None:
+    it = OnCall("notify: teams")
+    it.woken(degraded=ONE)
+    assert it.woken(8, down=ONE) == ["web critical", "platform critical"]
+    assert it.woken(8, degraded=ONE) == []
+    it.recover()
+
+
+@pytest.mark.parametrize(("notify", "expected"), [("again", ["web"] * 2), ("teams", ["platform"])])
+def test_the_step_of_a_digest_is_one_page(notify: str, expected: list[str]) -> None:
+    it = OnCall(f"notify: {notify}")
+    it.storm()
+    assert it.woken(15, degraded=NAMES) == [f"{one} warning" for one in expected]
+    it.recover()
+
+
+@pytest.mark.parametrize("grouped", ["", GROUPED], ids=["digest", "group"])
+def test_members_that_get_worse_share_a_page_until_the_last_of_them_recovers(grouped: str) -> None:
+    it = OnCall(f"notify: web{grouped}")
+    it.storm()
+    assert it.woken(down=NAMES[:1], degraded=NAMES) == ["web critical"]
+    assert it.woken(down=NAMES[:2], degraded=NAMES) == []
+    assert (it.woken(4, down=NAMES[1:2], degraded=NAMES[1:]), len(it.pages)) == ([], 2)
+    assert (it.woken(4, degraded=NAMES[2:]), len(it.pages)) == ([], 1)
+    assert it.woken(5, down=NAMES[2:]) == ["web critical"]
+    it.recover()
+
+
+def test_no_member_joins_an_acknowledged_page() -> None:
+    it = OnCall("notify: web")
+    it.storm()
+    it.woken(down=ONE, degraded=NAMES)
+    it.acknowledge("s1")
+    assert it.woken(5, down=NAMES) == ["web critical"]
+    it.recover()
+
+
+def test_a_page_stays_open_for_a_member_that_joins_as_the_last_one_leaves() -> None:
+    it = OnCall("notify: web")
+    it.storm()
+    it.woken(down=ONE, degraded=NAMES)
+    it.woken(down=NAMES[1:2], degraded=NAMES[1:])
+    assert (len(it.pages), outbox.unfinished(it.book.state)) == (2, [])
+    it.recover()
+
+
+def test_a_fallback_of_the_same_account_is_woken() -> None:
+    it = OnCall("notify: web")
+    it.woken(degraded=ONE)
+    it.broken = {"web"}
+    assert it.woken(65, down=ONE) == ["spare critical"]
+    it.broken = set()
+    assert it.woken(down=ONE) == ["web critical"]
+    it.recover()
+
+
+def test_closing_continues_after_a_failure() -> None:
+    it = OnCall("notify: again")
+    it.woken(13, down=ONE)
+    while len(it.pages) == 3:
+        it.woken(0.5)
+    it.broken = {"web"}
+    assert (it.woken(), len(it.pages)) == ([], 2)
+    it.broken = set()
+    it.recover()
+    assert [one.kind for one in it.messages("web")].count(NoticeKind.RESOLVED) == 3
+
+
+def test_another_peer_can_take_over_the_recovery_of_an_extra_page() -> None:
+    it = OnCall("notify: again")
+    it.woken(8, down=ONE)
+    it.broken = {"web"}
+    it.woken()
+    (recovery,) = queue.sendable(it.book.state, it.settings)
+    assert it.book.claim(recovery, recovery.sender, policy_rev=it.book.state.policy_rev).ok
+    it.broken = set()
+    it.recover()
+
+
+@pytest.mark.parametrize("old", ["web", "platform"])
+def test_a_renamed_channel_keeps_its_pages(old: str) -> None:
+    it = OnCall("notify: [web, platform]")
+    assert len(it.woken(degraded=ONE) + it.woken(down=ONE)) == 4
+    it.load(it.text.replace(old, "renamed"))
+    it.broken = {old}
+    assert it.woken(down=ONE) + it.woken(8) == []
+    closed = {one.thread for one in it.messages("renamed") if one.kind == NoticeKind.RESOLVED}
+    assert (it.pages, closed) == ({}, {one.thread for one in it.messages(old)})
+
+
+def test_pages_from_before_an_upgrade_keep_their_keys() -> None:
+    """Until then there are no extra pages, because an older peer would not close them."""
+    it = OnCall("notify: [again, platform], repeat: 10s")
+    it.book.state = replace(it.book.state, gate=EXTRA_PAGES_SINCE - 1)
+    assert len(it.woken(degraded=ONE) + it.woken(8, down=ONE)) == 1
+    it.book.state = replace(it.book.state, gate=EXTRA_PAGES_SINCE)
+    assert it.woken(20, down=ONE) == ["web critical"]
+    it.recover()
+
+
+def test_a_peer_without_a_majority_knows_every_page() -> None:
+    """If the outage goes on after it has closed them, none of their keys is used again."""
+    it = OnCall("notify: [again, platform]")
+    it.woken(8, down=ONE)
+    unended = list(LedgerAlerts(it.book.state, set(), set()).unended())
+    assert {("jira", key): channel for channel, key, _ in unended} == it.pages
+    closed, it.pages = it.pages, {}
+    it.book.must("b", Retract(ids=tuple(one.id for *_, some in unended for one in some), at_wall=WALL + 8))
+    assert len(it.woken(8, down=ONE)) == len(closed) == 3
+    assert closed.keys().isdisjoint(it.pages)
+    it.recover()

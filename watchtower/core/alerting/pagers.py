@@ -1,0 +1,175 @@
+"""Chooses the page for an alert to an on-call service, where an event for an open page notifies nobody.
+
+So an alert that must wake somebody gets an extra page: when the incident is more severe than ever before on
+that channel, at an escalation step, and when another channel of the same service has the incident's key. All
+other alerts go to the latest of the incident's most severe pages. ledger/pagers.py closes the pages.
+"""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import Final
+
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context, notifications_of, per_pass
+from watchtower.core.ledger import outbox, pagers
+from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage
+from watchtower.core.versions import EXTRA_PAGES_SINCE
+
+_SAME_SERVICE: Final = {
+    "victorops": "splunk",
+    "goalerts": "goalert",
+    "opsimates": "opsimate",
+    "opsgenie": "jira",
+}
+"""Schemes that can lead to the same account."""
+
+
+class _Alert(Struct, frozen=True):
+    """An alert that was or will be sent. `page` is the key written in it, or "" for the incident's own."""
+
+    channel: str
+    page: str
+    kind: NoticeKind
+    notice: Notice
+    is_withdrawn: bool = False
+
+
+def with_page(context: Context, incident: Incident, channel: str, kind: NoticeKind, notice: Notice) -> Notice:
+    """The notice of a new alert, with the key of its page unless the incident's first page applies."""
+    if not context.settings.is_pager(channel):
+        return notice
+    items = sorted(notifications_of(context, incident), key=lambda item: item.order)
+    new = _Alert(channel, _usual_page(context, incident, channel, items), kind, notice)
+    if context.state.gate >= EXTRA_PAGES_SINCE:
+        new = replace(new, page=_page(context, incident, new, items))
+        _proposed(context, incident.service).append(new)
+    return replace(notice, page=new.page or UNSET)
+
+
+@per_pass
+def _proposed(_context: Context, _subject: str) -> list[_Alert]:
+    """The subject's alerts of this pass, which are not in the ledger yet."""
+    return []
+
+
+def _usual_page(context: Context, incident: Incident, channel: str, items: list[Notification]) -> str:
+    """The key for an alert that needs no extra page, or "" if none has to be written."""
+    state = context.state
+    mine = [item for item in items if item.channel == channel]
+    if any(item.is_retracted for item in mine):
+        if (key := pagers.opening_key(state, mine)) is not None:
+            return key  # it must lead to the same page if the first is retracted too
+        # The peer that has reported the recovery may close the old page at any time.
+        return f"{_own_key(context, incident, items)}-{state.last_order}"
+    # A renamed pager still has the page that was opened under its old name.
+    removed = (item for item in items if item.channel not in context.settings.alert_channels)
+    return next(filter(None, (pagers.shared_key(state, item) for item in removed)), "")
+
+
+def _page(context: Context, incident: Incident, new: _Alert, items: list[Notification]) -> str:
+    state, proposed = context.state, _proposed(context, incident.service)
+    alerts = [
+        _Alert(
+            one.channel, pagers.written_key(state, one), one.kind, one.notice, outbox.is_withdrawn(state, one)
+        )
+        for one in items
+        if pagers.opening_key(state, [one]) is not None
+    ]
+    # A proposal may be refused, so it counts only if the channel has nothing else.
+    mine = [one for one in alerts if one.channel == new.channel]
+    mine = mine or [one for one in proposed if one.channel == new.channel]
+    if not mine:
+        return _first_page(context, incident, new, [*alerts, *proposed], items)
+    if occasion := _occasion(new, mine):
+        used = {page for _, page in _retracted(context, items)} | {
+            one.page for one in mine if not one.is_withdrawn
+        }
+        return _extra_page(
+            context, mine[0].page or _own_key(context, incident, items), new.channel, occasion, used
+        )
+    latest = min(reversed(mine), key=lambda one: one.notice.severity.rank)
+    return latest.page if outbox.is_extra_page(latest.page) else new.page
+
+
+def _first_page(
+    context: Context, incident: Incident, new: _Alert, others: list[_Alert], items: list[Notification]
+) -> str:
+    """The key for a channel that has no page of the incident, given the alerts of the `others`."""
+    first: dict[str, str] = {}
+    for one in others:
+        first.setdefault(one.channel, one.page)
+    known = (*first.items(), *_retracted(context, items))
+    taken = {page for name, page in known if _may_share_account(context, name, new.channel)}
+    # A renamed pager still has the page that was opened under its old name.
+    renamed = [page for name, page in first.items() if name not in context.settings.alert_channels]
+    for page in (new.page, *filter(outbox.is_extra_page, renamed)):
+        if page in renamed and page not in taken:
+            return page
+    # The step of a digest is one page for the next team too. A group gets its page when it is flushed.
+    digest = next(filter(pagers.is_shared, first.values()), "")
+    if digest and new.kind is NoticeKind.ESCALATION and not new.notice.group:
+        return _extra_page(context, digest, new.channel, _occasion(new, []), taken)
+    if new.page in taken:
+        return _extra_page(context, _own_key(context, incident, items), new.channel, "team", taken)
+    return new.page
+
+
+def _retracted(context: Context, items: list[Notification]) -> list[tuple[str, str]]:
+    """The channels and keys of the pages that the peer which has reported a recovery may still close."""
+    return [(item.channel, pagers.written_key(context.state, item)) for item in items if item.is_retracted]
+
+
+def _occasion(new: _Alert, earlier: list[_Alert]) -> str:
+    """A name for the reason why the alert must notify despite the `earlier` ones on its channel, or ""."""
+    severity = new.notice.severity
+    steps = [one for one in earlier if one.kind is NoticeKind.ESCALATION]
+    if new.kind is NoticeKind.ESCALATION and not any(_is_same_step(new, one) for one in steps):
+        return f"{severity}-step{new.notice.step}"
+    ranks = [one.notice.severity.rank for one in earlier if not one.is_withdrawn]
+    return severity if ranks and severity.rank < min(ranks) else ""
+
+
+def _is_same_step(new: _Alert, earlier: _Alert) -> bool:
+    """True if the step is sent again, is a copy for a fallback, or recurs because the incident has eased.
+
+    The number alone does not prove that, because a route that becomes active renumbers the steps.
+    """
+    now, then = new.notice, earlier.notice
+    if now.severity is then.severity:
+        return now.step == then.step and (earlier.is_withdrawn or now.instead_of != then.instead_of)
+    return now.severity.rank > then.severity.rank and now.step <= then.step
+
+
+def _may_share_account(context: Context, one: str, other: str) -> bool:
+    """True for channels of the same service. Their URLs do not show whether keys of the two would merge."""
+    channels = context.settings.alert_channels
+    schemes = [channels[name].schema if name in channels else "" for name in (one, other)]
+    return len({_SAME_SERVICE.get(scheme, scheme) for scheme in schemes}) == 1
+
+
+def _extra_page(context: Context, first: str, channel: str, occasion: str, used: set[str]) -> str:
+    """The key of an extra page. All incidents of the `first` page get the same, until it is spent."""
+    spent = _spent_pages(context) if pagers.is_shared(first) else set()
+    keys = (outbox.extra_page(first, channel, f"{occasion}-{number}") for number in count(1))
+    return next(key for key in keys if key not in used and key not in spent)
+
+
+@per_pass
+def _spent_pages(context: Context) -> set[str]:
+    """The extra pages that are closed or about to be, or have an incident that somebody has acknowledged."""
+    state = context.state
+    acknowledged = {one.number for one in state.incidents.values() if one.ack}
+    return {
+        outbox.extra_page_of(state, item)
+        for item in state.notifications.values()
+        if item.is_retracted or item.kind is NoticeKind.RESOLVED or item.incident in acknowledged
+        if item.stage is not Stage.CANCELLED
+    }
+
+
+def _own_key(context: Context, incident: Incident, items: list[Notification]) -> str:
+    state = replace(context.state, notifications={item.id: item for item in items})
+    return outbox.incident_key(state, incident.number)
