@@ -57,8 +57,11 @@ class View(Struct, frozen=True, kw_only=True):
     - `joins_boot`: its last two joins. Unlike `joined_boot`, it leaves out the ends of sessions.
     - `starts_boot`: its latest starts that followed no planned stop, by boot id.
     - `kinds_before`: by service, its kind of probe before the reload.
+    - `earlier_voters`: by the hash of a configuration that this process ran, the services that differ now,
+      each with the peers that probed the same under it.
     - `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
     - `links`, `namesakes`, `has_quorum`: as in ClusterStatus.
+    - `unlinked_boot`: since when its link is down.
     - `alone_boot`: when it last had no majority.
     - `steady_boot`: for a replaced peer, since when it has reported without trouble.
     """
@@ -85,9 +88,11 @@ class View(Struct, frozen=True, kw_only=True):
     left_boot: dict[str, float] = {}
     starts_boot: dict[str, dict[str, float]] = {}
     kinds_before: dict[str, str] = {}
+    earlier_voters: dict[str, dict[str, tuple[str, ...]]] = {}
     incidents: dict[int, Incident] | None = None
     revision_boot: dict[tuple[int, RevisionStage], float] = {}
     links: dict[str, bool] = {}
+    unlinked_boot: dict[str, float] = {}
     namesakes: dict[str, str] = {}
     has_quorum: bool = True
     alone_boot: float = float("-inf")

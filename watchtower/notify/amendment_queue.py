@@ -217,8 +217,15 @@ class AmendmentQueue:
         """True if this peer votes up, or else all voters with an opinion do, if it is not one of them."""
         service = settings.services.get(name)
         if service is None or not service.is_placed or self._me in service.voters:
-            return state.row(self._me).vote(name).opinion is Opinion.UP
-        opinions = {placement.vote(state, peer, service).opinion for peer in placement.voters(state, service)}
+            votes = {self._me: state.row(self._me).vote(name)}
+        else:
+            votes = {peer: placement.vote(state, peer, service) for peer in placement.voters(state, service)}
+        opinions = {
+            vote.opinion
+            for peer, vote in votes.items()
+            if name in state.row(peer).votes
+            or state.row(peer).config_hash == settings.reported_hash(state.gate)
+        }
         return opinions - {Opinion.UNKNOWN} == {Opinion.UP}
 
     def _end(self, alert: _Unconfirmed, subjects: set[str], now: Instant, *, is_confirmed: bool) -> None:

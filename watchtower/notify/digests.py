@@ -229,15 +229,15 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
             ),
         ),
         groups=(_group(rest, state, settings),) if rest else (),
-        links=(*_links_of(lead, state, settings), *wording.overview(settings)),
+        links=tuple(_links_of(lead, state, settings)),
     )
 
 
 def _links_of(row: _Row, state: State, settings: Settings) -> Iterator[Link]:
     """The button names the alert, because it acknowledges none of the others."""
-    number = row.item.incident
+    number, absent = row.item.incident, wording.absent_peers(state, settings, row.item.notice.evidence)
     for link in wording.links(
-        row.item.service, settings, incident=number, mark=outbox.mark_of(state, number)
+        row.item.service, settings, incident=number, mark=outbox.mark_of(state, number), absent=absent
     ):
         if link.name == ACKNOWLEDGE:
             yield replace(
@@ -246,6 +246,7 @@ def _links_of(row: _Row, state: State, settings: Settings) -> Iterator[Link]:
         elif link.name == "Runbook":
             yield link
     yield from wording.links_of_alert(row.alert) if row.alert else ()
+    yield from wording.overview(settings, absent=absent)
 
 
 def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]:

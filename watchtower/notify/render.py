@@ -141,14 +141,15 @@ def _describe(item: Notification, state: State, settings: Settings) -> Message:
 def _links(item: Notification, tone: Tone, state: State, settings: Settings) -> tuple[Link, ...]:
     if item.kind is NoticeKind.TEST:
         return ()
+    absent = wording.absent_peers(state, settings, item.notice.evidence)
     if item.kind is NoticeKind.AUDIT:
-        return overview(settings, "Map", "map")
+        return overview(settings, "Map", "map", absent)
     if not item.kind.is_of_incident:
-        return overview(settings)
+        return overview(settings, absent=absent)
     if tone is Tone.SUCCESS or item.kind is NoticeKind.RESOLVED:
-        return links(item.service, settings)
+        return links(item.service, settings, absent=absent)
     mark = outbox.mark_of(state, item.incident)
-    return links(item.service, settings, incident=item.incident, mark=mark)
+    return links(item.service, settings, incident=item.incident, mark=mark, absent=absent)
 
 
 def _notes(notification: Notification, state: State, *, is_repeat: bool) -> tuple[str, ...]:

@@ -6,6 +6,7 @@ All text is cleaned and truncated here. Escaping is left to the channel's format
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from itertools import accumulate
 from typing import Final
 from urllib.parse import quote
@@ -38,6 +39,7 @@ from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFI
 from watchtower.core.verdicts.evaluate import LAST_REPORTED
 from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.verdicts.prometheus import EXPIRED
+from watchtower.core.verdicts.quorum import LAST_VOTE, is_last_vote
 from watchtower.notify.message import (
     LINE_MAX,
     SUBJECT_MAX,
@@ -162,7 +164,7 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
     """The error that most of the failing peers saw. The first one wins a tie."""
     finding = finding_of(evidence)
     failing = (item for item in evidence if item.opinion in _FAILING and (item.finding or "") == finding)
-    texts = [item.text for item in failing]
+    texts = [item.text.removesuffix(LAST_VOTE) for item in failing]
     if len(set(texts)) == 1:  # This is the fast path for nearly all rows of a large digest.
         return clean(texts[0], LINE_MAX)
     texts = [clean(text, LINE_MAX) for text in texts]
@@ -283,7 +285,27 @@ def links_of_alert(alert: Alert) -> tuple[Link, ...]:
     return tuple(Link(label=label, url=url) for label, url in alert_links(alert).items() if is_web(url))
 
 
-def links(subject: str, settings: Settings, *, incident: int = 0, mark: str = "") -> tuple[Link, ...]:
+def absent_peers(state: State, settings: Settings, evidence: tuple[Evidence, ...] = ()) -> set[str]:
+    """The peers that may not answer a link: stopping, gone, removed, down, or failing the sender's probe."""
+
+    def is_absent(peer: str) -> bool:
+        row, incident = state.row(peer), state.open_incident(PEER_PREFIX + peer)
+        vote = state.row(settings.me).vote(PEER_PREFIX + peer)
+        return bool(
+            row.leaving_until_wall
+            or (row.session and not row.boot_id)
+            or (state.members and peer not in state.members)
+            or (incident and incident.level is Level.DOWN)
+            or vote.opinion is Opinion.DOWN
+        )
+
+    unresponsive = {one.peer for one in evidence if is_last_vote(one.text)} - {settings.me}
+    return unresponsive.union(filter(is_absent, settings.cluster.peer_names))
+
+
+def links(
+    subject: str, settings: Settings, *, incident: int = 0, mark: str = "", absent: Collection[str] = ()
+) -> tuple[Link, ...]:
     """The links of a message: actions on `incident` if given, runbook, dashboard, status page."""
     service = settings.services.get(subject)
     configured = [
@@ -293,17 +315,21 @@ def links(subject: str, settings: Settings, *, incident: int = 0, mark: str = ""
     page = "#peers" if subject.startswith(PEER_PREFIX) else f"services/{quote(subject)}" if service else ""
     if incident and is_posted(subject):
         page = f"incidents/{incident}"
+    if subject.startswith(PEER_PREFIX) and subject != PEER_PREFIX + settings.me:
+        absent = {*absent, subject.removeprefix(PEER_PREFIX)}
     wanted = (
-        *(_action_links(subject, incident, mark, settings) if incident else ()),
+        *(_action_links(subject, incident, mark, settings, absent) if incident else ()),
         *configured,
-        *_pages("Status", page, settings, subject),
+        *_pages("Status", page, settings, absent),
     )
     return tuple(link for link in wanted if is_web(link.url))
 
 
-def overview(settings: Settings, label: str = "All incidents", page: str = "incidents") -> tuple[Link, ...]:
+def overview(
+    settings: Settings, label: str = "All incidents", page: str = "incidents", absent: Collection[str] = ()
+) -> tuple[Link, ...]:
     """Links to a page about all services."""
-    return tuple(link for link in _pages(label, page, settings) if is_web(link.url))
+    return tuple(link for link in _pages(label, page, settings, absent) if is_web(link.url))
 
 
 def is_web(url: str) -> bool:
@@ -311,34 +337,32 @@ def is_web(url: str) -> bool:
     return url.startswith(("http://", "https://")) and not any(mark in url for mark in " <>\"'|\n\r\t")
 
 
-def _action_links(subject: str, incident: int, mark: str, settings: Settings) -> list[Link]:
+def _action_links(
+    subject: str, incident: int, mark: str, settings: Settings, absent: Collection[str]
+) -> list[Link]:
     """The links to acknowledge and silence. A second peer may be reachable when the sender is not."""
     code = action_links.code(settings, incident, mark)
     if not code:
         return []
-    urls = _pages("Acknowledge", f"a/{incident}/{code}", settings, subject)
+    urls = _pages("Acknowledge", f"a/{incident}/{code}", settings, absent)
     if not action_links.may_silence(subject):
         return urls
     return [*urls[:1], *(link.to_silence() for link in urls[:1]), *urls[1:]]
 
 
-def _pages(label: str, page: str, settings: Settings, subject: str = "") -> list[Link]:
-    """Links to `page` at the public URL, or else on this peer and, in case it fails, on a second one."""
+def _pages(label: str, page: str, settings: Settings, absent: Collection[str]) -> list[Link]:
+    """Links to `page` at the public URL, or else on two peers that answer, beginning with this one."""
     if settings.http.public_url:
         return [Link(label=label, url=f"{settings.http.public_url.rstrip('/')}/{page}")]
-    mine = [peer for peer in settings.cluster.peers if peer.name == settings.me]
-    others = [
-        peer
-        for peer in settings.cluster.peers
-        if peer.name != settings.me and f"{PEER_PREFIX}{peer.name}" != subject
-    ]
+    peers = sorted(settings.cluster.peers, key=lambda peer: peer.name != settings.me)
+    answering = [peer for peer in peers if peer.name not in absent]
     base = settings.http.base_path.strip("/")
     return [
         Link(
             label=f"{label} (peer {peer.name})",
             url="/".join(part for part in (peer.http_url.rstrip("/"), base) if part) + f"/{page}",
         )
-        for peer in (*mine[:1], *others[:1])
+        for peer in answering[:2] or peers[:1]
     ]
 
 

@@ -123,9 +123,11 @@ class EvaluationLoop:
             )
             log.warning("%s", "the majority is back" if has_quorum else f"no majority: {why}")
         alone_boot = self._local.view.alone_boot if has_quorum and self._local.view.has_quorum else now.boot
+        unlinked = (peer for peer, is_up in status.links.items() if not is_up)
         self._local.view = replace(
             self._local.view,
             links=status.links,
+            unlinked_boot={peer: self._local.view.unlinked_boot.get(peer, now.boot) for peer in unlinked},
             namesakes=self._duplicate_peer_names(),
             has_quorum=has_quorum,
             alone_boot=alone_boot,

@@ -19,7 +19,7 @@ from watchtower.core.settings import (
     reload_refusal,
     waits_for_start,
 )
-from watchtower.core.verdicts import route53
+from watchtower.core.verdicts import other_configs, route53
 from watchtower.errors import ConfigError
 from watchtower.peer.parts import LocalState, Parts
 from watchtower.supervision import TaskSupervisor
@@ -121,7 +121,8 @@ class Reloader:
         kinds = {name: known[name].kind for name in settings.services if name in known}
         if state.config.hash != self._local.settings.reported_hash(state.gate):
             kinds |= self._local.view.kinds_before  # the previous configuration was never in force
-        self._local.view = replace(self._local.view, kinds_before=kinds)
+        view, now = replace(self._local.view, kinds_before=kinds), self._parts.clock.now()
+        self._local.view = other_configs.after_reload(view, state, self._local.settings, settings, now)
         self._local.settings, self.error = settings, ""
         parts = self._parts
         parts.cluster.reload(settings)

@@ -5,7 +5,8 @@ applied state and proposes the difference, so lost, late and repeated reports ar
 exceptions only: failing, suspect and unknown services, and explicit up votes for services that other peers
 see failing. A peer whose configuration is not the one in force lists every vote and defaults to unknown,
 because it cannot vote up for services that it does not know. Steady DNS answers are explicit up votes too.
-So are those of a substitute: its default would count before it has probed the service.
+So are those of a substitute: its default would count before it has probed the service. While
+configurations differ, so are those on services that name their peers: another file may name other peers.
 
 Only touched services are compared: whatever a vote depends on must touch its service when it changes.
 """
@@ -103,6 +104,7 @@ class Vantage:
         # The row that the votes were last compared with.
         self._listed: Mapping[str, Vote] = {}
         self._default, self._has_findings = Opinion.UP, False
+        self._configs_differ = False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
         compared = (name for name, one in settings.services.items() if getattr(one.target, "compare", False))
@@ -377,11 +379,21 @@ class Vantage:
             names |= dict.fromkeys(self._tracks)
         elif has_findings is not self._has_findings:
             names |= self._notable
+        same = ("", self._settings.reported_hash(state.gate))
+        differ = any(row.config_hash not in same for row in state.peers.values())
+        if differ is not self._configs_differ:
+            self._configs_differ = differ
+            names |= dict.fromkeys(service.name for service in self._settings.pinned)
         self._listed, self._default, self._has_findings = listed, default, has_findings
         for name in names:
             desired = self._desired(name, now, votes.get(name))
-            unlisted = Opinion.UNKNOWN if name in self._settings.substitutions else default
+            is_explicit = name in self._settings.substitutions or self._may_be_placed_otherwise(name)
+            unlisted = Opinion.UNKNOWN if is_explicit else default
             self._unreported.compare(name, listed.get(name), desired, unlisted, state)
+
+    def _may_be_placed_otherwise(self, name: str) -> bool:
+        """Whether a peer with another configuration cannot know that our default covers the service."""
+        return self._configs_differ and name in self._tracks and self._tracks[name].service.is_pinned
 
     def _changes(self, now: Instant, *, is_full: bool) -> dict[str, Vote | None]:
         """The votes of the next report. None withdraws one."""
@@ -402,7 +414,7 @@ class Vantage:
             vote = vote or self._vote(track, now)
             return vote if absent and vote.kind is not ResultKind.PENDING else None
         if self._default is Opinion.UP and name not in self._exceptions:
-            if self._others.is_in_trouble(name):
+            if self._others.is_in_trouble(name) or self._may_be_placed_otherwise(name):
                 return track.latest_good()
             return track.steady_answer() if name in self._compared else None
         if self._default is Opinion.UNKNOWN and name in self._pending:

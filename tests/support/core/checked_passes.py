@@ -27,9 +27,14 @@ class CheckedObserver(Observer):
         super().__init__()
         self._on_difference = on_difference
         self._full: dict[str, HeldVerdict] = {}
+        self._found: dict[str, HeldVerdict] = {}
 
     def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
-        found = super().observe(state, settings, view, now)
+        if self._found and view.held_verdicts is not self._found:  # a reload voids some statuses
+            self._full |= {
+                name: one for name, one in view.held_verdicts.items() if one is not self._found.get(name)
+            }
+        found = self._found = super().observe(state, settings, view, now)
         self._full = evaluate.observe(state, settings, replace(view, held_verdicts=self._full), now)
         for name in found | self._full:
             one = found.get(name)

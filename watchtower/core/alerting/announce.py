@@ -42,7 +42,7 @@ from watchtower.core.model import (
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import wanted_fault
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
-from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.verdicts import evaluate, other_configs, quorum
 
 FIRST_REMINDER_S: Final = 1_800.0
 SECOND_REMINDER_S: Final = 7_200.0
@@ -346,7 +346,10 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     reporting = (
         peer for peer, boot in view.reported_boot.items() if context.now.boot - boot <= quorum.FRESH_S
     )
-    opinions = {peer: placement.vote(context.state, peer, service).opinion for peer in reporting}
+    votes = {peer: placement.vote(context.state, peer, service) for peer in reporting}
+    unknown = other_configs.with_unknown_config(context.state, context.settings, view)
+    votes = other_configs.checked(votes, service.name, context.state, view, unknown)
+    opinions = {peer: vote.opinion for peer, vote in votes.items()}
     failing = {Opinion.DOWN, Opinion.DEGRADED}
     now_seen = {opinions.get(vote.peer) for vote in incident.evidence if vote.opinion in failing}
     if service.ranking and not any(

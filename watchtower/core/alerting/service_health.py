@@ -14,15 +14,12 @@ from watchtower.core.alerting.incidents import GONE
 from watchtower.core.model import Level, Opinion
 from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
-from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.evaluate import probed_within_s
 from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.verdicts.quorum import is_current
 
 OUTAGE_KEPT_S: Final = 600.0
 """How long a confirmed outage remains in effect without new results for the service."""
-EVALUATED_WITHIN_S: Final = 2.0
-"""For this long after a change of the configuration, a status may still be based on earlier votes."""
 
 
 class ServiceHealth:
@@ -77,33 +74,12 @@ class ServiceHealth:
 def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
     if (held := snap.view.held_verdicts.get(service.name)) is None:
         return None, "no status yet"
-    verdict, config = held.verdict, snap.state.config
+    verdict = held.verdict
     if verdict.level is Level.PARTIAL and not verdict.counts.get(Opinion.UP):
         return None, verdict.reason
     if verdict.level is Level.DOWN and is_unconfirmed(verdict.reason):
         return None, verdict.reason
-    # Peers report only what is not up, so they seem to vote up for a service that they do not know.
-    if verdict.level is Level.UP and not isinstance(service.target, HeartbeatTarget):
-        is_changing = (
-            0 <= snap.now.wall - config.at_wall < EVALUATED_WITHIN_S and snap.settings.me in service.voters
-        )
-        is_apart = is_changing or snap.settings.reported_hash(snap.state.gate) != config.hash
-        if _is_probed_elsewhere(snap, service):
-            is_apart &= _may_be_new(snap, service)
-        if is_apart and _own_opinion(snap, service) is not Opinion.UP:
-            return None, "the other peers may not probe it yet"
     return verdict.level, verdict.reason
-
-
-def _is_probed_elsewhere(snap: Snapshot, service: Service) -> bool:
-    return service.is_placed and snap.settings.me not in service.voters
-
-
-def _may_be_new(snap: Snapshot, service: Service) -> bool:
-    """True if the latest reload has added the service, or this process never ran a configuration in force."""
-    if before := snap.view.kinds_before:
-        return service.name not in before
-    return snap.state.row(snap.settings.me).joined_wall > snap.state.config.at_wall
 
 
 def _may_still_fail(snap: Snapshot, service: Service) -> bool:
@@ -114,7 +90,7 @@ def _may_still_fail(snap: Snapshot, service: Service) -> bool:
     """
     if (opinion := _own_opinion(snap, service)) is not Opinion.UNKNOWN:
         return opinion is Opinion.DOWN
-    if _is_probed_elsewhere(snap, service):
+    if service.is_placed and snap.settings.me not in service.voters:
         return True
     return any(snap.now.wall - row.reported_wall < OUTAGE_KEPT_S for row in snap.state.peers.values())
 

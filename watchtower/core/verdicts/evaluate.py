@@ -45,7 +45,7 @@ from watchtower.core.rules.chaos_builtin import outage_verdicts
 from watchtower.core.rules.schedules import first_due, first_due_since
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
-from watchtower.core.verdicts import quorum, route53
+from watchtower.core.verdicts import other_configs, quorum, route53
 from watchtower.core.verdicts.chaos import experiment_verdicts
 from watchtower.core.verdicts.placement import by_the_rest, counted_votes, is_unprobed, missing_peers
 from watchtower.core.verdicts.prometheus import alert_verdict
@@ -88,13 +88,15 @@ FUTURE_MAX_S: Final = 10.0
 class Voters(Struct, frozen=True):
     """The `eligible` peers, `others` that only run another config, and unfinished job `runs` by service.
 
-    `missing` are the peers that a service with named peers does not wait for.
+    `missing` are the peers that a service with named peers does not wait for. `unknown_config` are those
+    whose configuration this process has never run.
     """
 
     eligible: tuple[str, ...]
     others: tuple[str, ...]
     runs: dict[str, list[Heartbeat]]
     missing: tuple[str, ...]
+    unknown_config: tuple[str, ...]
 
 
 def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
@@ -119,6 +121,7 @@ def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Vot
         tuple(name for name in names if quorum.runs_another_file(state, name, view, now)),
         unfinished_runs(state.heartbeats),
         missing_peers(state, view, now) if settings.pinned else (),
+        other_configs.with_unknown_config(state, settings, view),
     )
 
 
@@ -152,7 +155,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
         return ()
     seen: list[Evidence] = []
     for peer in placement.voters(state, service):
-        vote, reason = vote_of(state, peer, service, quorum.ineligible(state, peer, view, now))
+        vote, reason = vote_of(state, peer, service, quorum.ineligible(state, peer, view, now), view)
         if reason:
             text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
             seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text))
@@ -170,13 +173,23 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     return tuple(seen)
 
 
-def vote_of(state: State, peer: str, service: Service, ineligible: str | None) -> tuple[Vote, str]:
-    """The vote of `peer` on `service`, and why it is not counted ("" if it is).
+def vote_of(
+    state: State,
+    peer: str,
+    service: Service,
+    ineligible: str | None,
+    view: View,
+    *,
+    unknown_config: Sequence[str] = (),
+) -> tuple[Vote, str]:
+    """The vote of `peer` on `service` as it is shown, and why it is not counted ("" if it is).
 
     Explicit votes of a peer that is `ineligible` only by its config are counted.
     """
     is_named = ineligible == quorum.Ineligible.CONFIG and service.name in state.row(peer).votes
-    return placement.vote(state, peer, service), "" if is_named else str(ineligible or "")
+    votes, reason = {peer: placement.vote(state, peer, service)}, "" if is_named else str(ineligible or "")
+    vote = other_configs.checked(votes, service.name, state, view, unknown_config)[peer]
+    return quorum.as_last_vote(vote) if not reason and quorum.is_unresponsive(peer, view) else vote, reason
 
 
 def service_verdict(service: Service, voting: Voters, state: State, view: View, now: Instant) -> Verdict:
@@ -189,12 +202,14 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     voters = placement.voters(state, service)
     rows = {peer: state.row(peer) for peer in voters}
     counted = counted_votes(state, service, (peer for peer in voters if peer in voting.eligible))
+    counted = other_configs.checked(counted, service.name, state, view, voting.unknown_config)
     votes = list(counted.values())
     others = {
         peer: vote
         for peer in voters
         if peer in voting.others and (vote := rows[peer].votes.get(service.name))
     }
+    others = others and other_configs.checked(others, service.name, state, view, voting.unknown_config)
     incident = state.open_incident(service.name)
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     fails = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows.values())
@@ -218,6 +233,9 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
         verdict = judge([*votes, *others.values()])
     if service.is_pinned and voting.missing:
         verdict = by_the_rest(verdict, counted | others, service, state, voting.missing)
+    if any(peer in voting.eligible for peer in voting.unknown_config):
+        of_all = dict.fromkeys(voters) | counted | others
+        verdict = other_configs.under_unknown_config(verdict, of_all, service, state, view)
     if verdict.level is Level.PARTIAL and not view.has_quorum:
         # Without a majority votes expire one by one; the last of a majority is not a minority.
         verdict = Verdict(level=None, reason=verdict.reason)
@@ -233,13 +251,16 @@ def is_by_votes(service: Service) -> bool:
     return type(service.target) not in _SPECIAL_TARGETS and not service.target.aws_record()
 
 
-def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, now: Instant) -> float:
+def lasts_s(
+    service: Service, held: HeldVerdict, voting: Voters, state: State, *, view: View, now: Instant
+) -> float:
     """The minimum time for which a status from votes holds, unless its votes, voters or incident change."""
     level, incident = held.verdict.level, state.open_incident(service.name)
     if level in (Level.DOWN, Level.DEGRADED) or (incident and level is incident.level is Level.PARTIAL):
         return math.inf
     voters = placement.voters(state, service)
-    votes = list(counted_votes(state, service, (peer for peer in voters if peer in voting.eligible)).values())
+    counted = counted_votes(state, service, (peer for peer in voters if peer in voting.eligible))
+    votes = list(other_configs.checked(counted, service.name, state, view, voting.unknown_config).values())
     ups = sum(vote.opinion is Opinion.UP for vote in votes)
     others = [state.row(peer).votes.get(service.name) for peer in voting.others]
     is_fading = level is None and held.level is not Level.UNKNOWN

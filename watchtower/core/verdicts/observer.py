@@ -49,11 +49,12 @@ class Observer:
         # If this pass fails, the next one evaluates everything.
         known, self._settings = self._settings, None
         due, voters = self._deadlines.advance(now), evaluate.voters_of(state, settings, view, now)
-        rows = [(name, row.default, row.boot_id) for name, row in state.peers.items()]
+        rows = [(name, row.default, row.boot_id, row.config_hash) for name, row in state.peers.items()]
         shared = (
             voters.eligible,
             voters.others,
             voters.missing,
+            state.config,
             state.members,
             state.replaced,
             rows,
@@ -110,7 +111,9 @@ class Observer:
         self, services: Iterable[Service], voters: evaluate.Voters, state: State, view: View, now: Instant
     ) -> Iterator[tuple[str, HeldVerdict, float]]:
         """Yield each service's status and how long it holds. Similar healthy services share one result."""
-        rows = [state.row(peer).votes for peer in (*voters.eligible, *voters.others)]
+        read = state.peers if voters.unknown_config else (*voters.eligible, *voters.others)
+        rows = [state.row(peer).votes for peer in read]
+        earlier = view.earlier_voters.values()
         known: dict[object, tuple[HeldVerdict, float]] = {}
         for service in services:
             name, is_by_votes = service.name, evaluate.is_by_votes(service)
@@ -126,6 +129,7 @@ class Observer:
                     service.voters,
                     service.is_pinned,
                     service.ranking and placement.voters(state, service),
+                    *[changes.get(name) for changes in earlier],
                 )
                 key = (
                     peers,
@@ -136,7 +140,12 @@ class Observer:
                 held = evaluate.remember(
                     old, evaluate.service_verdict(service, voters, state, view, now), now
                 )
-                known[key] = held, evaluate.lasts_s(service, held, voters, state, now) if is_by_votes else 0.0
+                known[key] = (
+                    held,
+                    evaluate.lasts_s(service, held, voters, state, view=view, now=now)
+                    if is_by_votes
+                    else 0.0,
+                )
             yield name, *known[key]
 
     def _changed(self, state: State) -> list[str]:

@@ -23,13 +23,18 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.core.formatting import coarse_duration
-from watchtower.core.model import Instant, Level, Opinion, State, Verdict, Vote
+from watchtower.core.model import EVIDENCE_TEXT_MAX, Instant, Level, Opinion, ResultKind, State, Verdict, Vote
+from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.view import STILL_S, View, is_clock_off
 
 _NONE: Final = dict.fromkeys(Opinion, 0)
 FRESH_S: Final = 15.0
 NO_QUORUM: Final = "no majority"
+LAST_VOTE: Final = " (its last vote; the peer is not responding)"
+_NOT_RESPONDING: Final = "not responding; its last vote was "
 RESUMING: Final = "the majority has just returned, waiting for reports"
 
 
@@ -171,6 +176,26 @@ def runs_another_file(state: State, peer: str, view: View, now: Instant) -> bool
     """
     is_config = ineligible(state, peer, view, now) is Ineligible.CONFIG
     return is_config and not is_clock_off(peer, view)
+
+
+def is_unresponsive(peer: str, view: View) -> bool:
+    """True if the peer has not reported since its link broke or it was found down."""
+    held = view.held_verdicts.get(PEER_PREFIX + peer)
+    down_boot = held.since_boot if held and held.level is Level.DOWN else 0.0
+    lost_boot = max(down_boot, view.unlinked_boot.get(peer, 0.0))
+    return peer != view.me and view.reported_boot.get(peer, 0.0) < lost_boot
+
+
+def as_last_vote(vote: Vote) -> Vote:
+    """The vote of an unresponsive peer, for display. A failure that it saw remains evidence."""
+    if vote.opinion in (Opinion.DOWN, Opinion.DEGRADED):
+        return replace(vote, text=vote.text[: EVIDENCE_TEXT_MAX - len(LAST_VOTE)] + LAST_VOTE)
+    return Vote(opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=_NOT_RESPONDING + vote.opinion)
+
+
+def is_last_vote(text: str) -> bool:
+    """True for a text of `as_last_vote`."""
+    return text.startswith(_NOT_RESPONDING) or text.endswith(LAST_VOTE)
 
 
 def silent_s(peer: str, view: View, now: Instant) -> float:

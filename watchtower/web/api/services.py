@@ -29,7 +29,8 @@ from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Figures, HistoryReader, Snapshot
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.evaluate import vote_of
-from watchtower.core.verdicts.quorum import NO_QUORUM
+from watchtower.core.verdicts.other_configs import with_unknown_config
+from watchtower.core.verdicts.quorum import NO_QUORUM, is_unresponsive
 from watchtower.core.verdicts.route53 import reading_of
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import HistoryError
@@ -367,8 +368,11 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     """All services, in the order of the configuration."""
     state, services, reasons = snap.state, snap.settings.services, ineligibility(snap)
     # Everything that `_service_doc` reads must be in `context` or in `inputs`.
-    defaults = [(peer, row.default, row.unhealthy_reason) for peer, row in state.peers.items()]
-    peers = (reasons, defaults, state.members, state.replaced)
+    defaults = [
+        (peer, row.default, row.config_hash, row.unhealthy_reason, is_unresponsive(peer, snap.view))
+        for peer, row in state.peers.items()
+    ]
+    peers = (reasons, defaults, state.members, state.replaced, snap.settings.config_hash)
     context = (services, peers, snap.cluster.is_quorum_lost, round(snap.now.wall - snap.now.boot))
     rows = list(map(state.services.get, services))
     inputs = zip(
@@ -461,6 +465,7 @@ def _service_doc(
     voters = placement.voters(snap.state, service) if service.ranking else voters
     # The last votes count for some seconds more, but their peers may be dead.
     is_lost = snap.cluster.is_quorum_lost
+    unknown = with_unknown_config(snap.state, snap.settings, snap.view)
     return ServiceDoc(
         name=service.name,
         title=service.shown_as,
@@ -472,7 +477,7 @@ def _service_doc(
         reason=NO_QUORUM if is_lost else held.verdict.reason,
         undecided=is_lost or held.verdict.level is None,
         since=to_datetime(_since_wall(snap, service.name, held)),
-        votes=[_vote_doc(snap, peer, service, reasons.get(peer, "config")) for peer in voters],
+        votes=[_vote_doc(snap, peer, service, reasons.get(peer, "config"), unknown) for peer in voters],
         incident=row.incident if row.open else None,
     )
 
@@ -489,8 +494,8 @@ def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
     return round(held.verdict.since_wall or snap.now.wall - seen_here_s)
 
 
-def _vote_doc(snap: Snapshot, peer: str, service: Service, reason: str) -> VoteDoc:
-    vote, reason = vote_of(snap.state, peer, service, reason)
+def _vote_doc(snap: Snapshot, peer: str, service: Service, reason: str, unknown: tuple[str, ...]) -> VoteDoc:
+    vote, reason = vote_of(snap.state, peer, service, reason, snap.view, unknown_config=unknown)
     return VoteDoc(
         peer=peer,
         opinion=vote.opinion,
