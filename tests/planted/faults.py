@@ -19,6 +19,7 @@ from watchtower import clock
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import adapter
 from watchtower.cluster.raft.guard import GuardTransport, Quarantine, term_at
+from watchtower.config import providers
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import rollout
@@ -61,13 +62,13 @@ from watchtower.core.quorum_loss.placement import AdoptedVotes
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records import prometheus
 from watchtower.core.rules import placement
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Content
-from watchtower.core.verdicts import evaluate, quorum, selfcheck
+from watchtower.core.verdicts import evaluate, other_configs, quorum, selfcheck
 from watchtower.core.versions import (
     PAGE_OPENERS_SINCE,
 )
-from watchtower.notify import claims, digests, watchdog
+from watchtower.notify import claims, digests, urgency, watchdog, wording
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
@@ -1754,6 +1755,106 @@ def _(patch):
         FAULTS[name].apply(patch)
     patch(GuardTransport, "_append", append)
     patch(adapter, "BATCH_BYTES_MAX", 6_000)
+
+
+# ---- up votes
+
+
+def _other_configs(test: str) -> UnitTest:
+    return UnitTest("unit.core.verdicts.test_other_configs", f"test_{test}")
+
+
+_THE_LAST_PEER: Final = _other_configs("the_last_peer_with_the_old_file_knows_which_named_peer_still_probes")
+
+
+@fault("defaults-cover-everything", _other_configs("a_resumed_service_waits_for_a_probe"))
+def _(patch):
+    """The default of a row counts for services that its configuration does not have."""
+    patch(other_configs, "checked", lambda cast, *_: dict(cast))
+
+
+@fault("holds-the-old-target", _other_configs("differences_add_up_over_several_reloads"))
+def _(patch):
+    """A service keeps its status when its target or all its peers change."""
+    patch(other_configs, "_was_up", lambda *_: False)
+
+
+@fault("rollout-blinks", _THE_LAST_PEER)
+def _(patch):
+    """A peer that does not know the configuration in force calls every service unknown."""
+    patch(other_configs, "under_unknown_config", lambda verdict, *_: verdict)
+
+
+@fault("named-peers-list-nothing", _THE_LAST_PEER)
+def _(patch):
+    """While configurations differ, a named peer does not say which services it probes."""
+    patch(votes.Vantage, "_may_be_placed_otherwise", lambda *_: False)
+
+
+@fault(
+    "dead-peers-see-it-up",
+    UnitTest("unit.notify.test_absent_peers", "test_the_last_vote_of_a_dead_peer_is_marked"),
+)
+def _(patch):
+    """The last vote of a dead peer is shown as current."""
+    patch(quorum, "is_unresponsive", lambda *_: False)
+
+
+@fault(
+    "links-to-dead-peers", UnitTest("unit.notify.test_absent_peers", "test_links_lead_to_peers_that_answer")
+)
+def _(patch):
+    """Links follow the order of the peers in the file."""
+    patch(wording, "absent_peers", lambda *_: set())
+
+
+# ---- kinds of channels
+
+
+def _providers(test: str) -> UnitTest:
+    return UnitTest("unit.config.test_providers", f"test_{test}")
+
+
+def _urgency(test: str) -> UnitTest:
+    return UnitTest("unit.notify.test_urgency", f"test_{test}")
+
+
+@fault("pasted-urls-have-no-kind", _providers("a_pasted_url_has_the_scheme_of_its_plugin"))
+def _(patch):
+    """A pasted https:// URL is neither a pager nor a chat."""
+    patch(providers, "DOMAINS", {})
+
+
+@fault(
+    "pasted-pagers-share-at-once", _providers("a_pasted_pager_shares_pages_once_every_peer_can_close_them")
+)
+def _(patch):
+    """During an upgrade, a digest opens a page that an older peer cannot close."""
+    patch(Channel, "is_pager_to_all", lambda self, _gate: self.is_pager)
+
+
+@fault("recoveries-call", _providers("a_channel_that_always_rings_gets_recoveries_only_on_request"))
+def _(patch):
+    """A recovery is a phone call or a new page."""
+    patch(providers, "_RINGING", {})
+
+
+@fault("urgency-left-to-apprise", _urgency("a_word_for_high_urgency_sends_it"))
+def _(patch):
+    """Jira gets the lowest priority for `emergency`."""
+    patch(urgency, "translated", lambda _plugin, arguments: arguments)
+
+
+@fault("priorities-unchecked", _urgency("a_misleading_priority_is_kept_with_a_warning"))
+def _(patch):
+    """Nothing warns of a priority that is not sent as it reads."""
+    patch(urgency, "cautions", lambda *_: ())
+
+
+@fault("recoveries-ring", _urgency("a_recovery_rings_and_mentions_nobody"))
+def _(patch):
+    """A recovery has the priority and the mentions of its alert."""
+    patch(urgency, "quieten_recovery", lambda *_: None)
 
 
 # ---- placement

@@ -28,7 +28,9 @@ _VENDORS: Final = {
     "slack": "Slack",
     "discord": "Discord",
     "msteams": "Teams",
+    "workflow": "Teams",
     "workflows": "Teams",
+    "telegram": "Telegram",
     "tgram": "Telegram",
     "pagerduty": "PagerDuty",
     "opsgenie": "Opsgenie",
@@ -188,12 +190,11 @@ def _delivery_paths(
         while name in settings.channels and name not in reached:
             reached[name] = settings.channels[name]
             name = oncall.fallback_of(name, settings, (), now_wall)
-    return {_vendor(channel) or f"channel ({name})" for name, channel in reached.items() if name in people}
-
-
-def _vendor(channel: Channel) -> str:
-    is_slack = channel.url.reveal().startswith("https://hooks.slack.com/")
-    return "Slack" if is_slack else _VENDORS.get(channel.schema, "")
+    return {
+        _VENDORS.get(channel.schema) or f"channel ({name})"
+        for name, channel in reached.items()
+        if name in people
+    }
 
 
 def _finding(rule: str, summary: str, fix: str, evidence: str = "") -> Finding:

@@ -19,6 +19,7 @@ from watchtower.config.mentions import MENTION
 from watchtower.config.oncall import ROTATIONS
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
 from watchtower.config.placement import placed
+from watchtower.config.providers import always_rings, plugin_scheme
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
 from watchtower.config.urls import as_webhook, parse_channel_url, with_credentials
@@ -184,7 +185,9 @@ def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
     login, headers = fields.pop("login", None), dict(fields.pop("headers", ()))
     if login is not None or headers:
         url = with_credentials(*url, login, headers)
-    channel = Channel(name="", schema=url[0], url=url[1], **fields)
+    schema = plugin_scheme(*url)
+    fields.setdefault("resolved", not always_rings(schema, url[1]))
+    channel = Channel(name="", schema=schema, url=url[1], **fields)
     # Alertmanager groups cannot share a digest, so the usual rate would delay a storm of alerts.
     return (
         replace(channel, rate=Rate(every_s=0.0))

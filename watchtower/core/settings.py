@@ -57,6 +57,7 @@ from watchtower.core.values import (
     read_token,
     read_trust_anchor,
 )
+from watchtower.core.versions import PASTED_PAGERS_SINCE
 
 _Args = TypeVarTuple("_Args")
 _T = TypeVar("_T")
@@ -332,7 +333,7 @@ class Channel(Struct, frozen=True, kw_only=True):
     name: str
     url: Secret
     schema: str
-    """Scheme of the URL (`slack`, `mailto`, `json` ...): the only part of it that may be shown."""
+    """The scheme of its plugin (`slack`, `mailto` ...), also for a pasted https:// URL. It may be shown."""
     fallback: Annotated[
         str,
         Key(CHANNEL, "channel to use when this one cannot accept a notification; it may have a fallback too"),
@@ -369,7 +370,14 @@ class Channel(Struct, frozen=True, kw_only=True):
         ),
     ] = ""
     mention: tuple[Mention, ...] = ()
-    resolved: Annotated[bool, Key(FLAG, "`false`: no message when an alert ends")] = True
+    resolved: Annotated[
+        bool,
+        Key(
+            FLAG,
+            "`false`: no message when an alert ends; the default if "
+            "[every message rings](messages.md#urgency)",
+        ),
+    ] = True
     format: Annotated[
         str,
         Key(
@@ -402,6 +410,15 @@ class Channel(Struct, frozen=True, kw_only=True):
     def is_pager(self) -> bool:
         """True for an on-call service."""
         return self.schema in PAGERS
+
+    @property
+    def written_schema(self) -> str:
+        """The scheme that the URL begins with."""
+        return self.url.reveal().partition(":")[0].lower()
+
+    def is_pager_to_all(self, gate: int) -> bool:
+        """True if every peer treats it as an on-call service, and so can close a page with a shared key."""
+        return self.is_pager and (gate >= PASTED_PAGERS_SINCE or self.written_schema not in ("http", "https"))
 
 
 class Confirm(Struct, frozen=True, kw_only=True):
@@ -945,6 +962,10 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def is_switch(self, channel: str) -> bool:
         """True for a dead man's switch."""
         return channel in self.channels and bool(self.channels[channel].dead_mans_switch)
+
+    def is_pager_to_all(self, channel: str, gate: int) -> bool:
+        """See `Channel.is_pager_to_all`; false for a channel that is not configured."""
+        return channel in self.channels and self.channels[channel].is_pager_to_all(gate)
 
     def is_pager(self, channel: str) -> bool:
         """True for a configured on-call service."""

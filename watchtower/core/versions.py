@@ -102,6 +102,8 @@ HELD_SUMMARIES_SINCE: Final = 15
 """An outage that ends while it waits for a cause is summarized."""
 EXTRA_PAGES_SINCE: Final = 15
 """An incident can have several pages on a channel, each with a recovery of its own."""
+PASTED_PAGERS_SINCE: Final = 15
+"""Every peer knows an on-call service by its pasted https:// URL. `apply` does not depend on this."""
 PINNED_VOTES_SINCE: Final = 15
 """While configurations differ, a peer lists its up votes on the services that name it. `apply` does not
 depend on this."""

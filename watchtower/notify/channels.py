@@ -27,7 +27,7 @@ from apprise.plugins.base import NotifyBase
 from watchtower.core.secret import secrets_in
 from watchtower.core.settings import PLACEHOLDER_SCHEMA, Channel, Settings
 from watchtower.errors import DeliveryError
-from watchtower.notify import pagers, recipients, recorder
+from watchtower.notify import pagers, recipients, recorder, urgency
 from watchtower.notify.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
 from watchtower.notify.mail.channel import Mail
 from watchtower.notify.mail.graph import Graph
@@ -185,6 +185,7 @@ def cautions(channel: Channel) -> Iterator[str]:
     else:
         yield from recipients.cautions(plugin, arguments, channel.url.reveal())
     yield from pagers.cautions(plugin)
+    yield from urgency.cautions(plugin, arguments)
     if pagers.is_joined(plugin) and "action" in arguments["qsd"]:
         yield "the option action= has no effect: an incident opens an alert, and its recovery closes it"
     if proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail | Placeholder):
@@ -254,10 +255,11 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     except Exception as error:  # noqa: BLE001 - a parser of any of 170 plugins may raise anything
         raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
     if found is None:
-        webhook = {"http": "json", "https": "jsons"}.get(channel.schema)
+        written = channel.written_schema
+        webhook = {"http": "json", "https": "jsons"}.get(written)
         hint = f"for a webhook of your own, write {webhook}:// instead; otherwise " if webhook else ""
         raise DeliveryError(
-            f"channel {channel.name}: no notification service understands this {channel.schema}:// URL; "
+            f"channel {channel.name}: no notification service understands this {written}:// URL; "
             f"{hint}see https://appriseit.com/services/ for the URL format of each service"
         )
     plugin, arguments = found
@@ -271,7 +273,7 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
         arguments["integrationkey"] = arguments["apikey"]
     try:
         made = unpaced(plugin)  # type: ignore[arg-type] # mypy takes __hash__ for that of objects
-        instance = made(**{**arguments, "asset": _asset()})
+        instance = made(**{**urgency.translated(plugin, arguments), "asset": _asset()})
     except (AppriseException, DeliveryError) as error:
         reason = Redactor([channel]).redact(str(error)).strip()
         raise DeliveryError(f"channel {channel.name}: {reason}") from None

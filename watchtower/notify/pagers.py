@@ -79,8 +79,8 @@ def cautions(plugin: Any) -> Iterator[str]:
     name = plugin.service_name
     if plugin.schemas() & _KEYLESS and getattr(plugin, "mode", "") != "logs":
         yield (
-            f"{name} cannot close its alerts: every message pages people again, even a recovery, and "
-            "each alert must be closed by hand"
+            f"{name} cannot close its alerts: every message pages people again, and each alert must be "
+            "closed by hand; it gets recoveries only with `resolved: true`"
         )
     if not is_joined(plugin):
         return

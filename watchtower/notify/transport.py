@@ -27,7 +27,7 @@ from watchtower.core.formatting import rounded_duration, utc_and_local
 from watchtower.core.model import Outcome
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, pagers, plain_form
+from watchtower.notify import channels, pagers, plain_form, urgency
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
@@ -309,6 +309,7 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     if pagers.is_joined(plugin):
         pagers.join(plugin, message, ended)
         kind = NotifyType.SUCCESS if ended else pagers.event_of(message)
+    urgency.quieten_recovery(plugin, message)
     first = fit(plugin, message)
     if channels.proof_of(plugin) is Proof.NONE and not isinstance(plugin, Plugin):
         recorder.dialler.is_direct = True

@@ -63,11 +63,13 @@ class Reloader:
         before, waiting = self._local.settings, waits_for_start(self._started, settings)
         if "http.base_path" in waiting:  # links and cookies must name the path that is served
             settings = replace(settings, http=replace(settings.http, base_path=self._started.http.base_path))
+        view = self._local.view
         try:
             self._reconfigure(settings)
         except Exception as error:  # if one component fails, all return to the old settings
             log.exception("internal error while switching to the configuration")
             self._reconfigure(before)
+            self._local.view = view
             why = f"switching to it failed ({type(error).__name__}), see the log of this peer"
             raise ConfigError(why) from None
         self.waits_for_start = waiting

@@ -11,6 +11,7 @@ from support.web.world import NOW, ask, held_verdict, http_service, world
 from watchtower.core.alerting.service_health import ServiceHealth
 from watchtower.core.model import Incident, Level, ServiceRow
 from watchtower.core.settings import Candidate
+from watchtower.core.verdicts.other_configs import after_reload
 
 SHOP = replace(http_service("shop"), voters=("b", "c"), ranking=tuple(Candidate(one, "") for one in "bca"))
 WIKI = replace(http_service("wiki"), voters=("b", "c"), is_pinned=True)
@@ -57,11 +58,12 @@ def test_only_a_confirmed_outage_moves_traffic(reason, status, level) -> None:
     assert ServiceHealth(without_reports).of("wiki")[0] is level
 
 
-def test_during_a_change_only_new_services_are_unknown() -> None:
-    snap = world(SHOP, WIKI).snap
-    settings, view = (
-        replace(snap.settings, config_hash="new"),
-        replace(snap.view, kinds_before={"shop": "http"}),
-    )
-    health = ServiceHealth(replace(snap, settings=settings, view=view))
+def test_during_a_change_only_changed_services_are_unknown() -> None:
+    made = world(SHOP, WIKI)
+    snap, services = made.snap, made.snap.settings.services | {"wiki": replace(WIKI, voters=("a",))}
+    settings = replace(snap.settings, config_hash="new", file_hash="new", services=services)
+    made.turn(settings=settings, view=after_reload(snap.view, snap.state, snap.settings, settings, snap.now))
+    health = ServiceHealth(made.snap)
     assert (health.of("shop")[0], health.of("wiki")[0]) == (Level.UP, Level.UNKNOWN)
+    doc = json.loads(ask(made, "/api/v1/services/wiki")[2])
+    assert (doc["verdict"], doc["votes"][0]["opinion"]) == ("unknown", "unknown")

@@ -17,6 +17,7 @@ from watchtower.core.records.prometheus import Alert
 from watchtower.core.rules.access import Knowledge
 from watchtower.core.schema.prometheus import PrometheusSettings
 from watchtower.core.status import Stall
+from watchtower.core.verdicts.evaluate import observe
 from watchtower.web import auth, server
 
 HEALTH = "/api/v1/health"
@@ -135,7 +136,9 @@ def test_peers_with_another_configuration_do_not_vouch_for_a_service() -> None:
     made = _world()
     made.turn(settings=replace(made.snap.settings, config_hash="new", file_hash="new"))
     for opinion, codes in ((Opinion.DOWN, (503, 200)), (Opinion.UP, (200, 200))):
-        made.result("shop", opinion=opinion)
+        made.vote("a", "shop", opinion)
+        snap = made.snap
+        made.held_verdicts.update(observe(snap.state, snap.settings, snap.view, snap.now))
         assert _codes(made, "service=shop") == codes
 
 

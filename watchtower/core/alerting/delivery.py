@@ -378,7 +378,6 @@ def channel_state(
         slowed="" if rate.is_hard or is_program else used_up,
         latest_wall=max(row.recent, default=0.0),
         trouble=row.trouble,
-        is_pager=channel is not None and channel.is_pager,
     )
 
 
@@ -422,6 +421,7 @@ def channel_states(
         found[name] = replace(
             alone,
             fallback=fallbacks.get(name, ""),
+            is_pager=settings.is_pager_to_all(name, state.gate),
             copies_recoveries=other is None or (other.resolved and not other.is_pager),
             stuck=stuck,
             dead=dead,

@@ -90,7 +90,7 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
         return
     if is_crowded:
         yield _flush(context, wanted[:QUEUED_MAX])
-    elif context.settings.is_pager(wanted[0].channel):
+    elif context.settings.is_pager_to_all(wanted[0].channel, context.state.gate):
         for page, some in _by_page(context, wanted[:MEMBERS_MAX]).items():
             yield from _combined(context, some, page) if page else (_flush(context, some),)
     else:

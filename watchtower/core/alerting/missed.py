@@ -35,11 +35,11 @@ WAITED_S: Final = 5.0
 DID_NOT_WORK: Final = "the channel did not work at that time"
 WAS_BUSY: Final = "they ended before their alerts could be sent"
 READ_LATER: Final = frozenset(
-    ("azure", "brevo", "discord", "flock", "fluxer", "form", "forms", "gchat", "guilded", "json", "jsons",
-     "lark", "mailgun", "mailto", "mailtos", "matrix", "matrixs", "mmost", "mmosts", "msteams", "nctalk",
-     "nctalks", "o365", "resend", "revolt", "rocket", "rockets", "ryver", "sendgrid", "ses", "slack",
-     "smtp2go", "sparkpost", "tgram", "twist", "webex", "workflow", "workflows", "wxteams",
-     "xml", "xmls", "zulip")
+    ("azure", "brevo", "discord", "flock", "fluxer", "fluxers", "form", "forms", "gchat", "guilded", "json",
+     "jsons", "lark", "mailgun", "mailto", "mailtos", "matrix", "matrixs", "mmost", "mmosts", "msteams",
+     "nctalk", "nctalks", "o365", "resend", "revolt", "revolts", "rocket", "rockets", "ryver", "sendgrid",
+     "ses", "slack", "smtp2go", "sparkpost", "stoat", "stoats", "telegram", "tgram", "twist", "webex",
+     "workflow", "workflows", "wxteams", "xml", "xmls", "zulip")
 )  # fmt: skip
 """The URL schemes of chats, mail and webhooks."""
 

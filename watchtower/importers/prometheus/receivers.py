@@ -272,7 +272,7 @@ def _pushover(integration: _Integration) -> list[str]:
         firing = re.match(r'\{\{-? *if eq \.Status "firing" *-?\}\}(-[12]|[01])\{\{', priority)
         was = "one that depends on the alert" if priority else "`emergency` while it fires"
         priority = firing[1] if firing else "high"
-        integration.lost.append(f"the priority is `{priority}` for every message, not {was}")
+        integration.lost.append(f"the priority is `{priority}` for every alert, not {was}")
     sound = "" if "{{" in str(integration.own.content.get("sound")) else integration.get("sound")
     return [
         with_options(
