@@ -45,6 +45,7 @@ from watchtower.core.rules import matching
 from watchtower.core.settings import PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.observer import Observer
+from watchtower.core.verdicts.other_configs import after_reload
 from watchtower.core.view import View, listen
 from watchtower.probes.kinds.tcp import TcpTarget
 
@@ -203,7 +204,7 @@ class World:
         process.revision = wanted.number if wanted else 0
         config = wanted.text_hash if wanted else self.configs[name]
         if config != process.settings.config_hash:
-            process.settings = self.settings_of(name, config)
+            self.reload(process, self.settings_of(name, config))
         lacks = self.lacking.get(name, "")
         if (asked := revisions.to_answer(history, name)) and lacks != "the text":
             new = self.settings_of(name, asked.text_hash)
@@ -431,7 +432,12 @@ class World:
     def on_loads(self, event: Event) -> None:
         """The peer reads another configuration."""
         self.configs[event.subject] = event.args[0]
-        self.alive[event.subject].settings = self.settings_of(event.subject)
+        self.reload(self.alive[event.subject], self.settings_of(event.subject))
+
+    def reload(self, process: Process, config: Settings) -> None:
+        """The process runs these settings from now on."""
+        process.view = after_reload(process.view, process.state, process.settings, config, self.instant())
+        process.settings = config
 
     def on_clock(self, event: Event) -> None:
         """The peer's wall clock goes wrong."""

@@ -378,6 +378,7 @@ def channel_state(
         slowed="" if rate.is_hard or is_program else used_up,
         latest_wall=max(row.recent, default=0.0),
         trouble=row.trouble,
+        is_pager=channel is not None and channel.is_pager,
     )
 
 
@@ -421,7 +422,7 @@ def channel_states(
         found[name] = replace(
             alone,
             fallback=fallbacks.get(name, ""),
-            is_pager=settings.is_pager_to_all(name, state.gate),
+            is_pager=settings.is_pager_to_all(name, state.gate),  # any peer may have to close its pages
             copies_recoveries=other is None or (other.resolved and not other.is_pager),
             stuck=stuck,
             dead=dead,

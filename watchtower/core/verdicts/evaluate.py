@@ -204,12 +204,8 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     counted = counted_votes(state, service, (peer for peer in voters if peer in voting.eligible))
     counted = other_configs.checked(counted, service.name, state, view, voting.unknown_config)
     votes = list(counted.values())
-    others = {
-        peer: vote
-        for peer in voters
-        if peer in voting.others and (vote := rows[peer].votes.get(service.name))
-    }
-    others = others and other_configs.checked(others, service.name, state, view, voting.unknown_config)
+    not_in_force = [peer for peer in voters if peer in voting.others]
+    others = other_configs.votes_of_others(not_in_force, service, state, view, voting.unknown_config)
     incident = state.open_incident(service.name)
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     fails = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows.values())

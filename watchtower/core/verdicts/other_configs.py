@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import joined
 from watchtower.core.model import Instant, Level, Opinion, ResultKind, State, Verdict, Vote
+from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
@@ -90,6 +91,20 @@ def checked(
     return {
         peer: vote if vote.opinion is not Opinion.UP or is_probed(peer) else NOT_PROBED
         for peer, vote in votes.items()
+    }
+
+
+def votes_of_others(
+    peers: Collection[str], service: Service, state: State, view: View, unknown: Collection[str]
+) -> dict[str, Vote]:
+    """The votes of peers whose configuration is not in force, with the defaults of one just replaced."""
+    if not peers:
+        return {}
+    votes = {peer: placement.vote(state, peer, service) for peer in peers}
+    return {
+        peer: vote
+        for peer, vote in checked(votes, service.name, state, view, unknown).items()
+        if service.name in state.row(peer).votes or (state.config.hash and vote.opinion is Opinion.UP)
     }
 
 

@@ -125,6 +125,13 @@ def test_a_resumed_service_waits_for_a_probe() -> None:
     assert "changed" not in made.up("a")
 
 
+def test_the_old_default_counts_until_its_peer_notices_the_new_configuration() -> None:
+    made = Rollout()
+    made.reload("a")
+    made.activate()
+    assert made.up("a") - {"cluster"} == {one.name for one in SAME}
+
+
 def test_other_timers_void_no_status() -> None:
     made = Rollout()
     made.reload("a", (service("web", interval_s=5.0),))
