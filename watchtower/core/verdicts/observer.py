@@ -140,12 +140,10 @@ class Observer:
                 held = evaluate.remember(
                     old, evaluate.service_verdict(service, voters, state, view, now), now
                 )
-                known[key] = (
-                    held,
-                    evaluate.lasts_s(service, held, voters, state, view=view, now=now)
-                    if is_by_votes
-                    else 0.0,
-                )
+                lasting_s = 0.0
+                if is_by_votes:
+                    lasting_s = evaluate.lasts_s(service, held, voters, state, view=view, now=now)
+                known[key] = held, lasting_s
             yield name, *known[key]
 
     def _changed(self, state: State) -> list[str]:
