@@ -119,7 +119,12 @@ class Shop(Cluster):
 
 
 def lines_of(item: Received) -> Iterator[str]:
-    """Subject and state of a message. A notice has a line per subject, as chance decides which share one."""
+    """Subject and state of a message. Notices and digests have a line per subject, as chance forms them."""
+    if item.json["kind"] == "digest" and item.path != "/batch":  # there a group forms them
+        for member in item.json["members"]:
+            state = "STILL" if member["kind"] == "reminder" else member["state"]
+            yield f"{without_fingerprint(member['service'])} {state}"
+        return
     members = item.json["members"] if item.json["kind"] == "notice" else []
     for member in members:
         yield f"{without_fingerprint(member['service'])} {member['state']} (notice)"

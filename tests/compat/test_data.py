@@ -70,6 +70,11 @@ def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *, is_rest
     if shop.release.has_placement:
         due.append("batch: alert/JobLate FIRING")
         ends.append("ops: intranet RECOVERED")
+    if is_restored:
+        # What still fails is announced again, in place of a reminder and despite an acknowledgement.
+        due = [one for one in due if one not in ("chat: export STILL", "chat: payments STILL")]
+        due += ["chat: export DOWN", "chat: payments DOWN", "chat: checkout DOWN"]
+        due += ["ops: intranet DOWN"] * shop.release.has_placement
     failing = ["checkout", "payments", "reports", "intranet"]
     has_unconfirmed = shop.release.has_placement and not is_restored
     if has_unconfirmed:

@@ -20,9 +20,9 @@ from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import adapter
 from watchtower.cluster.raft.guard import GuardTransport, Quarantine, term_at
 from watchtower.config import providers
+from watchtower.core import arming, rollout
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
-from watchtower.core import rollout
 from watchtower.core import view as views
 from watchtower.core.alerting import (
     active_hours,
@@ -36,6 +36,7 @@ from watchtower.core.alerting import (
     inhibition,
     muting,
     queue,
+    restored,
     routing,
 )
 from watchtower.core.alerting import digests as digest_rules
@@ -64,7 +65,7 @@ from watchtower.core.records import prometheus
 from watchtower.core.rules import placement
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Content
-from watchtower.core.verdicts import evaluate, other_configs, quorum, selfcheck
+from watchtower.core.verdicts import evaluate, heartbeats, other_configs, quorum, selfcheck, unknown
 from watchtower.core.versions import (
     PAGE_OPENERS_SINCE,
 )
@@ -73,12 +74,14 @@ from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
 from watchtower.peer import quorum_loss as notices
+from watchtower.peer import reporting
 from watchtower.peer.reloading import Reloader
 from watchtower.probes import proof, votes
 from watchtower.probes.others import Others
 from watchtower.probes.related import DependencyProbes
 from watchtower.probes.track import Track
 from watchtower.web.api import health
+from watchtower.web.api import heartbeat as ping_api
 from watchtower.web.api import status as status_api
 from watchtower.web.api.heartbeat_refused import RefusedPings
 
@@ -786,7 +789,78 @@ def _(patch):
 @fault("keeps-old-beats", Scenario("verdicts/probe_instead_of_heartbeat"))
 def _(patch):
     """A service that becomes a heartbeat again is judged by its ping of long ago."""
-    patch(deciding, "_is_obsolete", lambda context_, name: name not in context_.state.heartbeats)
+    patch(arming, "is_needed", lambda context_, name: name in context_.state.heartbeats)
+
+
+@fault("resumes-disarmed", Scenario("verdicts/heartbeat_is_resumed"))
+def _(patch):
+    """Pausing deletes a job's pings, so that nothing is due after it is resumed."""
+    real = arming.is_needed
+    patch(arming, "is_needed", lambda one, name: name not in one.settings.paused and real(one, name))
+
+
+@fault("renames-disarmed", Scenario("verdicts/heartbeat_is_renamed"))
+def _(patch):
+    """A renamed heartbeat begins without pings."""
+    patch(arming, "_renamed", lambda _context: {})
+
+
+@fault("forgets-early-pings", Scenario("verdicts/heartbeat_pings_during_a_rollout"))
+def _(patch):
+    """The alerter deletes the pings of jobs that only a newer file names."""
+    patch(arming, "is_needed", lambda one, name: name in one.settings.heartbeats)
+
+
+@fault("no-first-deadline", Scenario("verdicts/heartbeat_never_pings"))
+def _(patch):
+    """A job that never pings is never reported."""
+    patch(heartbeats, "first_ping_deadline_wall", lambda *_: 0.0)
+
+
+@fault("failure-is-success", UnitTest("contract.web.test_heartbeat", "test_a_query_can_report_a_failure"))
+def _(patch):
+    """Only `status=down` reports a failure."""
+    patch(ping_api, "_FAILURES", {"status": ("down",)})
+
+
+@fault(
+    "unknown-without-cause",
+    UnitTest(
+        "unit.core.verdicts.test_unknown", "test_services_are_named_together_with_what_their_probes_say"
+    ),
+)
+def _(patch):
+    """The alert about unknown services only counts votes."""
+    patch(unknown, "_cause", lambda _service, verdict, *_: verdict.reason)
+
+
+@fault("unknown-joins-silently", Scenario("verdicts/unknown_services_take_turns"))
+def _(patch):
+    """Only a higher number of unknown services is notified."""
+    patch(unknown, "_names", lambda _reason: [])
+
+
+@fault(
+    "new-job-holds-page",
+    UnitTest(
+        "unit.core.verdicts.test_unknown", "test_a_job_that_never_pinged_keeps_no_critical_incident_open"
+    ),
+)
+def _(patch):
+    """A job that never pinged keeps the page about an outage of the monitoring open."""
+    patch(unknown, "_needs_incident", lambda overdue, _state: any(overdue))
+
+
+@fault("restart-resolves-unknown", Scenario("verdicts/unknown_services_take_turns"))
+def _(patch):
+    """A restart resolves the incident about services that are still unknown."""
+    patch(unknown, "_has_forgotten", lambda *_: False)
+
+
+@fault("restore-trusts-alerts", Scenario("delivery/restored_outages"))
+def _(patch):
+    """After a restore, the alerts in the backup count as the last messages."""
+    patch(restored, "outdated", lambda *_: set())
 
 
 @fault("forgets-old-channels", Scenario("channels/channel_is_renamed"))
@@ -1887,6 +1961,18 @@ def _(patch):
 def _(patch):
     """A service with named peers has no status without a majority of them."""
     patch(evaluate, "missing_peers", lambda *_: ())
+
+
+@fault("drained-never-counts", Scenario("peers/drained_peer_is_the_last_voter"))
+def _(patch):
+    """A drained peer has no vote even on the services that only it may probe."""
+    patch(evaluate, "needs_drained", lambda *_: False)
+
+
+@fault("drained-stays-out", _placed("a_drained_peer_alerts_when_no_other_named_peer_is_left"))
+def _(patch):
+    """A drained peer that has lost its session does not report until the drain ends."""
+    patch(reporting, "_may_be_last_voter", lambda _settings: False)
 
 
 @fault("covers-nothing", _placed("without_a_majority_the_last_peer_probes_the_services_of_others"))

@@ -27,6 +27,8 @@ class Watched(Struct, frozen=True, kw_only=True):
     config: str = ""
     period_s: float = 0.0
     grace_s: float = 0.0
+    formerly: tuple[str, ...] = ()
+    is_paused: bool = False
 
 
 class Event(Struct, frozen=True, kw_only=True):
@@ -68,7 +70,7 @@ _SERVICE = re.compile(
 )
 _HEARTBEAT = re.compile(
     r"heartbeat (?P<name>\S+)(?: in config (?P<config>\S+))? every (?P<period>\S+) grace (?P<grace>\S+)"
-    r"(?: told to (?P<told>.+))?"
+    r"(?: formerly (?P<formerly>\S+))?(?P<paused> paused)?(?: told to (?P<told>.+))?"
 )
 _CHANNEL = re.compile(
     r"channel (?P<name>\S+)(?: in config (?P<config>\S+))?(?: falls back to (?P<fallback>\S+))?"
@@ -83,6 +85,8 @@ _EVENTS: Final = (
     ("returns", re.compile(r"peer (?P<subject>\S+) returns")),
     ("dies", re.compile(r"peer (?P<subject>\S+) dies")),
     ("starts", re.compile(r"peer (?P<subject>\S+) starts")),
+    ("backup", re.compile(r"peer (?P<subject>\S+) takes a backup")),
+    ("restores", re.compile(r"peer (?P<subject>\S+) starts from the backup")),
     ("leaves", re.compile(r"peer (?P<subject>\S+) leaves for (?P<number>\S+)")),
     ("drains", re.compile(r"peer (?P<subject>\S+) drains for (?P<number>\S+)")),
     ("upgrades", re.compile(r"peer (?P<subject>\S+) starts with command version (?P<args>\S+)")),
@@ -181,6 +185,8 @@ def _of_the_cluster(script: Script, statement: str) -> bool:
                 config=match["config"] or "",
                 period_s=seconds(match["period"]),
                 grace_s=seconds(match["grace"]),
+                formerly=_words(match["formerly"]),
+                is_paused=bool(match["paused"]),
                 told=_words(match["told"]),
             )
         )

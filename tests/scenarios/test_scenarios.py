@@ -50,6 +50,7 @@ FURTHER_VARIANTS = (
     "muting/maintenance_ends_with_the_cause_down",
     "muting/maintenance_once",
     "muting/silence_ends_after_the_fallback_told",
+    "peers/drained_last_voter_is_stopped",
     "verdicts/heartbeat_instead_of_probe",
     "verdicts/one_unjudged_service_hides_no_others",
 )

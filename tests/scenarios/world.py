@@ -23,6 +23,7 @@ from support.core.builders import peer_services, service, settings
 from watchtower.config.loader import load
 from watchtower.core import commands as c
 from watchtower.core.agenda import Agenda
+from watchtower.core.alerting import restored
 from watchtower.core.commands import Answer, Command, Entry
 from watchtower.core.decide import lease_refusal
 from watchtower.core.ledger import state_machine
@@ -101,7 +102,7 @@ class World:
 
     def __init__(self, script: Script) -> None:
         self.script = script
-        self.state = State()
+        self.state = self.backup = State()
         self.trace: list[str] = []
         self.now_s = 0.0
         self.event_s = 0.0
@@ -372,6 +373,17 @@ class World:
         self.alive[name].command_version = self.script.command_version
         self.unseen_since_s.pop(name, None)
 
+    def on_backup(self, _event: Event) -> None:
+        """The ledger is saved."""
+        self.backup = self.state
+
+    def on_restores(self, event: Event) -> None:
+        """A single peer starts from the saved ledger. Orders go on, so that the lanes can be checked."""
+        now_wall, order = self.instant().wall, self.state.last_order
+        self.state = replace(restored.marked(self.backup, now_wall), founded_wall=now_wall, last_order=order)
+        self.note("the backup is restored")
+        self.on_starts(event)
+
     def on_dies(self, event: Event) -> None:
         """Killed: nothing is said and nothing is kept."""
         del self.alive[event.subject]
@@ -573,7 +585,9 @@ class World:
         config = config or self.configs[peer]
         if self.script.config:
             return self.from_file(peer, config)
-        watched = [self.watched(one) for one in self.script.watched if one.config in ("", config)]
+        listed = [one for one in self.script.watched if one.config in ("", config)]
+        watched = [self.watched(one) for one in listed if not one.is_paused]
+        paused = {one.name: self.watched(one) for one in listed if one.is_paused}
         channels = {
             name: fallback
             for name, fallback in self.script.channels.items()
@@ -586,6 +600,8 @@ class World:
             peers=self.script.peers,
             channels=channels,
             config_hash=config,
+            paused=tuple(paused),
+            paused_services=paused,
         )
         peers = tuple(replace(one, witness=one.name in self.script.witnesses) for one in plain.cluster.peers)
         return replace(plain, cluster=replace(plain.cluster, peers=peers))
@@ -602,7 +618,9 @@ class World:
         if one.period_s:
             target = HeartbeatTarget(period_s=one.period_s, grace_s=one.grace_s)
         voters = tuple(name for name in self.script.peers if name not in self.script.witnesses)
-        return service(one.name, target, voters=one.voters or voters, alert=one.told or None)
+        return service(
+            one.name, target, voters=one.voters or voters, alert=one.told or None, formerly=one.formerly
+        )
 
 
 def configured(text: str, peer: str, peers: tuple[str, ...], config_hash: str) -> Settings:

@@ -34,12 +34,16 @@ def may_probe(peer: str, service: str, shape: Shape) -> bool:
 
 
 def placed_plan(plan: Plan) -> Plan:
-    """The plan with `placed 3`. In most, a service fails while one or two peers are away for long."""
+    """The plan with `placed 3`. A service fails while peers are away for long, or its own are drained."""
     random = Random(f"placement {plan.seed}")  # noqa: S311 - a plan is repeated by its seed
     faults, lasts = list(plan.faults), plan.lasts or FAULTS_S
     if away := tuple(random.sample(names(PEERS), random.choice((0, 1, 2, 2)))):
         at, outage = round(random.uniform(FIRST_S, lasts / 2), 2), (random.choice(SERVICES), "refuses")
         faults.append(Fault(at=at, kind="switch-off", who=away, for_s=round(random.uniform(20, 100), 2)))
         faults.append(Fault(at=round(at + random.uniform(-2, 15), 2), kind="fail", who=outage, for_s=90.0))
+    else:
+        at = round(random.uniform(FIRST_S, lasts / 2), 2)
+        faults += [Fault(at=at, kind="drain", who=(peer,), for_s=100.0) for peer in PINNED["api"]]
+        faults.append(Fault(at=round(at + 5, 2), kind="fail", who=("api", "refuses"), for_s=90.0))
     ordered = tuple(sorted(faults, key=lambda one: one.at))
     return replace(plan, faults=ordered, lasts=lasts, shape=replace(plan.shape, placed=3))

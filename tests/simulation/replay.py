@@ -15,7 +15,17 @@ from simulation.plans import names
 
 from watchtower.core import commands as c
 from watchtower.core.ledger import state_machine
-from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Severity, Stage, State
+from watchtower.core.model import (
+    Evidence,
+    Level,
+    NoticeKind,
+    Opinion,
+    Outcome,
+    Severity,
+    Stage,
+    State,
+    distrusts_probes,
+)
 from watchtower.core.rules.placement import voters as placed_voters
 
 
@@ -204,7 +214,7 @@ class Replay:
             reason=command.reason,
             at=applied.at,
             by=applied.entry.by,
-            votes=votes_on(before, command.service, self._probing(before, command.service)),
+            votes=votes_on(before, command.service, self._probing(before, command.service), command.evidence),
             majority=self._needed(before, command),
             seen_by=frozenset(
                 peer for peer in voters if before.row(peer).vote(command.service).opinion is Opinion.DOWN
@@ -217,7 +227,12 @@ class Replay:
             service=command.service,
             reason=command.reason,
             at=applied.at,
-            votes=votes_on(before, command.service, self._probing(before, command.service)),
+            votes=votes_on(
+                before,
+                command.service,
+                self._probing(before, command.service),
+                command.notice.evidence if command.notice else (),
+            ),
             majority=self._needed(before, command),
             opened_by=sum(
                 one.opinion in (Opinion.DOWN, Opinion.DEGRADED)
@@ -303,13 +318,23 @@ def members(command: c.Command) -> tuple[c.Command, ...]:
     return command.commands if isinstance(command, c.Batch) else (command,)
 
 
-def votes_on(state: State, service: str, voters: list[str]) -> dict[Opinion, int]:
-    """The votes on a service of voters with a session. With another file, only explicit votes count."""
+def votes_on(
+    state: State, service: str, voters: list[str], evidence: tuple[Evidence, ...] = ()
+) -> dict[Opinion, int]:
+    """The votes on a service of voters with a session. With another file, only explicit votes count.
+
+    Drained voters count only if no other is fit. Only the evidence shows a wrong clock.
+    """
+    skewed = {one.peer for one in evidence if "its clock is off" in one.text}
+    rows = (state.row(name) for name in voters if name not in skewed)
+    has_fit = any(
+        row.boot_id and not (row.leaving_until_wall or distrusts_probes(row.unhealthy_reason)) for row in rows
+    )
     counts = dict.fromkeys(Opinion, 0)
     for name in voters:
         row = state.row(name)
         is_heard = row.config_hash == state.config.hash or service in row.votes
-        if row.boot_id and is_heard and not row.leaving_until_wall:
+        if row.boot_id and is_heard and not (row.leaving_until_wall and has_fit):
             counts[row.vote(service).opinion] += 1
     return counts
 

@@ -99,6 +99,15 @@ def test_losing_all_named_peers_is_an_alert(fault) -> None:
     assert 70 < replay.closed[opened.number].at < 90
 
 
+def test_a_drained_peer_alerts_when_no_other_named_peer_is_left() -> None:
+    """It has also lost its session meanwhile."""
+    history, _ = run(
+        "5 switch-off d for 90\n10 drain c for 85\n12 split c for 22\n60 fail api refuses for 15"
+    )
+    assert kinds(history, "api") == ["firing", "resolved"]
+    assert not told(history, "peer/c")
+
+
 def test_planned_stops_of_named_peers_alert_only_when_overdue() -> None:
     _, replay = run("20 drain c for 40\n20 drain d for 40\n25 switch-off c d for 60")
     (opened,) = (one for one in replay.opened.values() if one.service == "cluster")

@@ -202,8 +202,9 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
 def drain(*, duration: str, undo: bool, peer: str | None, client: Client, as_json: bool) -> None:
     """Drain a peer before maintenance. Its absence raises no alert.
 
-    The peer hands its duties to the others and its votes stop counting. You can then stop it with SIGTERM, or
-    leave it running. The drain ends by itself after DURATION. Needs a token of scope admin.
+    The peer hands its duties to the others and its votes stop counting, except for services that have no
+    other peer. You can then stop it with SIGTERM, or leave it running. The drain ends by itself after
+    DURATION. Needs a token of scope admin.
     """
     if undo == bool(duration):
         raise click.UsageError("give either --for DURATION, e.g. --for 10m, or --undo")

@@ -23,6 +23,7 @@ from watchtower.cluster.storage.disk import Disk, reason
 from watchtower.cluster.storage.folder import EMPTY, IDENTITY, Folder, Storage, open_folder
 from watchtower.cluster.storage.journal import JOURNAL, JOURNAL_PREVIOUS, Head, Journal, LogEntry, Reading
 from watchtower.cluster.storage.snapshot import SNAPSHOT, SNAPSHOT_PREVIOUS, Content, SnapshotStore, encode
+from watchtower.core.alerting import restored
 from watchtower.core.commands import AddNote, ForArchive, NewerVersion, Resize
 from watchtower.core.ledger import peers, revisions
 from watchtower.core.model import COMMAND_VERSION, Incident, State
@@ -150,7 +151,7 @@ def restore(
         state = revisions.without_pending(state, "the cluster was restored from a backup", time.time())
         state = revisions.with_text_in_force(state, text_hash) if text_hash else state
         try:
-            alone = _alone(state, settings.me, write_history())
+            alone = _alone(restored.marked(state, time.time()), settings.me, write_history())
         except HistoryError as error:
             raise ClusterError(f"the history cannot be written, so nothing is restored: {error}") from error
         _begin(folder.disk, settings, alone, (_NO_OP, state.entries, state.entries), new_id)

@@ -136,6 +136,20 @@ class Forget(Struct, frozen=True, kw_only=True, tag="forget"):
     services: tuple[str, ...]
 
 
+class Arm(Struct, frozen=True, kw_only=True, tag="arm"):
+    """Await the pings of the heartbeats `armed` from `at_wall` on, and no longer those of the `paused`.
+
+    `renamed` has the former name of each heartbeat that takes over the pings of that name.
+    """
+
+    epoch: int
+    gen: int
+    at_wall: float
+    armed: tuple[str, ...] = ()
+    paused: tuple[str, ...] = ()
+    renamed: dict[str, str] = {}
+
+
 class SetReadings(Struct, frozen=True, kw_only=True, tag="set_readings"):
     """Store what the alerter has read from AWS; None deletes a reading."""
 
@@ -658,6 +672,7 @@ Command = (
     | Resize
     | Gate
     | Forget
+    | Arm
     | SetReadings
     | SendAudit
     | PutAlerts

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, filterfalse, islice
 from typing import Final
 
+from watchtower.core import arming
 from watchtower.core.alerting.announce import announcements, flap_window_s
 from watchtower.core.alerting.assignment import (
     fallbacks,
@@ -27,16 +28,14 @@ from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
 from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
 from watchtower.core.ledger import peers, prometheus
-from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
+from watchtower.core.model import Instant, Level, State, distrusts_probes
 from watchtower.core.placement import replacements
 from watchtower.core.records.prometheus import ALERT_PREFIX
 from watchtower.core.records.revisions import is_behind
 from watchtower.core.rollout import rollout
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.statuspage.recording import page_records
-from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum, selfcheck
-from watchtower.core.verdicts.evaluate import is_given_up
 from watchtower.core.versions import BATCHES_SINCE
 from watchtower.core.view import (
     HeldVerdict,
@@ -86,6 +85,7 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
         _drills,  # start the fire drill that is due
         digests,  # group what is queued for a busy channel, and split what it refuses
         _removed_services,  # delete the rows of what is no longer configured
+        _heartbeats,  # record that jobs were added, paused, resumed or renamed
         transitions,  # open, change and close incidents, with their notifications
         _orphans,  # close the incidents of what is no longer configured
         announcements,  # mute, unmute, remind and escalate
@@ -219,19 +219,13 @@ def _removed_services(context: Context) -> Iterator[Command]:
     channels = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}
     unjudged = (name for name in filterfalse(known.__contains__, state.services) if name not in channels)
     names = dict.fromkeys((*unjudged, *state.heartbeats))
-    unknown = [name for name in names if not state.service(name).open and _is_obsolete(context, name)]
+    unknown = [name for name in names if not (state.service(name).open or arming.is_needed(context, name))]
     if unknown:
         yield Forget(epoch=state.lease.epoch, gen=state.config.gen, services=tuple(unknown[:FORGOTTEN_MAX]))
 
 
-def _is_obsolete(context: Context, name: str) -> bool:
-    """False for the pings of a configured heartbeat service, and for a run that is still awaited."""
-    heartbeats, run_of = context.state.heartbeats, service_of(name)
-    service = context.settings.services.get(run_of or name)
-    if name not in heartbeats or service is None or not isinstance(service.target, HeartbeatTarget):
-        return True
-    run = heartbeats[name]
-    return bool(run_of) and (not run.started_wall or is_given_up(run, heartbeats.get(run_of), service.target))
+def _heartbeats(context: Context) -> Iterator[Command]:
+    return arming.changes(context, is_agreed=is_config_agreed(context.state))
 
 
 def _ended_alerts(context: Context) -> Iterator[Command]:

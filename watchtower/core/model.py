@@ -176,6 +176,9 @@ class Heartbeat(Struct, frozen=True, kw_only=True):
     `at_wall`, `previous_wall`: the last two successes. `started_wall`: the first start since the last end.
     `failed_wall`: the first failure since the last success. `exit` and `text` describe the latest failure; if
     there is none, `text` is the last message.
+
+    A success unsets the rest. `added_wall`: since when the first ping is awaited. `resumed_wall`: when the
+    service was last resumed.
     """
 
     at_wall: float = 0.0
@@ -184,6 +187,24 @@ class Heartbeat(Struct, frozen=True, kw_only=True):
     failed_wall: float = 0.0
     exit: int = 0
     text: str = ""
+    added_wall: float | UnsetType = UNSET
+    resumed_wall: float | UnsetType = UNSET
+    is_paused: bool | UnsetType = UNSET
+
+    @property
+    def latest_wall(self) -> float:
+        """The time of the latest success, start, failure or resumption."""
+        return max(self.at_wall, self.started_wall, self.failed_wall, self.resumed_wall or 0.0)
+
+    @property
+    def has_pinged(self) -> bool:
+        """True if the job has ever reported a run. Only such a job is recorded as paused or resumed."""
+        return bool(self.latest_wall or self.is_paused)
+
+    @property
+    def period_start_wall(self) -> float:
+        """The time from which the next ping is due; 0.0 if none is."""
+        return 0.0 if self.is_paused else self.resumed_wall or self.at_wall or self.started_wall
 
 
 class Watch(Struct, frozen=True, kw_only=True):

@@ -916,6 +916,12 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
         return tuple(service for service in self.services.values() if service.is_pinned)
 
     @cached_property
+    def heartbeats(self) -> dict[str, HeartbeatTarget]:
+        """The targets of the heartbeats that are not paused, by service."""
+        targets = ((name, service.target) for name, service in self.services.items())
+        return {name: target for name, target in targets if isinstance(target, HeartbeatTarget)}
+
+    @cached_property
     def grouping_routes(self) -> dict[str, Route]:
         """The routes with `group_by`, by `group_id`. If several share their groups, the first one counts."""
         return {one.group_id: one for one in reversed(self.routes) if one.group_by is not None}

@@ -107,3 +107,5 @@ PASTED_PAGERS_SINCE: Final = 15
 PINNED_VOTES_SINCE: Final = 15
 """While configurations differ, a peer lists its up votes on the services that name it. `apply` does not
 depend on this."""
+ARMING_SINCE: Final = 15
+"""The ledger records that a heartbeat was added, paused, resumed or renamed."""

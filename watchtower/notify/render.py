@@ -7,6 +7,7 @@ has the same text except for its sender.
 from __future__ import annotations
 
 import re
+import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
@@ -35,8 +36,8 @@ from watchtower.core.model import (
 from watchtower.core.probing import route53
 from watchtower.core.records.audit import NOT_CHECKED, SentAudit
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
-from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
-from watchtower.core.verdicts import chaos
+from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
+from watchtower.core.verdicts import chaos, unknown
 from watchtower.notify import alertmanager, digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
@@ -403,7 +404,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
         summary=clean(f"{headline}{f': {it.cause}' if has_cause else ''}. {remark}", LINE_MAX),
         outline=_outline(it, headline, remark, facts, found),
         facts=_nonempty_facts(facts, *facts),
-        groups=groups,
+        groups=(*groups, *_unknown_services(it)),
         evidence=wording.peer_evidence(notice.evidence, it.settings),
         since_wall=notice.since_wall,
     )
@@ -434,6 +435,8 @@ def _outline(
 ) -> Outline:
     reason, acknowledged = _unless_vote_count(facts["Why"]), facts["Acknowledged"]
     why = reason if it.cause in reason else it.cause
+    if groups := _unknown_services(it):
+        why = reason = reason.partition(": ")[0]
     affected, others = wording.affects(found)
     return Outline(
         headline=headline,
@@ -452,7 +455,17 @@ def _outline(
             ("Also affects", others),
             *_nonempty_facts(facts, "What to do", "Not delivered", "Before", "Severity"),
         ),
+        groups=groups,
     )
+
+
+def _unknown_services(it: _Context) -> tuple[Group, ...]:
+    """The services that the cluster cannot judge, if its reason is too long for one line."""
+    reason = it.item.notice.reason
+    parts = unknown.parts_of(reason) if it.item.service == CLUSTER_SUBJECT and len(reason) > LINE_MAX else []
+    wrapped = (line for part in parts for line in textwrap.wrap(part, LINE_MAX, break_on_hyphens=False))
+    lines = tuple(clean(line, LINE_MAX) for line in wrapped)
+    return (Group(title="Status unknown", lines=lines),) if lines else ()
 
 
 def _nonempty_facts(facts: dict[str, str], *labels: str) -> tuple[Fact, ...]:

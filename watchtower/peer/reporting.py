@@ -62,7 +62,11 @@ class ReportLoop:
             # After a suspension this loop may run first, and would report old votes as new.
             self._note_health(begun)
             command = self._reporter.next(
-                self._local.settings, begun, is_draining=is_draining, revision=self._parts.revision()
+                self._local.settings,
+                begun,
+                is_draining=is_draining,
+                drained_until_wall=self._shutdown.until_wall if self._shutdown.phase == "draining" else 0.0,
+                revision=self._parts.revision(),
             )
             is_large = isinstance(command, Report) and len(command.votes) >= MANY_VOTES
             pause_s = 0.0 if is_large else pause_after_s(self._clock.now().boot - begun.boot)
@@ -101,10 +105,18 @@ class Reporter:
         self._mismatch = ""
 
     def next(
-        self, settings: Settings, now: Instant, *, is_draining: bool, revision: int = 0
+        self,
+        settings: Settings,
+        now: Instant,
+        *,
+        is_draining: bool,
+        drained_until_wall: float = 0.0,
+        revision: int = 0,
     ) -> Command | None:
-        """The next command, if any. A draining peer does not join, and a non-member submits nothing.
+        """The next command, if any. A non-member submits nothing.
 
+        A peer that is drained or stopping does not join. But if services may have no other peer, one that
+        runs on until `drained_until_wall` does, and records its drain again before it reports.
         Raises ClusterError if the ledger belongs to another cluster.
         """
         state, cluster = self._cluster.state, settings.cluster
@@ -116,17 +128,18 @@ class Reporter:
         if settings.me not in state.members:
             return None
         row = state.row(settings.me)
+        is_needed = drained_until_wall > now.wall and settings.cached(_may_be_last_voter)
         if row.boot_id != self._boot_id:
             join = Join(
                 boot_id=self._boot_id, version=__version__, command_version=COMMAND_VERSION, at_wall=now.wall
             )
-            return None if is_draining else join
+            return None if is_draining and not is_needed else join
+        if is_needed and not row.leaving_until_wall and not row.report_seq:
+            return Leaving(for_s=drained_until_wall - now.wall, at_wall=now.wall)
         if row.leaving_until_wall and not is_draining:
             return Leaving(for_s=0.0, at_wall=now.wall)
         report = self._vantage.report(state, now, self._boot_id, self._dispatcher.blocked(), revision)
-        if report is None:
-            return None
-        return replace(report, checkpoint=self._cluster.checkpoint)
+        return None if report is None else replace(report, checkpoint=self._cluster.checkpoint)
 
     def _founding(self, settings: Settings, now: Instant) -> Found | None:
         """The first log entry. A new cluster elects a leader only with all peers present, unless forced."""
@@ -140,3 +153,9 @@ class Reporter:
         if mismatch != self._mismatch:
             log.warning("%s", mismatch or "the configuration and the cluster have the same peers again")
         self._mismatch = mismatch
+
+
+def _may_be_last_voter(settings: Settings) -> bool:
+    """True if a service names this peer, or all other peers are witnesses."""
+    is_named = any(settings.me in service.voters for service in settings.pinned)
+    return is_named or set(settings.cluster.voter_names) == {settings.me}

@@ -2,7 +2,7 @@
 
 In order: stop deciding, release the alerting lease, commit `Leaving`, wait for another peer to take the
 lease, transfer Raft leadership. Deliveries in flight are completed. A drained peer keeps following the log
-and reporting, but its votes do not count.
+and reporting, but its votes count only for services that have no other peer.
 """
 
 from __future__ import annotations

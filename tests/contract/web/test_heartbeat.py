@@ -30,6 +30,46 @@ def test_a_ping_is_accepted_by_every_method(method: str) -> None:
     asyncio.run(main())
 
 
+QUERIES = {
+    "?success=false&error=disk+full": (Signal.FAIL, 0, "disk full"),
+    "?success=False": (Signal.FAIL, 0, ""),
+    "?status=error&msg=disk+full": (Signal.FAIL, 0, "disk full"),
+    "?status=DOWN": (Signal.FAIL, 0, ""),
+    "?status=fail": (Signal.FAIL, 0, ""),
+    "?status=up&status=failed": (Signal.FAIL, 0, ""),
+    "/0?success=false": (Signal.FAIL, 0, ""),
+    "/3?status=down": (Signal.FAIL, 3, ""),
+    "/fail?status=up": (Signal.FAIL, 0, ""),
+    "/start?status=down": (Signal.START, 0, ""),
+    "?status=up&msg=OK&ping=": (Signal.SUCCESS, 0, "OK"),
+    "?success=true&error=": (Signal.SUCCESS, 0, ""),
+    "?status=failover&success=0": (Signal.SUCCESS, 0, ""),
+}
+
+
+def test_a_query_can_report_a_failure() -> None:
+    async def main() -> None:
+        made = world()
+        async with serving(made) as (_, http):
+            for query, expected in QUERIES.items():
+                async with http.post(PATH + query):
+                    ping = made.submitted.pop()
+                assert (ping.signal, ping.exit, ping.text) == expected, query
+
+    asyncio.run(main())
+
+
+def test_a_job_may_ping_under_a_former_name() -> None:
+    async def main() -> None:
+        made = world()
+        renamed = replace(made.snap.settings.services["nightly"], name="backup", formerly=("nightly",))
+        made.turn(settings=replace(made.snap.settings, services={"backup": renamed}))
+        async with serving(made) as (_, http), http.get(PATH):
+            assert [ping.service for ping in made.submitted] == ["backup"]
+
+    asyncio.run(main())
+
+
 def test_200_comes_only_after_the_commit() -> None:
     async def main() -> None:
         made = world()

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.core.builders import Book
 from support.core.builders import settings as some_settings
 from support.history.incidents import ended
 
@@ -20,10 +21,11 @@ from watchtower.cluster import offline
 from watchtower.cluster.storage import snapshot
 from watchtower.cluster.storage.folder import EMPTY, Storage, open_folder
 from watchtower.cluster.storage.snapshot import Content
+from watchtower.core.alerting import restored
 from watchtower.core.commands import Entry, Found, Join, Ping, encode
 from watchtower.core.history.archive import Archive
 from watchtower.core.history.spans import Spans
-from watchtower.core.model import State
+from watchtower.core.model import Outcome, State
 from watchtower.core.records.revisions import Revision, RevisionStage
 from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError
@@ -310,6 +312,16 @@ def test_a_backup_is_restored_into_an_empty_folder(settings: Settings, saved: by
         7,
     )
     assert content.last[1:] == (42, 1040)
+
+
+def test_a_restore_outdates_the_alerts_of_open_incidents(settings: Settings) -> None:
+    """That includes the backups of the first release, whose ids have no mark."""
+    book = Book()
+    (alert,) = book.opened()
+    book.claim(alert)
+    book.settle(alert, Outcome.ACCEPTED)
+    state = offline.restore(settings, snapshot.encode_backup(book.state), new_id=new_id).state
+    assert restored.outdated(state, state.incidents[1], book.items(1)) == {alert.id}
 
 
 def test_a_restore_overwrites_nothing(settings: Settings, saved: bytes, ran: Callable[..., None]) -> None:

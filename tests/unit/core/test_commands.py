@@ -130,6 +130,7 @@ SAMPLES: list[Command] = [
     c.Gate(epoch=1, version=2),
     c.Forget(epoch=1, gen=1, services=("old",)),
     c.AddNote(incident=1, note=Note(by="jane", text="rolled back", at_wall=1.0)),
+    c.Arm(epoch=1, gen=1, at_wall=1.0, armed=("a",), paused=("b",), renamed={"new": "old"}),
     c.SetReadings(epoch=1, readings={"api.example.com": Reading(error="throttled"), "old": None}),
 ]
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import active_hours, groups, holds, muting, pagers, routing
+from watchtower.core.alerting import active_hours, groups, holds, muting, pagers, restored, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
@@ -42,7 +42,7 @@ from watchtower.core.model import (
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import wanted_fault
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
-from watchtower.core.verdicts import evaluate, other_configs, quorum
+from watchtower.core.verdicts import other_configs, quorum, unknown
 
 FIRST_REMINDER_S: Final = 1_800.0
 SECOND_REMINDER_S: Final = 7_200.0
@@ -159,18 +159,21 @@ def _missing_notifications(
     """
     ordered = sorted(items, key=lambda item: item.order)
     lost = {item.id for item in items if _is_on_removed_channel(context, item)}
-    announced = (item for item in ordered if outbox.announces(context.state, item))
+    outdated = restored.to_repeat(context, incident, items)
+    announced = (
+        item for item in ordered if outbox.announces(context.state, item) and item.id not in outdated
+    )
     latest = {
         channel: item
         for item in announced
         if item.id not in lost
         for channel in (item.channel, *routing.in_charge(context, incident, item))
     }
-    gone = (item for item in items if outbox.is_withdrawn(context.state, item))
+    gone = (item for item in items if outbox.is_withdrawn(context.state, item) or item.id in outdated)
     withdrawn = {
         channel
         for item in gone
-        if item.kind in _TRANSITIONS or item.is_retracted
+        if item.kind in _TRANSITIONS or item.is_retracted or item.id in outdated
         for channel in routing.in_charge(context, incident, item)
     }
     is_known = any(not _is_behind(context, incident, item) for item in latest.values())
@@ -243,11 +246,11 @@ def _has_changed(context: Context, incident: Incident, item: Notification) -> bo
 
 
 def _has_grown(context: Context, incident: Incident, item: Notification) -> bool:
-    """True if the cluster's incident is about notably more unknown services than in `item`."""
+    """True if the cluster's incident is about further unknown services since `item`."""
     verdict = context.view.held_verdicts[incident.service].verdict
     if incident.service != CLUSTER_SUBJECT or verdict.level is not incident.level:
         return False
-    return evaluate.has_more_unknown(verdict.reason, item.notice.reason)
+    return unknown.needs_update(verdict.reason, item.notice.reason, context.now.wall - item.created_wall)
 
 
 def channels_to_update(context: Context, incident: Incident, items: list[Notification]) -> tuple[str, ...]:
@@ -255,11 +258,12 @@ def channels_to_update(context: Context, incident: Incident, items: list[Notific
     settings = context.settings
     # Escalation will not reach the later steps again, and their last message was a false recovery.
     is_misinformed = incidents.is_acknowledged_through_retraction(incident)
+    outdated = restored.outdated(context.state, incident, items)  # no copy is made for a fallback twice
     notified = [
         channel
         for item in sorted(items, key=lambda item: item.order)
         if outbox.announces(context.state, item) or (is_misinformed and item.is_retracted)
-        if not item.notice.instead_of
+        if not item.notice.instead_of or item.id in outdated
         for channel in routing.in_charge(context, incident, item)
         if channel in settings.alert_channels and not routing.is_off_duty(context, channel)
     ]

@@ -40,6 +40,8 @@ PAUSED: Final = "paused"
 """GONE and PAUSED begin the reason when an incident ends without a recovery."""
 DEGRADED_DEBOUNCE_S: Final = 5.0
 """Replaces DEBOUNCE_S for a degraded peer or cluster, because peers are often unhealthy for a moment."""
+CLUSTER_DRAFTS_MAX: Final = 10
+"""Each draft repeats the reason, which for the cluster may be a long list. announce.py notifies the rest."""
 
 
 def transitions(context: Context) -> Iterator[Command]:
@@ -248,7 +250,7 @@ def _drafts(
                 context, incident, channel, kind, groups.with_group(context, incident, channel, content)
             ),
         )
-        for channel in channels
+        for channel in channels[: CLUSTER_DRAFTS_MAX if incident.service == CLUSTER_SUBJECT else None]
     )
 
 
@@ -315,7 +317,7 @@ def _kind_change(context: Context, incident: Incident) -> str:
     before = context.view.kinds_before.get(incident.service, service.kind)
     if is_older and before != service.kind:
         return f"{GONE} as {before}, now {service.kind}"
-    has_pings = incident.service in state.heartbeats
+    has_pings = incident.service in state.heartbeats and state.heartbeats[incident.service].has_pinged
     if isinstance(service.target, HeartbeatTarget):
         # Without a ping nothing can have been missed, but a first run may take too long.
         is_judged = context.view.held_verdicts[incident.service].verdict.level is not None

@@ -39,7 +39,7 @@ class _Alert(Struct, frozen=True):
 
 def with_page(context: Context, incident: Incident, channel: str, kind: NoticeKind, notice: Notice) -> Notice:
     """The notice of a new alert, with the key of its page unless the incident's first page applies."""
-    if not context.settings.is_pager(channel):
+    if not context.settings.is_pager_to_all(channel, context.state.gate):
         return notice
     items = sorted(notifications_of(context, incident), key=lambda item: item.order)
     new = _Alert(channel, _usual_page(context, incident, channel, items), kind, notice)

@@ -544,6 +544,11 @@ def is_same(one: str, other: str) -> bool:
     return one[-_PLAIN_CHARS:] == other[-_PLAIN_CHARS:]
 
 
+def has_current_mark(state: State, item: Notification) -> bool:
+    """True if the item's id proves that it was made since the latest founding, rescue or restore."""
+    return state.gate >= MARKED_IDS_SINCE and item.id[:-_PLAIN_CHARS] == _mark(state)
+
+
 def mark_of(state: State, incident: int) -> str:
     """The mark of the incident's first notification, which may be ""; without any, the current one."""
     items = [item for item in state.notifications.values() if item.incident == incident]

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
 from watchtower.core.ledger import (
+    arming,
     chaos,
     decisions,
     digests,
@@ -312,6 +313,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Report: peers.report,
     c.Activate: _by_alerter(peers.activate),
     c.Ping: peers.ping,
+    c.Arm: _by_alerter(arming.arm),
     c.ClaimLease: _claim_lease,
     c.Renew: _by_alerter(_renew),
     c.Release: _by_alerter(_release),

@@ -16,9 +16,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.formatting import coarse_duration, joined, listed, plural, utc
+from watchtower.core.formatting import utc
 from watchtower.core.ledger import peers
-from watchtower.core.ledger.peers import BLIND_GAP_S
 from watchtower.core.model import (
     ANSWER_PREFIX,
     Evidence,
@@ -29,25 +28,32 @@ from watchtower.core.model import (
     Opinion,
     PeerRow,
     ResultKind,
-    Severity,
     State,
     Verdict,
     Vote,
     Watch,
     distrusts_probes,
-    service_of,
     trouble_text,
     zero_if_future,
 )
 from watchtower.core.records.revisions import base_of, is_behind
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import outage_verdicts
-from watchtower.core.rules.schedules import first_due, first_due_since
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
-from watchtower.core.verdicts import other_configs, quorum, route53
+from watchtower.core.verdicts import other_configs, quorum, route53, unknown
 from watchtower.core.verdicts.chaos import experiment_verdicts
-from watchtower.core.verdicts.placement import by_the_rest, counted_votes, is_unprobed, missing_peers
+from watchtower.core.verdicts.heartbeats import FUTURE_MAX_S, judge_heartbeat, judge_runs, unfinished_runs
+from watchtower.core.verdicts.placement import (
+    HOLD_UNPROBED_S,
+    by_the_rest,
+    counted_votes,
+    drained_peers,
+    ineligible_for,
+    is_unprobed,
+    missing_peers,
+    needs_drained,
+)
 from watchtower.core.verdicts.prometheus import alert_verdict
 from watchtower.core.verdicts.selfcheck import channel_verdicts, drill_verdicts
 from watchtower.core.view import STILL_S, HeldVerdict, View, clock_error_s, is_clock_off
@@ -72,24 +78,17 @@ CRASH_LOOP_STARTS: Final = 4
 STARTS_WITHIN_S: Final = 300.0
 """CRASH_LOOP_STARTS starts within this time are a crash loop, however short each absence is."""
 HOLD_LAST_S: Final = 120.0
-HOLD_UNPROBED_S: Final = 10.0
-"""Replaces HOLD_LAST_S when none of a service's named peers is left."""
-UNKNOWN_ALERT_AFTER_S: Final = 300.0
 _DEADLINE_WITHIN_S: Final = 10 * 366 * 86_400
 """A job that runs on the 29th of February can pause for eight years."""
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
-_CANNOT_JUDGE: Final = "cannot judge "
-"""Earlier releases parse this prefix too. With other words, one of them would repeat the alert."""
-_NOBODY_PROBES: Final = "nobody probes "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
-FUTURE_MAX_S: Final = 10.0
 
 
 class Voters(Struct, frozen=True):
     """The `eligible` peers, `others` that only run another config, and unfinished job `runs` by service.
 
     `missing` are the peers that a service with named peers does not wait for. `unknown_config` are those
-    whose configuration this process has never run.
+    whose configuration this process has never run. `drained` are the `drained_peers`.
     """
 
     eligible: tuple[str, ...]
@@ -97,6 +96,15 @@ class Voters(Struct, frozen=True):
     runs: dict[str, list[Heartbeat]]
     missing: tuple[str, ...]
     unknown_config: tuple[str, ...]
+    drained: dict[str, quorum.Ineligible | None]
+
+    def of(self, service: Service, state: State) -> Voters:
+        """These voters, with the drained ones if the service has no others."""
+        if not self.drained or not needs_drained(state, service, self.missing):
+            return self
+        eligible = (peer for peer, why in self.drained.items() if why is None)
+        others = (peer for peer, why in self.drained.items() if why is quorum.Ineligible.CONFIG)
+        return replace(self, eligible=(*self.eligible, *eligible), others=(*self.others, *others))
 
 
 def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
@@ -115,13 +123,14 @@ def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[
 
 def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Voters:
     """The inputs that the statuses of all services share."""
-    names = settings.cluster.peer_names
+    names, drained = settings.cluster.peer_names, drained_peers(state, view, now)
     return Voters(
         tuple(name for name in names if quorum.ineligible(state, name, view, now) is None),
         tuple(name for name in names if quorum.runs_another_file(state, name, view, now)),
         unfinished_runs(state.heartbeats),
-        missing_peers(state, view, now) if settings.pinned else (),
+        missing_peers(state, view, now) if settings.pinned or drained else (),
         other_configs.with_unknown_config(state, settings, view),
+        drained,
     )
 
 
@@ -155,7 +164,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
         return ()
     seen: list[Evidence] = []
     for peer in placement.voters(state, service):
-        vote, reason = vote_of(state, peer, service, quorum.ineligible(state, peer, view, now), view)
+        vote, reason = vote_of(state, peer, service, ineligible_for(service, state, peer, view, now), view)
         if reason:
             text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
             seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text))
@@ -199,7 +208,7 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
         if reason := peers.ping_refusal(state, service.name):
             return Verdict(level=None, reason=reason)
         return _job_verdict(service.name, target, voting, state, view=view, now=now)
-    voters = placement.voters(state, service)
+    voters, voting = placement.voters(state, service), voting.of(service, state)
     rows = {peer: state.row(peer) for peer in voters}
     counted = counted_votes(state, service, (peer for peer in voters if peer in voting.eligible))
     counted = other_configs.checked(counted, service.name, state, view, voting.unknown_config)
@@ -254,7 +263,7 @@ def lasts_s(
     level, incident = held.verdict.level, state.open_incident(service.name)
     if level in (Level.DOWN, Level.DEGRADED) or (incident and level is incident.level is Level.PARTIAL):
         return math.inf
-    voters = placement.voters(state, service)
+    voters, voting = placement.voters(state, service), voting.of(service, state)
     counted = counted_votes(state, service, (peer for peer in voters if peer in voting.eligible))
     votes = list(other_configs.checked(counted, service.name, state, view, voting.unknown_config).values())
     ups = sum(vote.opinion is Opinion.UP for vote in votes)
@@ -399,34 +408,6 @@ def _hold_s(verdict: Verdict) -> float:
 # Heartbeats
 
 
-def judge_heartbeat(
-    last: Heartbeat | None, target: HeartbeatTarget, watch: Watch, now_wall: float
-) -> Verdict:
-    """The status of a heartbeat service; for a missing ping, `since_wall` is when it was due.
-
-    It follows from the pings in the ledger, without votes. If a ping was due while the cluster could not
-    receive it, the status is unknown until the first due time after that gap. For a new alerter the gap ends
-    with its first report.
-    """
-    if last is None:
-        return Verdict(level=None, reason="no ping was ever received")
-    if max(last.at_wall, last.started_wall, last.failed_wall) > now_wall + FUTURE_MAX_S:
-        return Verdict(level=None, reason="the time of the last ping is in the future: a clock was wrong")
-    if last.failed_wall:
-        what = f"the job ended with exit status {last.exit}" if last.exit else "the job reported a failure"
-        reason = f"{what}: {last.text}" if last.text else what
-        return Verdict(level=Level.DOWN, reason=reason, since_wall=last.failed_wall)
-    is_in_gap = now_wall - watch.last_wall > BLIND_GAP_S
-    due = first_due_since(target, last.at_wall, now_wall if is_in_gap else watch.since_wall)
-    # The final ping of a run may have been lost in a gap: then only the due times count.
-    is_watched = not is_in_gap and watch.since_wall <= last.started_wall
-    if last.started_wall and is_watched and (not last.at_wall or last.started_wall <= due + target.grace_s):
-        return _run_verdict(last, target, now_wall)
-    if not last.at_wall:
-        return Verdict(level=None, reason="no run has ended yet")
-    return _ping_verdict(last, target, due, now_wall)
-
-
 def ping_deadline_wall(name: str, target: HeartbeatTarget, state: State, view: View, now: Instant) -> float:
     """The last second at which the job is not down if it pings no more; 0 if it is down, or never will be.
 
@@ -443,66 +424,6 @@ def ping_deadline_wall(name: str, target: HeartbeatTarget, state: State, view: V
     seconds = range(int(now.wall), int(now.wall) + _DEADLINE_WITHIN_S)
     first = bisect_left(seconds, 1, key=is_down)
     return seconds[first - 1] if 0 < first < len(seconds) else 0.0
-
-
-def unfinished_runs(heartbeats: Mapping[str, Heartbeat]) -> dict[str, list[Heartbeat]]:
-    """The unfinished runs that have their own id, by service."""
-    found: dict[str, list[Heartbeat]] = {}
-    for name, run in heartbeats.items():
-        if run.started_wall and (service := service_of(name)):
-            found.setdefault(service, []).append(run)
-    return found
-
-
-def is_given_up(run: Heartbeat, last: Heartbeat | None, target: HeartbeatTarget) -> bool:
-    """True if another run has succeeded since the deadline of this one."""
-    return last is not None and last.at_wall > run.started_wall + target.grace_s
-
-
-def judge_runs(
-    verdict: Verdict,
-    running: Iterable[Heartbeat],
-    last: Heartbeat | None,
-    target: HeartbeatTarget,
-    now_wall: float,
-) -> Verdict:
-    """`verdict`, unless one of several concurrent runs takes too long."""
-    if verdict.level is Level.DOWN:
-        return verdict
-    for run in sorted(running, key=lambda run: run.started_wall):
-        if not is_given_up(run, last, target):
-            found = _run_verdict(run, target, now_wall)
-            if found.level is Level.DOWN:
-                return found
-    return verdict
-
-
-def _run_verdict(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> Verdict:
-    """The status of a job that has pinged its start. It must finish within the grace period."""
-    ends_by = last.started_wall + target.grace_s
-    since = f"started {coarse_duration(now_wall - last.started_wall)} ago"
-    if now_wall > ends_by:
-        reason = f"{since} and has not ended within {coarse_duration(target.grace_s)}"
-        return Verdict(level=Level.DOWN, reason=reason, since_wall=ends_by)
-    return Verdict(level=Level.UP, reason=f"{since}, times out after {coarse_duration(target.grace_s)}")
-
-
-def _ping_verdict(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: float) -> Verdict:
-    """The status of a job whose next ping is due at `due`: on time, late or missing."""
-    first = first_due(target, last.at_wall)
-    if now_wall <= first:
-        return Verdict(level=Level.UP, reason=f"last ping {coarse_duration(now_wall - last.at_wall)} ago")
-    if due > first and now_wall <= due + target.grace_s:
-        wait = coarse_duration(due - now_wall)
-        reason = f"a ping was due while no peer could receive it; the next is due in {wait}"
-        return Verdict(level=None, reason=reason)
-    late_s = now_wall - due
-    if late_s <= target.grace_s:
-        reason = f"late by {coarse_duration(late_s)}, missing after {coarse_duration(target.grace_s)}"
-        return Verdict(level=Level.UP, reason=reason)
-    return Verdict(
-        level=Level.DOWN, reason=f"no ping for {coarse_duration(now_wall - last.at_wall)}", since_wall=due
-    )
 
 
 # Peers
@@ -677,7 +598,8 @@ def _cluster_verdict(
     if len(unhealthy) > len(voters) // 2 and len(voters) > 1:
         reason = f"{len(unhealthy)} of {len(voters)} peers are unhealthy"
         return Verdict(level=Level.DOWN, reason=f"{reason}: {problem}", since_wall=now.wall)
-    if blind := _cannot_judge(state, settings, held_verdicts, view, now, problem=problem * is_alone):
+    current, expected = replace(view, held_verdicts=held_verdicts), _expected_peers(state, view, now)
+    if blind := unknown.judge(state, settings, current, now, expected=expected, problem=problem * is_alone):
         return blind
     if unhealthy and is_alone:  # a single peer has no incident of its own
         reason = f"peer {unhealthy[0]} is unhealthy: {problem}"
@@ -685,93 +607,12 @@ def _cluster_verdict(
     return Verdict(level=Level.UP, reason="the cluster can monitor every service")
 
 
-def _cannot_judge(
-    state: State,
-    settings: Settings,
-    held_verdicts: dict[str, HeldVerdict],
-    view: View,
-    now: Instant,
-    *,
-    problem: str,
-) -> Verdict | None:
-    """The status of the cluster if services stay unknown. `problem` is the cause, if that is known."""
-    no_level = Level.UNKNOWN  # looked up once: this loop is over all subjects
-    unknown = [
-        name
-        for name, held in held_verdicts.items()
-        if held.level is no_level
-        and now.boot - held.since_boot > UNKNOWN_ALERT_AFTER_S
-        and name in settings.services
-        and not _is_expected_unknown(settings.services[name], state)
-        and not is_unprobed(held.verdict)
-    ]
-    unprobed = _unprobed(state, settings, held_verdicts, view, now)
-    if unknown or unprobed:
-        causes = [held_verdicts[name].verdict.reason for name in unknown[:1]]
-        why = "; ".join([*causes, _unprobed_reason(unprobed)] if unprobed else causes)
-        reason = f"{_CANNOT_JUDGE}{plural(len(unknown) + len(unprobed), 'service')}: {problem or why}"
-        watched = sum(not isinstance(one.target, PeerTarget) for one in settings.services.values())
-        readings = (route53.reading_of(state, settings.services[name]) for name in unknown)
-        blind = sum(not (reading and reading.error) for reading in readings)  # trouble with AWS only warns
-        # What has taken a site's peers down may well have taken its services too.
-        is_critical = any(service.severity is Severity.CRITICAL for service in unprobed)
-        level = Level.DOWN if is_critical or 2 * blind > watched else Level.DEGRADED
-        for_s = UNKNOWN_ALERT_AFTER_S if unknown else HOLD_UNPROBED_S
-        return Verdict(level=level, reason=reason, since_wall=now.wall - for_s)
-    pinned = (held_verdicts[service.name] for service in settings.pinned)
-    awaited = (held.level is no_level and not is_unprobed(held.verdict) for held in pinned)
-    if state.service(CLUSTER_SUBJECT).open and any(awaited):
-        return Verdict(level=None, reason="waiting for votes on services with named peers")
-    return None
-
-
-def _unprobed(
-    state: State, settings: Settings, held_verdicts: dict[str, HeldVerdict], view: View, now: Instant
-) -> list[Service]:
-    """The services of whose named peers none is left, in a planned stop, or about to join."""
+def _expected_peers(state: State, view: View, now: Instant) -> set[str]:
+    """The peers that are in a planned stop, or about to join."""
     expected = {peer for peer, row in state.peers.items() if _is_in_planned_stop(peer, row, view, now)}
     if now.wall - max(state.founded_wall, state.resized_wall) < JOIN_GRACE_S:
         expected.update(peer for peer in state.members if not state.row(peer).session)
-    return [
-        service
-        for service in settings.pinned
-        if (held := held_verdicts[service.name]).level is Level.UNKNOWN
-        and is_unprobed(held.verdict)
-        and expected.isdisjoint(service.voters)
-    ]
-
-
-def _unprobed_reason(services: list[Service]) -> str:
-    names = [service.name for service in sorted(services, key=lambda service: service.severity.rank)]
-    missing = sorted({peer for service in services for peer in service.voters})
-    return f"{_NOBODY_PROBES}{listed(names, 3)} without {joined(missing)}"
-
-
-def unknown_count(reason: str) -> int:
-    """The number of services with unknown status, parsed from the reason of the cluster's status."""
-    count = reason.removeprefix(_CANNOT_JUDGE).partition(" ")[0]
-    return int(count) if reason.startswith(_CANNOT_JUDGE) and count.isdecimal() else 0
-
-
-def has_more_unknown(reason: str, earlier: str) -> bool:
-    """True if the count has more than doubled, or the loss of further named peers has added services."""
-    is_other_loss = bool(_lost_peers(reason) - _lost_peers(earlier))
-    return is_other_loss or unknown_count(reason) > 2 * unknown_count(earlier)
-
-
-def _lost_peers(reason: str) -> set[str]:
-    """The peers that `_unprobed_reason` has named in `reason`."""
-    names = reason.partition(_NOBODY_PROBES)[2].rpartition(" without ")[2]
-    return set(names.replace(" and ", " ").replace(",", "").split())
-
-
-def _is_expected_unknown(service: Service, state: State) -> bool:
-    """True for a heartbeat that awaits its first ping, and for peers, which have their own incidents."""
-    if peers.ping_refusal(state, service.name):
-        return False
-    last = state.heartbeats.get(service.name)
-    is_new = isinstance(service.target, HeartbeatTarget) and (last is None or not last.at_wall)
-    return is_new or isinstance(service.target, PeerTarget)
+    return expected
 
 
 def judge_checkpoints(state: State) -> Verdict | None:

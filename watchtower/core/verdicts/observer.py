@@ -55,6 +55,7 @@ class Observer:
             voters.others,
             voters.missing,
             state.config,
+            voters.drained,
             state.members,
             state.replaced,
             rows,
@@ -111,7 +112,7 @@ class Observer:
         self, services: Iterable[Service], voters: evaluate.Voters, state: State, view: View, now: Instant
     ) -> Iterator[tuple[str, HeldVerdict, float]]:
         """Yield each service's status and how long it holds. Similar healthy services share one result."""
-        read = state.peers if voters.unknown_config else (*voters.eligible, *voters.others)
+        read = state.peers if voters.unknown_config else (*voters.eligible, *voters.others, *voters.drained)
         rows = [state.row(peer).votes for peer in read]
         earlier = view.earlier_voters.values()
         known: dict[object, tuple[HeldVerdict, float]] = {}

@@ -2,6 +2,7 @@
 
 If too few named peers are left for a majority, waiting would bring no further vote. The rest decide, and the
 status says that it is unconfirmed. A mere change of the voters neither worsens an incident nor ends it.
+A drained peer goes on probing, and counts for the services that have no other peer left.
 """
 
 from __future__ import annotations
@@ -14,10 +15,12 @@ from msgspec.structs import replace
 from watchtower.core.formatting import joined
 from watchtower.core.model import Incident, Instant, Level, Opinion, State, Verdict, Vote, distrusts_probes
 from watchtower.core.rules import placement
-from watchtower.core.settings import Service
+from watchtower.core.settings import PEER_PREFIX, Service
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import View, is_clock_off
 
+HOLD_UNPROBED_S: Final = 10.0
+"""How long a service keeps its last status when none of its named peers is left."""
 _UNCONFIRMED: Final = "; unconfirmed without "
 _UNPROBED: Final = "no peer is left to probe it: "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
@@ -39,6 +42,35 @@ def missing_peers(state: State, view: View, now: Instant) -> tuple[str, ...]:
         return is_unfit or bool(row.leaving_until_wall)
 
     return tuple(filter(is_missing, state.members))
+
+
+def drained_peers(state: State, view: View, now: Instant) -> dict[str, quorum.Ineligible | None]:
+    """The peers that are drained and still run, each with why it would be ineligible without the drain."""
+    return {
+        peer: quorum.ineligible_by_reports(state, peer, view, now)
+        for peer, row in state.peers.items()
+        if row.leaving_until_wall and row.boot_id and not is_clock_off(peer, view)
+        # A peer that stops is leaving too, but it closes its links and reports no more.
+        if view.links.get(peer, True)
+        or view.reported_boot.get(peer, 0.0) > view.left_boot.get(peer, now.boot)
+    }
+
+
+def needs_drained(state: State, service: Service, missing: Sequence[str]) -> bool:
+    """True if every voter of the service is drained or `missing`. Peers are watched by their reports too."""
+    return not service.name.startswith(PEER_PREFIX) and all(
+        peer in missing or state.row(peer).leaving_until_wall for peer in placement.voters(state, service)
+    )
+
+
+def ineligible_for(
+    service: Service, state: State, peer: str, view: View, now: Instant
+) -> quorum.Ineligible | None:
+    """Why the vote of `peer` on this service is not eligible; None when it is."""
+    why = quorum.ineligible(state, peer, view, now)
+    if why is quorum.Ineligible.LEAVING and needs_drained(state, service, missing_peers(state, view, now)):
+        return drained_peers(state, view, now).get(peer, why)
+    return why
 
 
 def counted_votes(state: State, service: Service, peers: Iterable[str]) -> dict[str, Vote]:

@@ -148,7 +148,12 @@ def ineligible(state: State, peer: str, view: View, now: Instant) -> Ineligible 
         return Ineligible.NOT_JOINED
     if row.leaving_until_wall:
         return Ineligible.LEAVING
-    reported_boot = view.reported_boot.get(peer, 0.0)
+    return ineligible_by_reports(state, peer, view, now)
+
+
+def ineligible_by_reports(state: State, peer: str, view: View, now: Instant) -> Ineligible | None:
+    """Like `ineligible`, for a peer that has a session, and regardless of a drain."""
+    row, reported_boot = state.row(peer), view.reported_boot.get(peer, 0.0)
     if reported_boot == 0.0 or now.boot - reported_boot > FRESH_S:
         return Ineligible.SILENT
     if row.config_hash != state.config.hash:

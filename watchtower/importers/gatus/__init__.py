@@ -121,7 +121,7 @@ class _Conversion:
         if is_external:
             self._result.sections.setdefault("http", {}).setdefault("ping_key", secrets.token_hex(16))
             endpoint.notes.append(
-                f"the job must now call /ping/<http.ping_key>/{keys[0]}, with /fail added for success=false"
+                f"the job must now call /ping/<http.ping_key>/{keys[0]}, and can keep its query"
             )
         for note in dict.fromkeys(endpoint.notes):
             self._notes[note].append(keys[0])

@@ -1,6 +1,6 @@
 """Heartbeats: a job pings watchtower, by a period or a cron schedule.
 
-There is no probe. The target is in core/targets.py, because core/verdicts/evaluate.py evaluates it.
+There is no probe. The target is in core/targets.py, because core/verdicts/heartbeats.py evaluates it.
 """
 
 from __future__ import annotations

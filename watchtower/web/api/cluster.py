@@ -281,7 +281,7 @@ class ClusterApi(Resource):
         errors=(409,),
     )
     async def drain(self, request: web.Request) -> DrainDoc:
-        """Drain this peer `?for=10m`, at most a day: it hands over, sends no alerts, and has no vote."""
+        """Drain this peer `?for=10m`, at most a day: it sends no alerts, and votes only if no other can."""
         try:
             for_s = parse_duration(request.query.get("for", ""))
         except InvalidValue as error:

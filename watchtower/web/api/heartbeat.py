@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Final
 
@@ -21,7 +21,6 @@ from watchtower.core.ledger.peers import ping_refusal
 from watchtower.core.model import Heartbeat, Signal, run_name
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
-from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.versions import JOB_RUNS_SINCE
 from watchtower.core.view import clock_error_s, is_clock_off
 from watchtower.web.api.heartbeat_refused import RefusedPings
@@ -41,9 +40,13 @@ _RUN: Final = re.compile(r"[A-Za-z0-9._-]{1,40}")
 _EXIT: Final = re.compile(r"[0-9]{1,3}", re.ASCII)
 _QUERY: Final = (
     Param("rid", "The id of the run, if runs may overlap."),
-    Param("status", "`down` reports a failure, as with Uptime Kuma."),
+    Param("status", "`down`, `error`, `fail` or `failed` reports a failure."),
+    Param("success", "`false` reports a failure."),
     Param("msg", "The job's message, if there is no body."),
+    Param("error", "The same as `msg`."),
 )
+_FAILURES: Final = {"status": ("down", "error", "fail", "failed"), "success": ("false",)}
+"""How jobs that were written for Uptime Kuma or Gatus report a failure in the query."""
 
 
 class Heartbeats:
@@ -66,30 +69,33 @@ class Heartbeats:
 
         The end of the body, up to 120 characters, is kept as the job's last message.
         """
-        service = request.match_info["name"]
-        # Uptime Kuma's push monitors send `?status=up` or `?status=down`.
-        default = "fail" if request.query.get("status", "").lower() == "down" else ""
-        parsed = _parse_signal(request.match_info.get("signal") or default)
+        query, parsed = request.query, _parse_signal(request.match_info.get("signal", ""))
+        if parsed == (Signal.SUCCESS, 0) and _reports_failure(query.items()):
+            parsed = Signal.FAIL, 0
         await self._access.settle(needs_ledger=True)
         if not self._access.has_ledger:
             return error_response(
                 503, "not ready", "this peer does not know the ping key in force", {"Retry-After": "1"}
             )
         is_known = self._access.is_ping_key(request.match_info["ping_key"])
-        if parsed is None or not (self._is_heartbeat(service) and is_known):
+        service = self._heartbeat_called(request.match_info["name"])
+        if parsed is None or not (service and is_known):
             raise NotFound("unknown ping key or heartbeat service")
+        message = query.get("error") or query.get("msg", "")
         # Read the body first, so that a slow sender does not count towards the limit.
-        body = await _end_of_body(request) or request.query.get("msg", "").encode("utf-8", "replace")
-        text, run = _last_message(body, self._snapshot().settings), request.query.get("rid", "")
+        body = await _end_of_body(request) or message.encode("utf-8", "replace")
+        text, run = _last_message(body, self._snapshot().settings), query.get("rid", "")
         pings = self._pings(service, *parsed, text, run if _RUN.fullmatch(run) else "")
         response = await self._record(pings)
         for ping in pings if response.status != HTTPStatus.OK else ():
             self.refused.keep(ping)
         return response
 
-    def _is_heartbeat(self, service: str) -> bool:
-        known = self._snapshot().settings.services.get(service)
-        return known is not None and isinstance(known.target, HeartbeatTarget)
+    def _heartbeat_called(self, name: str) -> str:
+        """The name of the heartbeat that has or had this name; "" if there is none, or it is paused."""
+        settings = self._snapshot().settings
+        known = settings.service_called(name)
+        return known.name if known and known.name in settings.heartbeats else ""
 
     def _pings(self, service: str, signal: Signal, code: int, text: str, run: str) -> tuple[Ping, ...]:
         """The commands for one request, dated by the other peers' clocks if this one is off."""
@@ -152,6 +158,11 @@ def _parse_signal(segment: str) -> tuple[Signal, int] | None:
     if not _EXIT.fullmatch(segment) or int(segment) > 255:
         return None
     return (Signal.FAIL, int(segment)) if int(segment) else (Signal.SUCCESS, 0)
+
+
+def _reports_failure(query: Iterable[tuple[str, str]]) -> bool:
+    """True if any value says so: a script may append its result to an address that has `status=up`."""
+    return any(value.strip().lower() in _FAILURES.get(key, ()) for key, value in query)
 
 
 def _is_repeat(last: Heartbeat, signal: Signal, now_wall: float) -> bool:

@@ -30,7 +30,8 @@ from watchtower.core.status import Figures, HistoryReader, Snapshot
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.evaluate import vote_of
 from watchtower.core.verdicts.other_configs import with_unknown_config
-from watchtower.core.verdicts.quorum import NO_QUORUM, is_unresponsive
+from watchtower.core.verdicts.placement import drained_peers, ineligible_for, missing_peers
+from watchtower.core.verdicts.quorum import NO_QUORUM, Ineligible, is_unresponsive
 from watchtower.core.verdicts.route53 import reading_of
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import HistoryError
@@ -372,7 +373,9 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
         (peer, row.default, row.config_hash, row.unhealthy_reason, is_unresponsive(peer, snap.view))
         for peer, row in state.peers.items()
     ]
-    peers = (reasons, defaults, state.members, state.replaced, snap.settings.config_hash)
+    drained = drained_peers(state, snap.view, snap.now)
+    missing = missing_peers(state, snap.view, snap.now) if drained else ()
+    peers = (reasons, drained, missing, defaults, state.members, state.replaced, snap.settings.config_hash)
     context = (services, peers, snap.cluster.is_quorum_lost, round(snap.now.wall - snap.now.boot))
     rows = list(map(state.services.get, services))
     inputs = zip(
@@ -449,9 +452,9 @@ def service_named(text: str, settings: Settings, also: Iterable[str] = ()) -> tu
 
 def _next_due_wall(target: Target, heartbeat: Heartbeat | None) -> float:
     """When the next ping is due; 0.0 before the first ping, and for other kinds."""
-    if heartbeat is None or not heartbeat.at_wall or not isinstance(target, HeartbeatTarget):
+    if heartbeat is None or not heartbeat.period_start_wall or not isinstance(target, HeartbeatTarget):
         return 0.0
-    due = first_due(target, heartbeat.at_wall)
+    due = first_due(target, heartbeat.period_start_wall)
     return due if math.isfinite(due) else 0.0
 
 
@@ -495,6 +498,8 @@ def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
 
 
 def _vote_doc(snap: Snapshot, peer: str, service: Service, reason: str, unknown: tuple[str, ...]) -> VoteDoc:
+    if reason == Ineligible.LEAVING:
+        reason = ineligible_for(service, snap.state, peer, snap.view, snap.now) or ""
     vote, reason = vote_of(snap.state, peer, service, reason, snap.view, unknown_config=unknown)
     return VoteDoc(
         peer=peer,

@@ -16,6 +16,7 @@ from watchtower.core.settings import Confirm, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.observer import Observer
+from watchtower.core.verdicts.unknown import count_of
 from watchtower.core.view import HeldVerdict, View
 
 CONFIG = settings(service("web"), service("api"), *peer_services())
@@ -199,7 +200,7 @@ def test_an_unhealthy_single_peer_is_an_incident_of_the_cluster() -> None:
     assert (first.level, first.reason) == (Level.DEGRADED, expected)
     later = view(boot=400.1, reporting=("a",), held_verdicts=found)
     second = evaluate.observe(book.state, config, later, instant(400.1))["cluster"].verdict
-    expected = "cannot judge 1 service: its probe worker ended with exit code 7"
+    expected = "cannot judge 1 service: web (its probe worker ended with exit code 7)"
     assert (second.level, second.reason) == (Level.DOWN, expected)
 
 
@@ -212,7 +213,7 @@ def test_five_minutes_of_unknown_are_one_incident_of_the_cluster() -> None:
     assert look(book, 400.0, held_verdicts)["cluster"].level is Level.UP
     cluster = look(book, 400.1, held_verdicts)["cluster"]
     assert (cluster.level, cluster.verdict.since_wall) == (Level.DEGRADED, WALL + 100.1)
-    expected = "cannot judge 1 service: the 3 peers do not agree: 1 up, 2 unknown"
+    expected = "cannot judge 1 service: web (the 3 peers do not agree: 1 up, 2 unknown)"
     assert cluster.verdict.reason == expected
 
 
@@ -222,7 +223,7 @@ def test_a_cluster_with_mostly_unknown_statuses_is_down() -> None:
     for peer in ("a", "b"):
         book.report(peer, default=Opinion.UNKNOWN)
     cluster = look(book, 400.1, look(book))["cluster"]
-    assert (cluster.level, evaluate.unknown_count(cluster.verdict.reason)) == (Level.DOWN, 2)
+    assert (cluster.level, count_of(cluster.verdict.reason)) == (Level.DOWN, 2)
 
 
 def test_a_peer_with_another_file_for_two_minutes_is_degraded() -> None:

@@ -13,7 +13,7 @@ from support.core.builders import WALL
 
 from watchtower.core.model import Heartbeat, Level, Verdict, Watch
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts import heartbeats
 
 TARGET = HeartbeatTarget(period_s=60, grace_s=10)
 
@@ -22,7 +22,7 @@ def judged(age_s: float, *, since_s: float = -1000.0, last_s: float | None = Non
     """The status `age_s` after the last ping, in a watch from `since_s` to `last_s`."""
     last = age_s if last_s is None else last_s
     watch = Watch(since_wall=WALL + since_s, last_wall=WALL + last)
-    return evaluate.judge_heartbeat(Heartbeat(at_wall=WALL), TARGET, watch, WALL + age_s)
+    return heartbeats.judge_heartbeat(Heartbeat(at_wall=WALL), TARGET, watch, WALL + age_s)
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_a_missing_ping_is_missing_since_it_was_due() -> None:
 
 
 def test_a_job_that_never_pinged_is_unknown() -> None:
-    verdict = evaluate.judge_heartbeat(None, TARGET, Watch(), WALL)
+    verdict = heartbeats.judge_heartbeat(None, TARGET, Watch(), WALL)
     assert (verdict.level, verdict.reason) == (None, "no ping was ever received")
 
 
@@ -105,7 +105,7 @@ def at(text: str) -> float:
 def test_a_schedule(now: str, level: Level, reason: str) -> None:
     """A ping by cron is due at the times of the schedule, however long the job took the time before."""
     ping = Heartbeat(at_wall=at("2026-11-28 03:40:00"))
-    verdict = evaluate.judge_heartbeat(ping, CRON, Watch(last_wall=at(now)), at(now))
+    verdict = heartbeats.judge_heartbeat(ping, CRON, Watch(last_wall=at(now)), at(now))
     assert (verdict.level, verdict.reason) == (level, reason)
     if level is Level.DOWN:
         assert verdict.since_wall == at("2026-11-29 03:15:00")
@@ -116,7 +116,7 @@ def test_a_slightly_early_ping_counts_for_its_due_time() -> None:
     now = at("2026-11-29 12:00:00")
     for early, level in (("03:14:51", Level.UP), ("03:14:00", Level.DOWN)):
         ping = Heartbeat(at_wall=at(f"2026-11-29 {early}"))
-        assert evaluate.judge_heartbeat(ping, CRON, Watch(last_wall=now), now).level is level
+        assert heartbeats.judge_heartbeat(ping, CRON, Watch(last_wall=now), now).level is level
 
 
 def test_a_schedule_missed_while_nobody_watched() -> None:
@@ -128,7 +128,7 @@ def test_a_schedule_missed_while_nobody_watched() -> None:
         ("2026-11-30 03:45:01", Level.DOWN),
     ):
         watch = Watch(since_wall=at("2026-11-29 03:30:00"), last_wall=at(now))
-        assert evaluate.judge_heartbeat(ping, CRON, watch, at(now)).level is level, now
+        assert heartbeats.judge_heartbeat(ping, CRON, watch, at(now)).level is level, now
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_a_schedule_missed_while_nobody_watched() -> None:
     ],
 )
 def test_a_failure_is_down_at_once(ping: Heartbeat, reason: str) -> None:
-    verdict = evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 9), WALL + 9)
+    verdict = heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 9), WALL + 9)
     assert verdict.level is Level.DOWN
     assert verdict.reason.endswith(reason)
     assert verdict.since_wall == WALL + 5
@@ -160,7 +160,7 @@ def test_a_failure_is_down_at_once(ping: Heartbeat, reason: str) -> None:
 def test_a_run(started_s: float, now_s: float, level: Level, reason: str) -> None:
     """A run must end within the grace period. Until then, no ping is missing."""
     ping = Heartbeat(at_wall=WALL, started_wall=WALL + started_s)
-    verdict = evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + now_s), WALL + now_s)
+    verdict = heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + now_s), WALL + now_s)
     assert (verdict.level, verdict.reason) == (level, reason)
     if level is Level.DOWN:
         assert verdict.since_wall == WALL + (started_s + 10 if started_s < 70 else 60)
@@ -169,19 +169,38 @@ def test_a_run(started_s: float, now_s: float, level: Level, reason: str) -> Non
 def test_a_first_run_is_judged_too() -> None:
     """A job that only ever started is new until it takes too long."""
     ping = Heartbeat(started_wall=WALL)
-    assert evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 5), WALL + 5).level is Level.UP
-    assert evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 11), WALL + 11).level is Level.DOWN
+    assert heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 5), WALL + 5).level is Level.UP
+    assert heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 11), WALL + 11).level is Level.DOWN
 
 
 def test_a_run_that_may_have_ended_in_a_gap_is_not_too_long() -> None:
     """After a gap only the due times count; a job that never succeeded is unknown."""
     watch = Watch(since_wall=WALL + 20, last_wall=WALL + 50)
     ping = Heartbeat(at_wall=WALL, started_wall=WALL + 10)
-    assert evaluate.judge_heartbeat(ping, TARGET, watch, WALL + 50).reason == "last ping 50 s ago"
-    first = evaluate.judge_heartbeat(Heartbeat(started_wall=WALL + 10), TARGET, watch, WALL + 50)
+    assert heartbeats.judge_heartbeat(ping, TARGET, watch, WALL + 50).reason == "last ping 50 s ago"
+    first = heartbeats.judge_heartbeat(Heartbeat(started_wall=WALL + 10), TARGET, watch, WALL + 50)
     assert (first.level, first.reason) == (None, "no run has ended yet")
-    blind = evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 10), WALL + 50)
+    blind = heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 10), WALL + 50)
     assert blind.level is Level.UP
+
+
+def test_a_first_run_that_was_lost_in_a_gap_leaves_the_job_due() -> None:
+    watch = Watch(since_wall=WALL + 20, last_wall=WALL + 100)
+    verdict = heartbeats.judge_heartbeat(Heartbeat(started_wall=WALL + 10), TARGET, watch, WALL + 100)
+    assert (verdict.level, verdict.reason) == (Level.DOWN, "no ping for 90 s")
+
+
+@pytest.mark.parametrize(
+    ("target", "days"),
+    [
+        (HeartbeatTarget(period_s=10), 1),
+        (HeartbeatTarget(period_s=7 * 86_400), 14),
+        (HeartbeatTarget(period_s=86_400, grace_s=3 * 86_400), 4),
+        (HeartbeatTarget(cron="0 12 * * *"), 1.5),
+    ],
+)
+def test_the_first_ping_has_two_periods_and_at_least_a_day(target: HeartbeatTarget, days: float) -> None:
+    assert heartbeats.first_ping_deadline_wall(Heartbeat(added_wall=86_400.0), target) == (1 + days) * 86_400
 
 
 def test_signals_from_the_future_are_not_believed() -> None:
@@ -190,7 +209,7 @@ def test_signals_from_the_future_are_not_believed() -> None:
         Heartbeat(started_wall=WALL + 60),
         Heartbeat(failed_wall=WALL + 60),
     ):
-        assert evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL), WALL).level is None
+        assert heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL), WALL).level is None
 
 
 @pytest.mark.parametrize(
@@ -212,8 +231,8 @@ def test_one_of_several_runs_takes_too_long(run_s: float, ended_s: float, level:
         "job": Heartbeat(at_wall=now - ended_s),
         "other/b": Heartbeat(),
     }
-    going_on = evaluate.unfinished_runs(beats)
+    going_on = heartbeats.unfinished_runs(beats)
     assert set(going_on) == {"job"}
     up = Verdict(level=Level.UP, reason="in time")
-    found = evaluate.judge_runs(up, going_on["job"], beats["job"], target, now)
+    found = heartbeats.judge_runs(up, going_on["job"], beats["job"], target, now)
     assert found.level is level, found

@@ -1,0 +1,61 @@
+"""Incidents that were open in a restored backup.
+
+Any of them may have been resolved since, so that the last message which people have is a recovery. Their
+alerts therefore count only until the failure is seen again. They stay in the ledger, because their channels
+and pages still need the recovery.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context
+from watchtower.core.ledger import incidents, outbox
+from watchtower.core.model import DRILL_PREFIX, Incident, Notification, State
+
+RESTORED: Final = "restored from a backup"
+
+
+def marked(state: State, at_wall: float) -> State:
+    """The state of a backup with the restore in the timeline of each open incident.
+
+    The limit for grouping it under its cause begins again, so that the two still make one alert.
+    """
+    # This host's clock may be behind those that have dated the deliveries.
+    at_wall = max([at_wall, *(item.settled_wall for item in state.notifications.values())])
+    changed = {
+        number: incidents.noted(
+            incidents.with_muting(replace(one, grouped=None), one.muted, at_wall), at_wall, RESTORED
+        )
+        for number, one in state.incidents.items()
+        if one.is_open and not one.service.startswith(DRILL_PREFIX)
+    }
+    return replace(state, incidents=state.incidents | changed)
+
+
+def outdated(state: State, incident: Incident, items: list[Notification]) -> set[str]:
+    """The ids of those notifications of the incident that were finished before a restore."""
+    if not (restored_wall := _restored_wall(incident)):
+        return set()
+    return {
+        item.id
+        for item in items
+        if not outbox.has_current_mark(state, item)
+        and not outbox.is_unfinished(state, item)
+        and outbox.message_of(state, item).settled_wall <= restored_wall
+    }
+
+
+def to_repeat(context: Context, incident: Incident, items: list[Notification]) -> set[str]:
+    """The `outdated` notifications, once the incident's status is confirmed."""
+    ids, held = outdated(context.state, incident, items), context.view.held_verdicts.get(incident.service)
+    if not ids or held is None or held.verdict.level is not incident.level:
+        return set()
+    alert = context.state.alert_of(incident)  # it keeps its status while a resend is awaited
+    return ids if alert is None or alert.received_wall > context.state.founded_wall else set()
+
+
+def _restored_wall(incident: Incident) -> float:
+    return next((step.at_wall for step in reversed(incident.timeline) if step.reason == RESTORED), 0.0)

@@ -1,0 +1,200 @@
+"""Services that stay unknown. They make one incident of the cluster, whose reason names them.
+
+    cannot judge 4 services: api, shop (HTTP 401); disk (exit code 3); nobody probes lab without c
+
+Every notification keeps its reason, so any alerter can read from it which services are new to a channel. The
+latest to join come first, because the length is limited.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from watchtower.core.formatting import clean, joined, listed, plural
+from watchtower.core.ledger.incidents import worst_of
+from watchtower.core.model import CLOCKS_DIFFER_S, Instant, Level, Opinion, Severity, State, Verdict
+from watchtower.core.rules import placement
+from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
+from watchtower.core.verdicts import heartbeats, route53
+from watchtower.core.verdicts.placement import HOLD_UNPROBED_S, is_unprobed
+from watchtower.core.view import JUST_NOW_S, HeldVerdict, View
+
+ALERT_AFTER_S: Final = 300.0
+TOGETHER_S: Final = 60.0
+"""Services that are due this soon are named too. One cause reaches them at the times of their probes."""
+UPDATE_EVERY_S: Final = 300.0
+"""Services that join are notified this long after the channel's previous message at the earliest."""
+NAMED_MAX: Final = 100
+NAMED_BYTES_MAX: Final = 1_500
+UNPROBED_NAMED_MAX: Final = 10
+_CANNOT_JUDGE: Final = "cannot judge "
+_NOBODY_PROBES: Final = "nobody probes "
+"""Earlier releases parse these prefixes too. With other words, one of them would repeat the alert."""
+_SEPARATOR: Final = "; "
+
+
+def judge(
+    state: State, settings: Settings, view: View, now: Instant, *, expected: AbstractSet[str], problem: str
+) -> Verdict | None:
+    """The status of the cluster if services stay unknown.
+
+    The peers in `expected` are away as planned. `problem` is why no probe works, if that is known.
+    """
+    services, no_level = settings.services, Level.UNKNOWN  # looked up once: this loop is over all subjects
+    unknown = {
+        name: held
+        for name, held in view.held_verdicts.items()
+        if held.level is no_level and name in services and not name.startswith(PEER_PREFIX)
+    }
+    unprobed = {
+        name: services[name]
+        for name, held in unknown.items()
+        if is_unprobed(held.verdict) and expected.isdisjoint(services[name].voters)
+    }
+    late_s = {
+        name: _late_s(name, held, state, settings, now)
+        for name, held in unknown.items()
+        if name not in unprobed
+    }
+    if not unprobed and _has_forgotten(unknown.values(), state, view, now):
+        return Verdict(level=None, reason="waiting for the status of every service after a start")
+    overdue = (unknown[name].verdict for name, one_s in late_s.items() if one_s > 0)
+    if not unprobed and not _needs_incident(overdue, state):
+        awaited = (services[name].is_pinned and not is_unprobed(one.verdict) for name, one in unknown.items())
+        if state.service(CLUSTER_SUBJECT).open and any(awaited):
+            return Verdict(level=None, reason="waiting for votes on services with named peers")
+        return None
+    due = [name for name, one_s in late_s.items() if one_s > -TOGETHER_S]
+    latest = heapq.nsmallest(NAMED_MAX, due, key=lambda name: (late_s[name], name))
+    causes = ((name, _cause(services[name], unknown[name].verdict, state, problem)) for name in latest)
+    parts = [*_named(causes, len(due)), *_named_unprobed(list(unprobed.values()))]
+    blind = sum(_is_blind_to(services[name], unknown[name].verdict, state) for name in due)
+    # What has taken a site's peers down may well have taken its services too.
+    is_critical = any(service.severity is Severity.CRITICAL for service in unprobed.values())
+    return Verdict(
+        level=Level.DOWN if is_critical or 2 * blind > settings.cached(_count_watched) else Level.DEGRADED,
+        reason=f"{_CANNOT_JUDGE}{plural(len(due) + len(unprobed), 'service')}: {_SEPARATOR.join(parts)}",
+        since_wall=now.wall - (ALERT_AFTER_S if due else HOLD_UNPROBED_S),
+    )
+
+
+def _count_watched(settings: Settings) -> int:
+    return len(settings.watched)
+
+
+def _late_s(name: str, held: HeldVerdict, state: State, settings: Settings, now: Instant) -> float:
+    """For how long an unknown service has been due to be reported; negative before that."""
+    if not _awaits_ping(held.verdict):
+        return now.boot - held.since_boot - ALERT_AFTER_S
+    target = settings.heartbeats.get(name)
+    deadline_wall = heartbeats.first_ping_deadline_wall(state.heartbeats.get(name), target) if target else 0.0
+    return now.wall - deadline_wall if deadline_wall else -math.inf
+
+
+def _awaits_ping(verdict: Verdict) -> bool:
+    return verdict == heartbeats.NEVER_PINGED or verdict in heartbeats.NOT_DUE
+
+
+def _needs_incident(overdue: Iterable[Verdict], state: State) -> bool:
+    """Jobs that never pinged keep no critical incident open, nor its page. They get a new one after it."""
+    incident = state.open_incident(CLUSTER_SUBJECT)
+    was_critical = incident is not None and worst_of(incident).level is Level.DOWN
+    return any(not (was_critical and _awaits_ping(verdict)) for verdict in overdue)
+
+
+def _has_forgotten(unknown: Iterable[HeldVerdict], state: State, view: View, now: Instant) -> bool:
+    """True if the open incident may be about services that this process has not yet seen for long enough."""
+    incident = state.open_incident(CLUSTER_SUBJECT)
+    return bool(incident and count_of(incident.reason)) and any(
+        now.boot - ALERT_AFTER_S <= held.since_boot <= view.started_boot + JUST_NOW_S
+        and not _awaits_ping(held.verdict)
+        for held in unknown
+    )
+
+
+def _is_blind_to(service: Service, verdict: Verdict, state: State) -> bool:
+    """False for what only warns: a job that was never set up, a planned stop, and trouble with AWS."""
+    return not (_awaits_ping(verdict) or is_unprobed(verdict) or _has_aws_error(service, state))
+
+
+def _has_aws_error(service: Service, state: State) -> bool:
+    reading = route53.reading_of(state, service)
+    return bool(reading and reading.error)
+
+
+def _cause(service: Service, verdict: Verdict, state: State, problem: str) -> str:
+    """What most of the service's probes say, or else the reason of its status."""
+    if service.kind == "heartbeat" or _has_aws_error(service, state):
+        return verdict.reason
+    votes = (placement.vote(state, peer, service) for peer in placement.voters(state, service))
+    texts = Counter(vote.text for vote in votes if vote.opinion is Opinion.UNKNOWN and vote.text)
+    return problem or max(texts, key=texts.__getitem__, default=verdict.reason)
+
+
+# Writing and reading the reason
+
+
+def _named(causes: Iterable[tuple[str, str]], total: int) -> Iterator[str]:
+    """One part for each cause with the names of its services, as far as they fit."""
+    names: dict[str, list[str]] = {}
+    room_bytes = NAMED_BYTES_MAX
+    for name, cause in causes:
+        text = clean(cause).replace(";", ",")
+        room_bytes -= len(f"{name}, ") + (0 if text in names else len(f" ({text})".encode()))
+        if room_bytes < 0:
+            break
+        names.setdefault(text, []).append(name)
+    yield from (f"{', '.join(some)} ({text})" for text, some in names.items())
+    if more := total - sum(map(len, names.values())):
+        yield f"and {more} more"
+
+
+def _named_unprobed(services: list[Service]) -> Iterator[str]:
+    if services:
+        names = [one.name for one in sorted(services, key=lambda one: (one.severity.rank, one.name))]
+        missing = sorted({peer for service in services for peer in service.voters})
+        yield f"{_NOBODY_PROBES}{listed(names, UNPROBED_NAMED_MAX)} without {joined(missing)}"
+
+
+def count_of(reason: str) -> int:
+    """The number of unknown services in a reason of the cluster; 0 if it is about something else."""
+    count = reason.removeprefix(_CANNOT_JUDGE).partition(" ")[0]
+    return int(count) if reason.startswith(_CANNOT_JUDGE) and count.isdecimal() else 0
+
+
+def parts_of(reason: str) -> list[str]:
+    """The causes in a reason of the cluster, each with its services."""
+    return reason.partition(": ")[2].split(_SEPARATOR) if count_of(reason) else []
+
+
+def needs_update(reason: str, earlier: str, elapsed_s: float) -> bool:
+    """True if services have joined since the message that gave the reason `earlier`, `elapsed_s` ago.
+
+    The first list does not wait for UPDATE_EVERY_S, nor does the loss of further named peers.
+    """
+    if not count_of(reason):
+        return False
+    if not count_of(earlier) or _lost_peers(reason) - _lost_peers(earlier):
+        return True
+    if -CLOCKS_DIFFER_S < elapsed_s < UPDATE_EVERY_S:
+        return False
+    names, known = _names(reason), set(_names(earlier))
+    # A list that was cut also gains names when others leave it, but only one that joins goes to the front.
+    is_cut = len(known) < count_of(earlier)
+    return count_of(reason) > count_of(earlier) or not known.issuperset(names[:1] if is_cut else names)
+
+
+def _names(reason: str) -> list[str]:
+    parts = (part for part in parts_of(reason) if part.startswith(_NOBODY_PROBES) or part.endswith(")"))
+    lists = (part.removeprefix(_NOBODY_PROBES).replace(", ", ",").partition(" ")[0] for part in parts)
+    return [name for names in lists for name in names.split(",")]
+
+
+def _lost_peers(reason: str) -> set[str]:
+    lists = (part.rpartition(" without ")[2] for part in parts_of(reason) if part.startswith(_NOBODY_PROBES))
+    return {name for names in lists for name in names.replace(" and ", ", ").split(", ")}
