@@ -53,5 +53,5 @@ def test_plans_have_each_kind_of_timers_and_both_orders_of_failure(drawing) -> N
     drawn = [drawing.draw_plan(seed, 3, "ideal") for seed in range(20)]
     timers = Counter(plan.shape.timers.partition("-")[0] for plan in drawn)
     assert timers == {"short": 12, "default": 4, "mixed": 4}
-    outages = [dict(fault.who for fault in plan.faults if fault.kind == "outage") for plan in drawn]
+    outages = [dict(fault.who for fault in plan.faults if fault.kind in ("outage", "fail")) for plan in drawn]
     assert {(how["store"], how["orders"]) for how in outages} == {("hangs", "refuses"), ("refuses", "hangs")}
