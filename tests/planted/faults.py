@@ -57,6 +57,7 @@ from watchtower.core.model import (
 from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
+from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.placement import AdoptedVotes
@@ -1841,7 +1842,11 @@ def _other_configs(test: str) -> UnitTest:
 _THE_LAST_PEER: Final = _other_configs("the_last_peer_with_the_old_file_knows_which_named_peer_still_probes")
 
 
-@fault("defaults-cover-everything", _other_configs("a_resumed_service_waits_for_a_probe"))
+@fault(
+    "defaults-cover-everything",
+    PlanFile("added-while-it-hangs"),
+    _other_configs("a_resumed_service_waits_for_a_probe"),
+)
 def _(patch):
     """The default of a row counts for services that its configuration does not have."""
     patch(other_configs, "checked", lambda cast, *_: dict(cast))
@@ -1851,6 +1856,12 @@ def _(patch):
 def _(patch):
     """A service keeps its status when its target or all its peers change."""
     patch(other_configs, "_was_up", lambda *_: False)
+
+
+@fault("variables-change-nothing", _other_configs("a_target_from_a_variable_is_unknown_until_it_is_probed"))
+def _(patch):
+    """Votes on the earlier value of a variable make its service up."""
+    patch(other_configs, "new_values_wait_s", lambda *_: 0.0)
 
 
 @fault("rollout-blinks", _THE_LAST_PEER)
@@ -1911,6 +1922,37 @@ def _(patch):
 def _(patch):
     """A recovery is a phone call or a new page."""
     patch(providers, "_RINGING", {})
+
+
+def _sender(test: str) -> UnitTest:
+    return UnitTest("unit.core.quorum_loss.test_sender", f"test_{test}")
+
+
+@fault("majority-calls", _sender("no_recovery_calls_a_phone"))
+def _(patch):
+    """The return of the majority is a phone call."""
+    real = StepContext.is_owed_recovery
+    patch(StepContext, "is_owed_recovery", lambda self, name, one: name == "cluster" or real(self, name, one))
+
+
+@fault("failed-channel-decides", _sender("the_fallback_of_a_phone_gets_its_recoveries"))
+def _(patch):
+    """Without a majority, a fallback follows the `resolved` of the channel that it replaces."""
+    real = StepContext.wants_recovery
+    patch(StepContext, "wants_recovery", lambda self, name, *to: real(self, name, to[-1]))
+
+
+@fault("recoveries-fall-back-to-calls", _sender("a_recovery_does_not_fall_back_to_a_phone"))
+def _(patch):
+    """Without a majority, a recovery falls back to a channel that wants none."""
+    patch(StepContext, "takes_recoveries", lambda *_: True)
+
+
+@fault("summaries-ring", _urgency("a_recovery_rings_and_mentions_nobody"))
+def _(patch):
+    """A summary of outages that have ended has the priority and the mentions of an alert."""
+    real = urgency.quieten_recovery
+    patch(urgency, "quieten_recovery", lambda plugin, message: real(plugin, replace(message, state="")))
 
 
 @fault("urgency-left-to-apprise", _urgency("a_word_for_high_urgency_sends_it"))

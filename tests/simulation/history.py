@@ -163,6 +163,9 @@ class History:
         """Each actual change of a service: the time, the service and its new condition."""
         self.misled: list[tuple[str, str, float, float]] = []
         """Who saw which service wrongly, from when to when."""
+        self.first_success: dict[str, float] = {}
+        self.first_up: dict[str, float] = {}
+        """By service, when a probe first succeeded, and when a peer first showed it as up."""
         self.swallowed: list[Receipt] = []
         """Messages that were not delivered, although their senders cannot know that."""
         self.rejected: list[Receipt] = []

@@ -44,6 +44,7 @@ from simulation.checkers import (
     sessions,
     silence,
     terms,
+    unprobed,
     wakes,
 )
 from simulation.configuration import CHANNEL_KINDS
@@ -75,6 +76,7 @@ CHECKERS: Final[dict[str, Checker]] = {
     "silence": silence.check,
     "outages": outages.check,
     "alarms": alarms.check,
+    "unprobed": unprobed.check,
     "detection": detection.check,
     "convergence": convergence.check,
     "retry_after": retry_after.check,

@@ -8,7 +8,7 @@ it; `stop` asks the peer to shut down gracefully.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 from typing import Any, Protocol
@@ -37,9 +37,10 @@ from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage.folder import Storage
 from watchtower.core.commands import Answer, Command, Join
-from watchtower.core.model import Result, State
+from watchtower.core.model import Level, Opinion, Result, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
+from watchtower.core.view import HeldVerdict
 from watchtower.history.store import NoHistory
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
@@ -206,7 +207,7 @@ class Process:
                 resolver=ResolverCheck(vantage.lookups, clock, partial(world.targets.look_up, self.name)),
                 history=NoHistory(),
                 dispatcher=self.dispatcher,
-                web=NoWeb(),
+                web=NoWeb(self._note_statuses),
                 others=SimOtherPeers(
                     self._asked,
                     partial(world.network.loses_large, self.name),
@@ -257,7 +258,17 @@ class Process:
         return f"{round(self._world.time.now * 1000):012x}-{self._new_id()}"
 
     async def _probe(self, service: Service, deadline_boot: float) -> Result:
-        return await self._world.targets.look(self.name, self.host.clock, service, deadline_boot)
+        result = await self._world.targets.look(self.name, self.host.clock, service, deadline_boot)
+        if Opinion.UP in (result.opinion, (result.without_lookup or result).opinion):
+            self._world.history.first_success.setdefault(service.name, self._world.time.now)
+        return result
+
+    def _note_statuses(self, held: Mapping[str, HeldVerdict]) -> None:
+        first_up, services = self._world.history.first_up, self.peer.settings().services
+        for name in services:
+            is_new = name not in first_up and held[name].level is Level.UP
+            if is_new and services[name].kind not in ("heartbeat", "peer"):
+                first_up[name] = self._world.time.now
 
     async def _submit(self, command: Command, *, timeout_s: float = 2.0) -> Answer | None:
         return await self.cluster.submit(command, timeout_s=timeout_s)

@@ -148,13 +148,17 @@ class HostFile:
 
 
 class NoWeb:
-    """A web server that does nothing."""
+    """A web server that only passes on the statuses that it would show."""
+
+    def __init__(self, show: Callable[[Mapping[str, HeldVerdict]], None]) -> None:
+        self._show = show
 
     def on_state(self, state: State, index: int) -> None:
         """Nobody listens."""
 
     def on_verdicts(self, held_verdicts: Mapping[str, HeldVerdict]) -> None:
-        """Nobody listens."""
+        """Pass them on."""
+        self._show(held_verdicts)
 
     def reload(self, settings: Settings) -> None:
         """Nothing to reload."""

@@ -299,6 +299,10 @@ def test_resources_sees_a_size_over_its_limit(honest: History) -> None:
     }
 
 
+def test_unprobed_sees_a_status_before_the_first_success(honest: History) -> None:
+    assert who_objects(doctored(honest, first_success=honest.first_success | {"web": 99.0})) == {"unprobed"}
+
+
 def test_crashes_sees_an_exception_and_an_unexpected_exit(honest: History) -> None:
     assert who_objects(doctored(honest, problems=["1.00 a pass failed"])) == {"crashes"}
     processes = {**honest.processes, "b1": replace(honest.processes["b1"], how="ends with 1")}

@@ -59,6 +59,7 @@ class View(Struct, frozen=True, kw_only=True):
     - `kinds_before`: by service, its kind of probe before the reload.
     - `earlier_voters`: by the hash of a configuration that this process ran, the services that differ now,
       each with the peers that probed the same under it.
+    - `new_values_boot`: by service, when a reload changed only the values of its variables or secrets.
     - `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
     - `links`, `namesakes`, `has_quorum`: as in ClusterStatus.
     - `unlinked_boot`: since when its link is down.
@@ -89,6 +90,7 @@ class View(Struct, frozen=True, kw_only=True):
     starts_boot: dict[str, dict[str, float]] = {}
     kinds_before: dict[str, str] = {}
     earlier_voters: dict[str, dict[str, tuple[str, ...]]] = {}
+    new_values_boot: dict[str, float] = {}
     incidents: dict[int, Incident] | None = None
     revision_boot: dict[tuple[int, RevisionStage], float] = {}
     links: dict[str, bool] = {}

@@ -78,7 +78,7 @@ QUIET: Final[Mapping[str, Mapping[str, object]]] = {
     "psafer": {"priority": -1, "sound": 0, "vibration": None},
     "pushward": {"level": "passive"},
     "signalgrid": {"critical": False},
-    "simplepush": {"priority": 2, "critical_volume": None},
+    "simplepush": {"priority": 1, "critical_volume": None},
     "trigv": {"urgency": "standard", "priority": None},
     "wirepusher": {"priority": "normal"},
 }
@@ -113,8 +113,8 @@ def cautions(plugin: Any, arguments: dict[str, Any]) -> Iterator[str]:
 
 
 def quieten_recovery(plugin: Any, message: Message) -> None:
-    """If the message has only recoveries, make the plugin ring and mention nobody."""
-    if message.kind != NoticeKind.RESOLVED and message.tone is not Tone.SUCCESS:
+    """If the message is only about outages that have ended, make the plugin ring and mention nobody."""
+    if message.kind != NoticeKind.RESOLVED and message.tone is not Tone.SUCCESS and message.state != "MISSED":
         return
     for name, quiet in (_entry(QUIET, type(plugin)) or {}).items():
         if not (name == "priority" and _is_lower(plugin.priority, quiet)):

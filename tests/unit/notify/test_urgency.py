@@ -75,7 +75,7 @@ def test_a_documented_priority_gets_no_warning(url: str) -> None:
 
 def test_a_recovery_rings_and_mentions_nobody() -> None:
     alerts = [SAMPLES[name]() for name in ("down", "unconfirmed_down")]
-    ends = [SAMPLES[name]() for name in ("recovered", "unconfirmed_recovered", "majority_is_back")]
+    ends = [SAMPLES[name]() for name in ("recovered", "unconfirmed_recovered", "majority_is_back", "missed")]
     ends += [digests.digest_of_recoveries(), plain_form.of_message(ends[0])]
     for url, loud, quiet in LOUD:
         for message in alerts:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
+from watchtower.core.alerting.missed import READ_LATER
 from watchtower.core.ledger import outbox
 from watchtower.core.model import (
     Incident,
@@ -117,16 +118,29 @@ class StepContext(Struct, frozen=True, kw_only=True):
         is_up = subject in self.own.up and not self.incidents.is_open(subject)
         return (is_up or is_removed) and not self.elsewhere
 
-    def wants_recovery(self, subject: str, channel: str) -> bool:
-        """True if the channel is to be notified when the subject recovers."""
+    def wants_recovery(self, subject: str, channel: str, instead_of: str = "") -> bool:
+        """True if the channel is to be notified when the subject recovers. It may be another's fallback."""
         incident = self.incident(subject)
         at_wall = incident.since_wall
         notice = Notice(
             level=incident.level, reason="", since_wall=at_wall, at_wall=at_wall, severity=incident.severity
         )
         return self.settings.alerting.resolved and routing.wants_recovery(
-            self.context, incident, channel, notice
+            self.context, incident, channel, replace(notice, instead_of=instead_of)
         )
+
+    def is_owed_recovery(self, subject: str, alert: UnconfirmedAlert) -> bool:
+        """True if the channel that has accepted the alert gets the subject's recovery."""
+        if subject == CLUSTER_SUBJECT:
+            # The return of the majority is left out only where it would ring, and close no page.
+            own = self.settings.channels.get(alert.taken_by)
+            return own is None or own.resolved or own.is_pager or own.schema in READ_LATER
+        return self.wants_recovery(subject, alert.taken_by, alert.channel)
+
+    def takes_recoveries(self, channel: str) -> bool:
+        """True if the channel may get recoveries in place of another. A pager would show nothing."""
+        own = self.settings.channels.get(channel)
+        return own is None or (own.resolved and not own.is_pager)
 
     def incident(self, subject: str, *, has_ended: bool = False) -> Incident:
         """The subject's outage as an Incident, the form that routes, groups and messages expect."""

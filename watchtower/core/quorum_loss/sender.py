@@ -501,7 +501,7 @@ class QuorumLossSender:
         return unconfirmed.with_ending(alert, up)
 
     def _finished_subjects(self, step: StepContext, alert: UnconfirmedAlert) -> list[str]:
-        """The alert's services that the ledger has taken over, or that recovered and need no message."""
+        """The alert's subjects that the ledger has taken over, or that recovered and need no message."""
         services = [subject for subject in alert.subjects if subject != CLUSTER_SUBJECT]
         left_to_ledger = {subject for subject in services if self._is_taken_over(step, subject, alert)}
         if alert.taken_by in self._pagers:
@@ -509,13 +509,13 @@ class QuorumLossSender:
             is_kept = any(step.ledger.has_page(subject, alert) for subject in left_to_ledger)
             left_to_ledger = set(services if is_kept else ())
         # Only the peer that would send the recovery decides: the others may see up what it sees down.
-        mine = services if self._turns.is_my_turn(step.boot, alert) else ()
+        mine = alert.subjects if self._turns.is_my_turn(step.boot, alert) else ()
         quiet = {
             subject
             for subject in mine
-            if step.is_resolved(subject) and not step.wants_recovery(subject, alert.channel)
+            if step.is_resolved(subject) and not step.is_owed_recovery(subject, alert)
         }
-        return [subject for subject in services if subject in left_to_ledger or subject in quiet]
+        return [subject for subject in alert.subjects if subject in left_to_ledger or subject in quiet]
 
     def _is_taken_over(self, step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has taken over the subject.
@@ -572,7 +572,6 @@ class QuorumLossSender:
         """One message with the recoveries that are due on one channel.
 
         If that channel has failed before, other channels get the recoveries that no channel has received yet.
-        Pagers are skipped, because they would show nothing.
         """
         pairs = [
             (alert, subject)
@@ -595,7 +594,7 @@ class QuorumLossSender:
         message = unconfirmed.message_about(
             step.context, Content.RESOLVED, about, tuple(dict.fromkeys(subject for _, subject in pairs))
         )
-        others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
+        others = (name for name in message.channels[1:] if falls_back and step.takes_recoveries(name))
         may_be_second = any(
             retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
             for alert, subject in pairs

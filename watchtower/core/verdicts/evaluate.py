@@ -241,6 +241,7 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     if any(peer in voting.eligible for peer in voting.unknown_config):
         of_all = dict.fromkeys(voters) | counted | others
         verdict = other_configs.under_unknown_config(verdict, of_all, service, state, view)
+    verdict = other_configs.under_new_values(verdict, service, state, view, now)
     if verdict.level is Level.PARTIAL and not view.has_quorum:
         # Without a majority votes expire one by one; the last of a majority is not a minority.
         verdict = Verdict(level=None, reason=verdict.reason)
@@ -270,6 +271,7 @@ def lasts_s(
     others = [state.row(peer).votes.get(service.name) for peer in voting.others]
     is_fading = level is None and held.level is not Level.UNKNOWN
     ends_s = [held.held_boot + _hold_s(held.verdict) - now.boot if is_fading else math.inf]
+    ends_s.append(other_configs.new_values_wait_s(service, state, view, now) or math.inf)
     if any(vote and vote.opinion in _FAILING for vote in (*votes, *others)):
         # Votes under another configuration may change the minority, so assume the earliest possible time.
         minority_wall = 0.0 if any(others) else _minority_wall(state, service.name, votes, len(voters), now)

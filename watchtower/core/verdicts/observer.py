@@ -16,7 +16,7 @@ from watchtower.core.changes import changed, written
 from watchtower.core.model import Instant, Level, Opinion, State
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
-from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts import evaluate, other_configs
 from watchtower.core.verdicts.deadlines import Deadlines
 from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
@@ -131,6 +131,7 @@ class Observer:
                     service.is_pinned,
                     service.ranking and placement.voters(state, service),
                     *[changes.get(name) for changes in earlier],
+                    other_configs.new_values_wait_s(service, state, view, now),
                 )
                 key = (
                     peers,

@@ -3,6 +3,8 @@
 A row lists only exceptions, so its default seems to cover services that its peer has never probed. If this
 process has run that configuration, it knows which services differ. If not, the configuration is *unknown*:
 its defaults are no votes, and can only confirm what a probe has shown. Failing votes always count.
+
+The hash of a configuration leaves out the values of variables and secrets, so no row says which it has used.
 """
 
 from __future__ import annotations
@@ -28,25 +30,50 @@ NOT_PROBED: Final = Vote(
 _UNDECIDED: Final = Verdict(level=None, reason=NOT_PROBED.text)
 _QUESTION: Final = attrgetter("target", "expect", "warn")
 """What a probe asks. A success remains one if only its timers change."""
+WITHDRAWN_WITHIN_S: Final = 2.0
+"""For this long after a reload, a row may still have the votes from before it."""
+OWN_PROBE_AWAITED_S: Final = 60.0
+"""After this, the majority decides as usual: the values may differ between hosts on purpose."""
 
 
 def after_reload(view: View, state: State, before: Settings, after: Settings, now: Instant) -> View:
     """The view with the differences from earlier configurations, and without the statuses that they void."""
     old_hash, new_hash = before.reported_hash(state.gate), after.reported_hash(state.gate)
-    if old_hash == new_hash:
-        return view
     changes = _changes(before, after)
-    in_use = {state.config.hash, *(row.config_hash for row in state.peers.values())} - {new_hash}
-    earlier = {key: _combined(old, changes) for key, old in view.earlier_voters.items() if key in in_use}
     unknown = HeldVerdict(verdict=_UNDECIDED, level=Level.UNKNOWN, since_boot=now.boot, held_boot=now.boot)
     voided = {
         name: unknown
         for name, voters in changes.items()
         if _was_up(name, view) and set(voters).isdisjoint(after.services[name].voters)
     }
-    return replace(
-        view, earlier_voters=earlier | {old_hash: changes}, held_verdicts=view.held_verdicts | voided
-    )
+    view = replace(view, held_verdicts=view.held_verdicts | voided)
+    if old_hash == new_hash:
+        waiting = {name: boot for name, boot in view.new_values_boot.items() if _is_void(name, view)}
+        return replace(view, new_values_boot=waiting | dict.fromkeys(voided, now.boot))
+    in_use = {state.config.hash, *(row.config_hash for row in state.peers.values())} - {new_hash}
+    earlier = {key: _combined(old, changes) for key, old in view.earlier_voters.items() if key in in_use}
+    return replace(view, earlier_voters=earlier | {old_hash: changes})
+
+
+def under_new_values(verdict: Verdict, service: Service, state: State, view: View, now: Instant) -> Verdict:
+    """The status, unless it is up by votes that may predate a change of the service's variables."""
+    is_early = verdict.level is Level.UP and new_values_wait_s(service, state, view, now)
+    return _UNDECIDED if is_early else verdict
+
+
+def new_values_wait_s(service: Service, state: State, view: View, now: Instant) -> float:
+    """For how many more seconds up votes may be about earlier values of the service's variables, or 0."""
+    if service.name not in view.new_values_boot or not _is_void(service.name, view):
+        return 0.0
+    is_unseen = view.me in service.voters and state.row(view.me).vote(service.name).opinion is not Opinion.UP
+    wait_s = OWN_PROBE_AWAITED_S if is_unseen else WITHDRAWN_WITHIN_S
+    return max(0.0, view.new_values_boot[service.name] + wait_s - now.boot)
+
+
+def _is_void(name: str, view: View) -> bool:
+    """True if the service has had no status since its variables changed."""
+    held = view.held_verdicts.get(name)
+    return held is not None and held.level is Level.UNKNOWN and held.held_boot == view.new_values_boot[name]
 
 
 def _changes(before: Settings, after: Settings) -> dict[str, tuple[str, ...]]:

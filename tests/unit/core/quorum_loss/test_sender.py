@@ -1144,6 +1144,34 @@ def test_without_recoveries_an_unconfirmed_page_stays_open_like_any_other() -> N
     assert peer.loss.is_idle
 
 
+def with_phone(**fallbacks: str) -> Peer:
+    wanted = config(channels=fallbacks)
+    phone = replace(wanted.channels["phone"], schema="twilio", resolved=False)
+    return Peer(replace(wanted, channels={**wanted.channels, "phone": phone}))
+
+
+def test_no_recovery_calls_a_phone() -> None:
+    for peer in (with_phone(phone=""), with_phone(chat="phone", phone="")):
+        peer.broken = {"chat"}
+        assert ("phone", Content.DOWN, "web") in peer.live(40, ALONE, "web")
+        assert peer.live(40, ALONE, up=("web",)) + peer.live(90, WELL) == []
+        assert peer.loss.is_idle
+
+
+def test_the_fallback_of_a_phone_gets_its_recoveries() -> None:
+    peer = with_phone(phone="chat", chat="")
+    peer.broken = {"phone"}
+    assert ("chat", Content.DOWN, "web") in peer.live(40, ALONE, "web")
+    assert peer.live(40, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+
+
+def test_a_recovery_does_not_fall_back_to_a_phone() -> None:
+    peer = with_phone(chat="phone", phone="")
+    peer.live(40, ALONE, "web")
+    peer.broken = {"chat"}
+    assert peer.live(90, WELL) == []
+
+
 def test_the_notice_names_no_majority_that_has_stopped_answering() -> None:
     """The others died after their last answer."""
     peer = Peer(config())

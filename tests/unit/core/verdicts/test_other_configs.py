@@ -72,9 +72,11 @@ class Rollout:
         for peer in PEERS:
             self.up(peer)
 
-    def up(self, peer: str) -> set[str]:
+    def up(self, peer: str, after_s: float = 0.0) -> set[str]:
         """The services that the peer's health URL calls up."""
-        held = self.observers[peer].observe(self.book.state, self.settings[peer], self.views[peer], NOW)
+        now = instant(NOW.boot + after_s)
+        seen = replace(self.views[peer], reported_boot=dict.fromkeys(PEERS, now.boot))
+        held = self.observers[peer].observe(self.book.state, self.settings[peer], seen, now)
         self.views[peer] = replace(self.views[peer], held_verdicts=held)
         return {name for name, one in held.items() if one.verdict.level is Level.UP}
 
@@ -130,6 +132,47 @@ def test_the_old_default_counts_until_its_peer_notices_the_new_configuration() -
     made.reload("a")
     made.activate()
     assert made.up("a") - {"cluster"} == {one.name for one in SAME}
+
+
+def with_other_variable(peers: str) -> Rollout:
+    """These peers reload a file whose hash is the same, but a variable names another target."""
+    made = Rollout()
+    for peer in peers:
+        made.reload(peer, (*SAME, service("changed", ELSEWHERE), OLD[-1]), "h1")
+        assert made.up(peer) & {"web", "changed"} == {"web"}
+    made.settle()
+    return made
+
+
+def test_a_target_from_a_variable_is_unknown_until_it_is_probed() -> None:
+    for peers in ("a", "abc"):
+        made = with_other_variable(peers)
+        made.up("a", 5.0)
+        assert made.views["a"].held_verdicts["changed"].level is Level.UNKNOWN
+        for peer in peers:
+            made.vantages[peer].take(result("changed", UP), NOW)
+            made.report(peer)
+        assert "changed" in made.up("a", 6.0)
+
+
+def test_the_majority_decides_after_a_minute_if_only_one_host_has_another_variable() -> None:
+    made = with_other_variable("a")
+    assert ["changed" in made.up("a", after_s) for after_s in (59.0, 60.0)] == [False, True]
+
+
+def test_a_drained_last_voter_counts_only_for_what_it_has_probed() -> None:
+    made = Rollout()
+    made.book.must("b", c.Leaving(for_s=600.0, at_wall=NOW.wall))
+    for peer in "acb":
+        made.reload(peer)
+        if peer == "c":
+            made.activate()
+        made.check()
+        made.settle()
+        made.check()
+    made.vantages["b"].take(result("moved", UP), NOW)
+    made.settle()
+    assert all("moved" in made.up(peer) for peer in PEERS)
 
 
 def test_other_timers_void_no_status() -> None:
