@@ -299,6 +299,11 @@ def test_resources_sees_a_size_over_its_limit(honest: History) -> None:
     }
 
 
+def test_wakes_sees_two_teams_on_one_page(honest: History) -> None:
+    paged = [replace(one, key="shared") for one in honest.deliveries if "[DOWN] api" in one.subject]
+    assert "wakes" in who_objects(doctored(honest, deliveries=paged))
+
+
 def test_unprobed_sees_a_status_before_the_first_success(honest: History) -> None:
     assert who_objects(doctored(honest, first_success=honest.first_success | {"web": 99.0})) == {"unprobed"}
 
