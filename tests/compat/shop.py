@@ -37,6 +37,7 @@ class Shop(Cluster):
     def __init__(self, folder: Path, release: Release, *, ahead_s: float = 0.0) -> None:
         self.release = release
         self.ahead_s = ahead_s
+        self.is_restored = False
         self.site, self.hook = HttpSink(), HttpSink()
         folder.mkdir(exist_ok=True)
         super().__init__(folder, services="", notify="")
@@ -78,7 +79,11 @@ class Shop(Cluster):
     def notified(self) -> list[str]:
         """What users receive, in lines such as `chat: checkout DOWN`."""
         messages = without_slow_peers(self.hook.received)
-        return [f"{item.path[1:]}: {line}" for item in messages for line in lines_of(item)]
+        return [
+            f"{item.path[1:]}: {line}"
+            for item in messages
+            for line in lines_of(item, is_restored=self.is_restored)
+        ]
 
     def link(self, service: str) -> str:
         """The path by which whoever was notified of `service` may act on it."""
@@ -103,6 +108,7 @@ class Shop(Cluster):
         """Give peer a the data of a backup."""
         done = self.verb("cluster", "restore", str(backup), "--yes", "--peer", "a")
         assert done.returncode == 0, done.stderr
+        self.is_restored = True
 
     def patch(self, peer: str, path: str, body: object) -> None:
         """Change something as an administrator."""
@@ -118,9 +124,12 @@ class Shop(Cluster):
             assert answer.status == 200
 
 
-def lines_of(item: Received) -> Iterator[str]:
-    """Subject and state of a message. Notices and digests have a line per subject, as chance forms them."""
-    if item.json["kind"] == "digest" and item.path != "/batch":  # there a group forms them
+def lines_of(item: Received, *, is_restored: bool) -> Iterator[str]:
+    """Subject and state of a message. A notice has a line per subject, as chance decides which share one.
+
+    So has a digest after a restore, when several outages are announced at once.
+    """
+    if is_restored and item.json["kind"] == "digest" and item.path != "/batch":  # there a group forms them
         for member in item.json["members"]:
             state = "STILL" if member["kind"] == "reminder" else member["state"]
             yield f"{without_fingerprint(member['service'])} {state}"

@@ -849,13 +849,25 @@ def _(patch):
 )
 def _(patch):
     """A job that never pinged keeps the page about an outage of the monitoring open."""
-    patch(unknown, "_needs_incident", lambda overdue, _state: any(overdue))
+    patch(unknown, "_needs_incident", lambda overdue, *_: any(overdue))
 
 
 @fault("restart-resolves-unknown", Scenario("verdicts/unknown_services_take_turns"))
 def _(patch):
     """A restart resolves the incident about services that are still unknown."""
     patch(unknown, "_has_forgotten", lambda *_: False)
+
+
+@fault("new-job-hides-peer", Scenario("verdicts/new_job_hides_no_unhealthy_peer"))
+def _(patch):
+    """An unhealthy single peer is not notified while a warning of the cluster is open."""
+    patch(unknown, "has_become_unhealthy", lambda *_: False)
+
+
+@fault("restore-waits-for-ever", Scenario("delivery/restored_missing_heartbeat"))
+def _(patch):
+    """After a restore, the wait for a ping or a resend has no limit."""
+    patch(restored, "WAIT_S", 1e9)
 
 
 @fault("restore-trusts-alerts", Scenario("delivery/restored_outages"))

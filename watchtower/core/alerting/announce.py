@@ -188,7 +188,7 @@ def _missing_notifications(
         elif item is None and _has_come_on_duty(context, incident, channel, items):
             yield channel, NoticeKind.FIRING
         elif item is not None and not item.notice.instead_of and _is_behind(context, incident, item):
-            yield channel, NoticeKind.SETTLED if item.kind is NoticeKind.FLAPPING else NoticeKind.WORSENED
+            yield channel, _update_kind(context, incident, item)
         elif item is not None and not item.notice.instead_of and _has_changed(context, incident, item):
             yield channel, NoticeKind.CHANGED
 
@@ -230,6 +230,14 @@ def _is_behind(context: Context, incident: Incident, item: Notification) -> bool
     return is_worse or item.kind is NoticeKind.FLAPPING or _has_grown(context, incident, item)
 
 
+def _update_kind(context: Context, incident: Incident, item: Notification) -> NoticeKind:
+    if item.kind is NoticeKind.FLAPPING:
+        return NoticeKind.SETTLED
+    reason = context.view.held_verdicts[incident.service].verdict.reason
+    is_better = incident.service == CLUSTER_SUBJECT and unknown.is_healthy_again(reason, item.notice.reason)
+    return NoticeKind.CHANGED if is_better else NoticeKind.WORSENED
+
+
 def _has_changed(context: Context, incident: Incident, item: Notification) -> bool:
     """True if the incident's finding has changed since `item`, and the votes still agree on it."""
     finding = finding_of(incident.evidence)
@@ -246,10 +254,12 @@ def _has_changed(context: Context, incident: Incident, item: Notification) -> bo
 
 
 def _has_grown(context: Context, incident: Incident, item: Notification) -> bool:
-    """True if the cluster's incident is about further unknown services since `item`."""
+    """True if the cluster's incident is about further unknown services or an unhealthy peer since `item`."""
     verdict = context.view.held_verdicts[incident.service].verdict
     if incident.service != CLUSTER_SUBJECT or verdict.level is not incident.level:
         return False
+    if unknown.has_become_unhealthy(verdict, item.notice.reason, context.now.wall):
+        return True
     return unknown.needs_update(verdict.reason, item.notice.reason, context.now.wall - item.created_wall)
 
 

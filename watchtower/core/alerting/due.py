@@ -9,7 +9,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from watchtower.core.alerting import active_hours, announce, assignment, groups, holds, incidents, muting
+from watchtower.core.alerting import (
+    active_hours,
+    announce,
+    assignment,
+    groups,
+    holds,
+    incidents,
+    muting,
+    restored,
+)
 from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
 from watchtower.core.ledger import outbox
@@ -51,6 +60,7 @@ def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
 
 def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
     now_wall = context.now.wall
+    yield restored.wait_s(context, incident)
     if incident.grouped:
         yield muting.limit_wall(context, incident) - now_wall
     if incident.muted:

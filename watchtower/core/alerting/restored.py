@@ -7,15 +7,18 @@ and pages still need the recovery.
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import incidents, outbox
-from watchtower.core.model import DRILL_PREFIX, Incident, Notification, State
+from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, State
 
 RESTORED: Final = "restored from a backup"
+WAIT_S: Final = 120.0
+"""Jobs and Prometheus have this long to report a recovery. By default, Prometheus resends every minute."""
 
 
 def marked(state: State, at_wall: float) -> State:
@@ -49,12 +52,31 @@ def outdated(state: State, incident: Incident, items: list[Notification]) -> set
 
 
 def to_repeat(context: Context, incident: Incident, items: list[Notification]) -> set[str]:
-    """The `outdated` notifications, once the incident's status is confirmed."""
-    ids, held = outdated(context.state, incident, items), context.view.held_verdicts.get(incident.service)
-    if not ids or held is None or held.verdict.level is not incident.level:
-        return set()
+    """The `outdated` notifications, once the incident counts as still failing."""
+    ids = outdated(context.state, incident, items)
+    return ids if ids and _still_fails(context, incident) else set()
+
+
+def _still_fails(context: Context, incident: Incident) -> bool:
+    held = context.view.held_verdicts.get(incident.service)
+    if held is None:
+        return False
+    if held.level is Level.UNKNOWN:
+        # A job's next deadline may be weeks away, and only a ping ends its incident.
+        return incident.service in context.settings.heartbeats and wait_s(context, incident) <= 0
+    if held.verdict.level is not incident.level:
+        return False
     alert = context.state.alert_of(incident)  # it keeps its status while a resend is awaited
-    return ids if alert is None or alert.received_wall > context.state.founded_wall else set()
+    if alert is None or alert.received_wall > context.state.founded_wall:
+        return True
+    # A resend that does not move the alert's end is not written.
+    return context.now.wall < alert.expires_wall and wait_s(context, incident) <= 0
+
+
+def wait_s(context: Context, incident: Incident) -> float:
+    """How much longer a ping or a resend is awaited; negative after that, and without a restore."""
+    held = context.view.held_verdicts.get(incident.service)
+    return held.since_boot + WAIT_S - context.now.boot if held and _restored_wall(incident) else -math.inf
 
 
 def _restored_wall(incident: Incident) -> float:

@@ -601,12 +601,14 @@ def _cluster_verdict(
         reason = f"{len(unhealthy)} of {len(voters)} peers are unhealthy"
         return Verdict(level=Level.DOWN, reason=f"{reason}: {problem}", since_wall=now.wall)
     current, expected = replace(view, held_verdicts=held_verdicts), _expected_peers(state, view, now)
-    if blind := unknown.judge(state, settings, current, now, expected=expected, problem=problem * is_alone):
+    blind = unknown.judge(state, settings, current, now, expected=expected, problem=problem * is_alone)
+    incident = state.open_incident(CLUSTER_SUBJECT)
+    # A critical incident must not ease while statuses are awaited after a start.
+    if blind and (blind.level or (incident and incident.level is Level.DOWN)):
         return blind
     if unhealthy and is_alone:  # a single peer has no incident of its own
-        reason = f"peer {unhealthy[0]} is unhealthy: {problem}"
-        return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
-    return Verdict(level=Level.UP, reason="the cluster can monitor every service")
+        return unknown.unhealthy_alone(unhealthy[0], problem, view, now)
+    return blind or Verdict(level=Level.UP, reason="the cluster can monitor every service")
 
 
 def _expected_peers(state: State, view: View, now: Instant) -> set[str]:

@@ -36,6 +36,9 @@ _CANNOT_JUDGE: Final = "cannot judge "
 _NOBODY_PROBES: Final = "nobody probes "
 """Earlier releases parse these prefixes too. With other words, one of them would repeat the alert."""
 _SEPARATOR: Final = "; "
+_UNHEALTHY: Final = " is unhealthy"
+UNHEALTHY_AFTER_S: Final = 5.0
+"""As when an incident opens, a peer that is unhealthy only for a moment is not notified."""
 
 
 def judge(
@@ -64,7 +67,7 @@ def judge(
     if not unprobed and _has_forgotten(unknown.values(), state, view, now):
         return Verdict(level=None, reason="waiting for the status of every service after a start")
     overdue = (unknown[name].verdict for name, one_s in late_s.items() if one_s > 0)
-    if not unprobed and not _needs_incident(overdue, state):
+    if not unprobed and not _needs_incident(overdue, state, problem):
         awaited = (services[name].is_pinned and not is_unprobed(one.verdict) for name, one in unknown.items())
         if state.service(CLUSTER_SUBJECT).open and any(awaited):
             return Verdict(level=None, reason="waiting for votes on services with named peers")
@@ -81,6 +84,14 @@ def judge(
         reason=f"{_CANNOT_JUDGE}{plural(len(due) + len(unprobed), 'service')}: {_SEPARATOR.join(parts)}",
         since_wall=now.wall - (ALERT_AFTER_S if due else HOLD_UNPROBED_S),
     )
+
+
+def unhealthy_alone(peer: str, problem: str, view: View, now: Instant) -> Verdict:
+    """The status of the cluster while no probe of its only peer works."""
+    old = view.held_verdicts.get(CLUSTER_SUBJECT)
+    since_wall = old.verdict.since_wall if old and _is_unhealthy(old.verdict.reason) else now.wall
+    reason = f"peer {peer}{_UNHEALTHY}: {problem}"
+    return Verdict(level=Level.DEGRADED, reason=reason, since_wall=min(since_wall, now.wall))
 
 
 def _count_watched(settings: Settings) -> int:
@@ -100,11 +111,11 @@ def _awaits_ping(verdict: Verdict) -> bool:
     return verdict == heartbeats.NEVER_PINGED or verdict in heartbeats.NOT_DUE
 
 
-def _needs_incident(overdue: Iterable[Verdict], state: State) -> bool:
-    """Jobs that never pinged keep no critical incident open, nor its page. They get a new one after it."""
+def _needs_incident(overdue: Iterable[Verdict], state: State, problem: str) -> bool:
+    """Jobs that never pinged hide no `problem` and keep no critical incident open. They follow after it."""
     incident = state.open_incident(CLUSTER_SUBJECT)
     was_critical = incident is not None and worst_of(incident).level is Level.DOWN
-    return any(not (was_critical and _awaits_ping(verdict)) for verdict in overdue)
+    return any(not ((was_critical or problem) and _awaits_ping(verdict)) for verdict in overdue)
 
 
 def _has_forgotten(unknown: Iterable[HeldVerdict], state: State, view: View, now: Instant) -> bool:
@@ -172,14 +183,32 @@ def parts_of(reason: str) -> list[str]:
     return reason.partition(": ")[2].split(_SEPARATOR) if count_of(reason) else []
 
 
+def _is_unhealthy(reason: str) -> bool:
+    return reason.partition(": ")[0].endswith(_UNHEALTHY)
+
+
+def has_become_unhealthy(verdict: Verdict, earlier: str, now_wall: float) -> bool:
+    """True if the only peer is unhealthy, and the message with the reason `earlier` was a list."""
+    is_lasting = now_wall - verdict.since_wall >= UNHEALTHY_AFTER_S
+    return _is_unhealthy(verdict.reason) and is_lasting and bool(count_of(earlier))
+
+
+def is_healthy_again(reason: str, earlier: str) -> bool:
+    """True if `earlier` was about the only peer, and `reason` lists only jobs that never pinged."""
+    ends = (f"({heartbeats.NEVER_PINGED.reason})", " more")
+    parts = parts_of(reason)
+    return _is_unhealthy(earlier) and bool(parts) and all(part.endswith(ends) for part in parts)
+
+
 def needs_update(reason: str, earlier: str, elapsed_s: float) -> bool:
     """True if services have joined since the message that gave the reason `earlier`, `elapsed_s` ago.
 
-    The first list does not wait for UPDATE_EVERY_S, nor does the loss of further named peers.
+    The first list does not wait for UPDATE_EVERY_S, nor does the loss of further named peers. One that
+    follows an unhealthy peer does, because the two may alternate.
     """
     if not count_of(reason):
         return False
-    if not count_of(earlier) or _lost_peers(reason) - _lost_peers(earlier):
+    if not (count_of(earlier) or _is_unhealthy(earlier)) or _lost_peers(reason) - _lost_peers(earlier):
         return True
     if -CLOCKS_DIFFER_S < elapsed_s < UPDATE_EVERY_S:
         return False
