@@ -70,7 +70,7 @@ from watchtower.core.verdicts import evaluate, heartbeats, other_configs, quorum
 from watchtower.core.versions import (
     PAGE_OPENERS_SINCE,
 )
-from watchtower.notify import claims, digests, urgency, watchdog, wording
+from watchtower.notify import claims, digests, render, urgency, watchdog, wording
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
@@ -1193,6 +1193,27 @@ def _(patch):
 def _(patch):
     """A queued recovery closes an extra page that another incident has joined since."""
     patch(pagers, "is_overtaken", lambda *_: False)
+
+
+@fault("shared-page-names-one", _extra_pages("test_a_shared_page_names_its_other_incidents"))
+def _(patch):
+    """The page for the step of a digest names only one of its incidents."""
+    patch(render, "_page_notes", lambda *_: ())
+
+
+@fault("milder-step-pages", _extra_pages("test_a_step_opens_no_milder_page_as_the_incident_gets_worse"))
+def _(patch):
+    """A step that falls due as the incident gets worse opens a page of the old severity."""
+    patch(pager_rules, "is_getting_worse", lambda *_: False)
+
+
+@fault(
+    "added-route-escalates-at-once",
+    _extra_pages("test_the_overdue_steps_of_an_added_route_count_from_its_alert"),
+)
+def _(patch):
+    """The steps of a route that a reload adds are sent together with its first alert."""
+    patch(active_hours, "_added_steps_s", lambda *_: {})
 
 
 @fault("new-route-gets-no-alert", Scenario("routing/hours_begin_during_an_outage"))

@@ -19,7 +19,7 @@ from watchtower.core.alerting import announce, delivery, mentions, muting
 from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.pagers import Pages
+from watchtower.core.ledger.pagers import Pages, is_shared
 from watchtower.core.model import (
     DRILL_PREFIX,
     Arrival,
@@ -62,6 +62,7 @@ _IMPACT_UNPROVEN: Final = "alerts are still sent to it; check it, then run: watc
 STOPPED_NOTE: Final = "This may be a repeat: the previous sender stopped during delivery."
 LOST_NOTE: Final = "This may be a repeat: the response to an earlier attempt was lost."
 UNDELIVERED_NOTE: Final = "The alert itself may not have reached you."
+SHARED_NOTE: Final = "Other incidents of the same digest or group may join this page without a new alert."
 
 
 def render(
@@ -168,7 +169,23 @@ def _notes(notification: Notification, state: State, *, is_repeat: bool) -> tupl
         channel = clean(notification.notice.instead_of, NAME_MAX)
         because = clean(notification.notice.instead_because, LINE_MAX - 25)
         notes.append(f"Sent here because {because}." if because else f"Sent here instead of {channel}.")
-    return (*notes, *_fallback_notes(notification, state))
+    return (*notes, *_page_notes(notification, state), *_fallback_notes(notification, state))
+
+
+def _page_notes(item: Notification, state: State) -> Iterator[str]:
+    """Notes on the other incidents of a shared extra page, which keeps the text of its first message."""
+    key = outbox.extra_page_of(state, item)
+    if item.kind is NoticeKind.RESOLVED or not is_shared(key):
+        return
+    messages = [one for one in state.notifications.values() if one.notice.page == key]
+    others = {
+        one.service
+        for one in outbox.with_members(state, messages)
+        if outbox.is_open(state, one) and outbox.announces(state, one)
+    } - {one.service for one in outbox.with_members(state, [item])}
+    if others:
+        yield clean(f"Also on this page: {listed(sorted(others), 5)}.", LINE_MAX)
+    yield SHARED_NOTE
 
 
 def _fallback_notes(item: Notification, state: State) -> Iterator[str]:

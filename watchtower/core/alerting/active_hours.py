@@ -2,7 +2,8 @@
 
 They are notified then, and their escalation steps count from there. A recipient that the routes name for the
 same time before and after a change keeps its clock. All of this follows from the schedules, so every peer
-comes to the same result, also without a majority.
+comes to the same result, also without a majority. A route that a new configuration adds is recognized by
+its overdue steps.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from watchtower.core.rules import matching, oncall, schedules
 
 DAYS_MAX: Final = 22
 """Older changes are ignored. This covers three starts of a weekly route, by which its steps are sent."""
+_FIRST_ALERTS: Final = (NoticeKind.FIRING, NoticeKind.WORSENED, NoticeKind.SETTLED)
+"""A recipient that is added later gets the kind of alert that the others got last."""
 _Named = tuple[str, float]
 """A channel or rotation, and the `after_s` of its step."""
 
@@ -63,7 +66,36 @@ def due_s(
         )
         alerted = (_alerted_wall(context, one, items, just_notified) for one in firsts if call.after_s)
         due[call] += elapsed_s - (now_wall - max(since_wall, min(alerted, default=since_wall)))
-    return due
+    return due | _added_steps_s(context, due, now_wall - elapsed_s, items, just_notified)
+
+
+def _added_steps_s(
+    context: Context,
+    due: dict[Recipient, float],
+    began_wall: float,
+    items: list[Notification],
+    just_notified: Container[str],
+) -> dict[Recipient, float]:
+    """The new times of the steps that were overdue when a configuration brought their first recipients.
+
+    They count from the alert to those. The previous configuration is not known, so any other step may have
+    been running and keeps its time, and no earlier step is moved past it.
+    """
+    changed_s, found = context.state.config.at_wall - began_wall, {}
+    for call in (one for one in due if one.after_s and due[one] < changed_s):
+        chain = [one for one in due if (one.route, one.escalation) == (call.route, call.escalation)]
+        alerted = (_alerted_wall(context, one, items, just_notified) for one in chain if not one.after_s)
+        alerted_wall = min(alerted, default=0.0)
+        alerted_s = alerted_wall - began_wall
+        was_running = any(
+            item.channel == call.channel or routing.went_to(context, call, item)
+            for item in items
+            if item.kind is NoticeKind.ESCALATION and began_wall < item.notice.at_wall < alerted_wall
+        )
+        if due[call] < alerted_s and not was_running:
+            kept_s = (due[one] for one in chain if due[one] >= min(alerted_s, changed_s))
+            found[call] = min([alerted_s + call.after_s, *kept_s])
+    return found
 
 
 def _alerted_wall(
@@ -74,7 +106,7 @@ def _alerted_wall(
     walls = (
         now_wall if item.is_held else zero_if_future(item.created_wall, now_wall)
         for item in items
-        if item.kind is NoticeKind.FIRING and outbox.announces(context.state, item)
+        if item.kind in _FIRST_ALERTS and outbox.announces(context.state, item)
         if item.channel == call.channel or routing.went_to(context, call, item)
     )
     is_queued_now = call.channel in just_notified and not is_full(context, call.channel)

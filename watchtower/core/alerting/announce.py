@@ -330,7 +330,8 @@ def follow_ups(
     elapsed_s = elapsed_since_s(context, first)
     due_s = active_hours.due_s(context, incident, elapsed_s, items, just_notified)
     steps = tuple(_steps(context, incident, due_s, first=first, items=items))
-    yield from steps
+    # A step would open a milder page right after that of the worsening.
+    yield from (step for step in steps if not pagers.is_getting_worse(context, incident, step.draft.channel))
     skipped = just_notified | {step.draft.channel for step in steps}
     reached = (call for call in follow_up_recipients(context, incident) if due_s[call] <= elapsed_s)
     others = tuple(call for call in reached if call.channel not in skipped)

@@ -49,6 +49,12 @@ def with_page(context: Context, incident: Incident, channel: str, kind: NoticeKi
     return replace(notice, page=new.page or UNSET)
 
 
+def is_getting_worse(context: Context, incident: Incident, channel: str) -> bool:
+    """True if this pass pages the channel with a severity that the incident does not have yet."""
+    mine = (one for one in _proposed(context, incident.service) if one.channel == channel)
+    return any(one.notice.severity.rank < incident.severity.rank for one in mine)
+
+
 @per_pass
 def _proposed(_context: Context, _subject: str) -> list[_Alert]:
     """The subject's alerts of this pass, which are not in the ledger yet."""

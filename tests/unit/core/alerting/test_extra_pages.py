@@ -16,6 +16,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.versions import EXTRA_PAGES_SINCE
+from watchtower.notify.render import SHARED_NOTE
 
 NAMES = tuple(f"s{number}" for number in range(1, 8))
 FILE = """
@@ -48,6 +49,12 @@ class OnCall(Alerter):
         with TemporaryDirectory() as folder:
             self.path = Path(folder, self.path.name)
             super().load(text)
+
+    def reload(self, old: str, new: str) -> None:
+        """Put the file in force with this change."""
+        self.load(self.text.replace(old, new))
+        config = replace(self.book.state.config, at_wall=WALL + self.now_s)
+        self.book.state = replace(self.book.state, config=config)
 
     def woken(
         self, for_s: float = 3, *, down: tuple[str, ...] = (), degraded: tuple[str, ...] = ()
@@ -140,6 +147,42 @@ def test_members_that_get_worse_share_a_page_until_the_last_of_them_recovers(gro
     assert (it.woken(4, degraded=NAMES[2:]), len(it.pages)) == ([], 1)
     assert it.woken(5, down=NAMES[2:]) == ["web critical"]
     it.recover()
+
+
+def test_a_shared_page_names_its_other_incidents() -> None:
+    it = OnCall("notify: teams")
+    it.storm()
+    it.woken(5, degraded=NAMES)
+    assert it.messages("platform")[0].notes == (
+        "Also on this page: s2, s3, s4, s5, s6 and 1 more.",
+        SHARED_NOTE,
+    )
+
+
+def test_a_step_opens_no_milder_page_as_the_incident_gets_worse() -> None:
+    it = OnCall("notify: again")
+    assert it.woken(5.5, degraded=ONE) == ["web warning"]
+    assert it.woken(down=ONE) == ["web critical"]
+    assert it.woken(5, down=ONE) == ["web critical"]
+    it.recover()
+
+
+def test_the_overdue_steps_of_an_added_route_count_from_its_alert() -> None:
+    it = OnCall("notify: chat")
+    it.woken(degraded=ONE)
+    it.woken(12, down=ONE)
+    it.reload("notify: chat", "notify: [chat, again]")
+    assert [it.woken(5, down=ONE) for _ in range(4)] == [["web critical"]] * 3 + [[]]
+    it.recover()
+
+
+@pytest.mark.parametrize("at_s", [3, 8])
+def test_a_new_first_recipient_postpones_and_repeats_no_step(at_s: float) -> None:
+    it = OnCall("notify: again")
+    it.woken(at_s, down=ONE)
+    it.reload("again: [{notify: web}", "again: [{notify: duty}")
+    it.woken(15, down=ONE)
+    assert [at - it.got[0][0] for at, _, one in it.got if one.kind == NoticeKind.ESCALATION] == [5, 10]
 
 
 def test_no_member_joins_an_acknowledged_page() -> None:
