@@ -1755,7 +1755,12 @@ def _(patch):
     patch(turns.SenderTurns, "_leaves_to_first", lambda *_: False)
 
 
-@fault("summary-ends-nothing", PlanFile("acknowledged-in-two-threads"))
+@fault(
+    "summary-ends-nothing",
+    UnitTest(
+        "unit.core.quorum_loss.test_ledger_alerts", "test_a_later_summary_ends_an_alert_in_alertmanagers_json"
+    ),
+)
 def _(patch):
     """An unconfirmed alert stands for the confirmed one, although a summary has resolved it since."""
     patch(LedgerAlerts, "_note_summary", lambda *_: None)

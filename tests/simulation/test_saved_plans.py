@@ -13,7 +13,7 @@ IN_CI = (
     "cause-silenced", "leader-newer-than-our-snapshot", "open-before-the-loss", "page-of-a-digest",
     "worse-and-escalated",
     "posted-without-a-majority", "recovery-overtakes-an-alert", "short-outages-alone",
-    "last-resort-has-the-alert", "acknowledged-in-two-threads", "restart-with-an-unconfirmed-alert",
+    "last-resort-has-the-alert", "alerted-before-the-majority-returns", "restart-with-an-unconfirmed-alert",
 )  # fmt: skip
 """The other saved plans are long tests."""
 

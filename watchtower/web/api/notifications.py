@@ -66,7 +66,7 @@ from watchtower.web.routes import (
 
 
 class EvidenceDoc(Struct, frozen=True, kw_only=True):
-    """One peer's vote at a transition. `suspect` means that its latest probe contradicts the vote."""
+    """One peer's vote at a transition. `suspect` means that a probe may be about to change it."""
 
     peer: str
     opinion: Opinion
