@@ -375,7 +375,7 @@ def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
     with paced():
         history = IdealWorld(load(SEEDS / "alerted-before-the-majority-returns.txt")).run()
         unconfirmed = {one.id for one in history.deliveries if not one.is_confirmed}
-        (reply,) = (one for one in history.amended if one.is_reply and one.first_id in unconfirmed)
+        reply = next(one for one in history.amended if one.is_reply and one.first_id in unconfirmed)
         repeated = [*history.amended, replace(reply, at=1.0)]
         assert who_objects(doctored(history, amended=repeated)) == {"amendments"}
 
