@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from simulation.exemptions import Exemption, Span
 from simulation.history import History
-from simulation.receivers import Word, read
+from simulation.receivers import Delivery, Word, read
 from simulation.replay import Replay, Settled
 
 from watchtower.core.model import NoticeKind, Outcome
@@ -47,18 +47,33 @@ def _was_sent_unconfirmed(history: History, replay: Replay, settled: Settled) ->
     parts = replay.parts(settled.id)
     return all(
         part.kind is NoticeKind.FIRING
-        and history.exemptions.grant(
-            Exemption.SENT_UNCONFIRMED,
-            settled.at,
-            _shown_unconfirmed(history, part.channel, replay.name_of(part.service)),
-        )
+        and _has_alert(history, settled, part.channel, replay.name_of(part.service))
         for part in parts
     )
 
 
-def _shown_unconfirmed(history: History, channel: str, name: str) -> list[Span]:
-    """From each unconfirmed alert on the channel until the next recovery there."""
-    own = [(one, read(one).get(name)) for one in history.deliveries if one.channel == channel]
+def _has_alert(history: History, settled: Settled, channel: str, name: str) -> bool:
+    """Whether the channel shows an unconfirmed alert, or would but for an isolated peer's false recovery."""
+    grant, sender = history.exemptions.grant, history.processes[settled.boot].peer
+    arrived = [one for one in history.deliveries if one.channel == channel]
+    if grant(Exemption.SENT_UNCONFIRMED, settled.at, _shown_unconfirmed(history, arrived, name)):
+        return True
+    unknown = [
+        one
+        for peer, service, since, until in history.misled
+        for one in arrived
+        if (peer, service) == (history.processes[one.process].peer, name) and since <= one.at <= until
+        if not one.is_confirmed and read(one).get(name) is Word.UP
+        if any(cut <= one.at <= settled.at <= healed for cut, healed in history.cuts(peer, sender))
+    ]
+    shown = _shown_unconfirmed(history, [one for one in arrived if one not in unknown], name)
+    is_misled = grant(Exemption.MISLED_PEER, settled.at, [(one.at, one.at) for one in unknown])
+    return is_misled and grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
+
+
+def _shown_unconfirmed(history: History, deliveries: list[Delivery], name: str) -> list[Span]:
+    """From each unconfirmed alert among a channel's deliveries until the next recovery."""
+    own = [(one, read(one).get(name)) for one in deliveries]
     alerts = [delivery.at for delivery, word in own if word is Word.DOWN and not delivery.is_confirmed]
     ends = [delivery.at for delivery, word in own if word in (Word.UP, Word.DROPPED)]
     return [(at, next((end for end in ends if end > at), history.ended_at)) for at in alerts]
