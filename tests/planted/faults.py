@@ -1576,6 +1576,12 @@ def _(patch):
     patch(announce, "_is_only_seen_up", lambda *_: False)
 
 
+@fault("overlooks-an-early-recovery", PlanFile("only-a-substitute-sees-the-recovery"))
+def _(patch):
+    """Reminders go on if the only peer that is left saw the recovery before the incident opened."""
+    patch(announce, "has_changed_during", lambda *_: False)
+
+
 @fault(
     "votes-outlast-a-drain",
     UnitTest(
@@ -1609,6 +1615,29 @@ def _(patch):
 def _(patch):
     """A page that a cut-off peer opens again after another has closed it stays open."""
     patch(unconfirmed, "has_unknown_attempt", lambda *_: False)
+
+
+@fault(
+    "ignores-a-begun-recovery",
+    UnitTest(
+        "unit.core.quorum_loss.test_sender", "test_a_recovery_that_another_peer_has_begun_may_have_arrived"
+    ),
+)
+def _(patch):
+    """A recovery that another peer was sending is repeated without a search or a mark."""
+    merged = unconfirmed.merged
+    patch(unconfirmed, "merged", lambda mine, other: merged(mine, replace(other, maybe_delivered=())))
+
+
+@fault(
+    "shares-a-turn-unmarked",
+    UnitTest(
+        "unit.core.quorum_loss.test_sender", "test_a_recovery_is_marked_if_an_earlier_peer_may_send_it_too"
+    ),
+)
+def _(patch):
+    """The previous sender repeats a recovery of the new one without a mark."""
+    patch(turns.SenderTurns, "may_share_turn", lambda *_: False)
 
 
 @fault(

@@ -43,6 +43,7 @@ from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import wanted_fault
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
 from watchtower.core.verdicts import other_configs, quorum, unknown
+from watchtower.core.verdicts.placement import has_changed_during
 
 FIRST_REMINDER_S: Final = 1_800.0
 SECOND_REMINDER_S: Final = 7_200.0
@@ -352,7 +353,7 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
 
     A peer that is drained or has a wrong clock keeps the incident open, so what it sees counts here too. A
     peer that never saw the failure has seen no recovery: it may be on the other side of a broken link. A
-    substitute counts if no voter has disputed the failure.
+    substitute counts if no usual voter has disputed the failure.
     """
     view = context.view
     held, service = view.held_verdicts.get(incident.service), context.settings.services.get(incident.service)
@@ -367,8 +368,15 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     opinions = {peer: vote.opinion for peer, vote in votes.items()}
     failing = {Opinion.DOWN, Opinion.DEGRADED}
     now_seen = {opinions.get(vote.peer) for vote in incident.evidence if vote.opinion in failing}
+    # The evidence omits a failure that a voter saw only before or after the incident opened.
+    now_seen.update(
+        vote.opinion
+        for peer, vote in votes.items()
+        if peer in service.voters and has_changed_during(peer, vote, context.state, incident)
+    )
     if service.ranking and not any(
-        one.opinion is Opinion.UP and not one.suspect for one in incident.evidence
+        one.peer in service.voters and one.opinion is Opinion.UP and not one.suspect
+        for one in incident.evidence
     ):
         now_seen.update(opinions.values())
     return Opinion.UP in now_seen and failing.isdisjoint(opinions.values())

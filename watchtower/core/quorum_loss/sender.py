@@ -595,7 +595,7 @@ class QuorumLossSender:
             step.context, Content.RESOLVED, about, tuple(dict.fromkeys(subject for _, subject in pairs))
         )
         others = (name for name in message.channels[1:] if falls_back and step.takes_recoveries(name))
-        may_be_second = any(
+        may_be_second = self._turns.may_share_turn(step.boot) or any(
             retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
             for alert, subject in pairs
         )

@@ -193,6 +193,14 @@ class SenderTurns:
             return True
         return (is_able or self._is_reserve) and self._me < min(reserve)
 
+    def may_share_turn(self, boot: float) -> bool:
+        """True without a majority if an earlier peer can notify.
+
+        This peer then ends only the alerts that the other did not know, but may have learned since.
+        """
+        earlier = (reply.answer for peer, reply in self.others.present(boot).items() if peer < self._me)
+        return not self.has_quorum and any(answer.can_notify and not answer.has_quorum for answer in earlier)
+
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
         return not self._is_due and any(peer < self._me for peer in rivals)

@@ -141,11 +141,13 @@ def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
     kept = {*base.subjects} & {*rest.subjects}
     repeated = (alert for alert, by in ((base, rest), (rest, base)) if has_unknown_attempt(alert, by))
     revived = [subject for alert in repeated for subject in alert.subjects if subject not in kept]
+    # A recovery that the other peer has begun to send may arrive before this peer asks again.
+    begun = rest.maybe_delivered if rest.taken_by and kept.intersection(rest.ending) else ()
     both = replace(
         base,
         subjects=(*(subject for subject in base.subjects if subject in kept), *revived),
         at_wall=max(base.at_wall, rest.at_wall),
-        maybe_delivered=(base.taken_by,) if revived else base.maybe_delivered,
+        maybe_delivered=(base.taken_by,) if revived else base.maybe_delivered or begun,
         attempts={
             peer: max(base.attempts.get(peer, 0), rest.attempts.get(peer, 0))
             for peer in (*base.attempts, *rest.attempts)

@@ -125,12 +125,14 @@ def _has_recovered(peer: str, vote: Vote, state: State, incident: Incident) -> b
     was_up = any(
         one.peer == peer and one.opinion is Opinion.UP and not one.suspect for one in incident.evidence
     )
+    return not vote.suspect and (has_changed_during(peer, vote, state, incident) or not was_up)
+
+
+def has_changed_during(peer: str, vote: Vote, state: State, incident: Incident) -> bool:
+    """True if the peer has come to this opinion since the outage began."""
     # The first vote after a start or a reload is new too, without any change.
     begun_wall = max(state.row(peer).joined_wall, state.config.at_wall)
-    has_changed = (
-        vote.since_wall >= incident.since_wall and not 0 <= vote.since_wall - begun_wall < _FIRST_VOTE_S
-    )
-    return not vote.suspect and (has_changed or not was_up)
+    return vote.since_wall >= incident.since_wall and not 0 <= vote.since_wall - begun_wall < _FIRST_VOTE_S
 
 
 def is_unconfirmed(reason: str) -> bool:

@@ -833,6 +833,28 @@ def test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived
     assert (set(both.maybe_delivered), both.attempts) == ({"chat", "pager"}, theirs.attempts)
 
 
+def test_a_recovery_that_another_peer_has_begun_may_have_arrived() -> None:
+    """It is searched for, or marked, before this peer sends it."""
+    peer = Peer(config())
+    peer.live(40, ALONE, "web")
+    sending = replace(peer.loss.alerts[-1], ending=("web",), maybe_delivered=("chat",))
+    peer.loss.on_answers({"b": PeerState(has_quorum=False, alerts=(sending,))}, instant(peer.now))
+    assert peer.live(3, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+    assert peer.sent[-1][1].may_repeat
+
+
+def test_a_recovery_is_marked_if_an_earlier_peer_may_send_it_too() -> None:
+    """That peer may have learned of the alert since its latest answer."""
+    for other, is_marked in (("a", True), ("c", False)):
+        peer = Peer(config())
+        peer.loss = QuorumLossSender("b", peer._new_id)
+        peer.live(40, ALONE, "web")
+        peer.answers = {other: PeerState(has_quorum=False, can_notify=True)}
+        peer.live(5, ALONE, "web")
+        assert peer.live(3, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+        assert peer.sent[-1][1].is_again is is_marked
+
+
 def test_a_recovery_dated_by_a_clock_behind_is_corrected_with_the_clock() -> None:
     """Until then it seems to be older than the majority's alert, which it has followed."""
     peer, book = announced(config())
