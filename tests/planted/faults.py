@@ -1439,7 +1439,13 @@ def _(patch):
     patch(turns, "AWAY_S", math.inf)
 
 
-@fault("misses-the-end-of-another", PlanFile("ended-by-another-peer"))
+@fault(
+    "misses-the-end-of-another",
+    UnitTest(
+        "unit.core.quorum_loss.test_sender",
+        "test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage",
+    ),
+)
 def _(patch):
     """An alert without a majority stands for a new outage, though another peer has just ended it."""
     patch(QuorumLossSender, "_with_possible_recoveries", lambda _self, _now, alert: alert)
