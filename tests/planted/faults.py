@@ -1396,6 +1396,12 @@ def _(patch):
     patch(QuorumLossSender, "notified", property(lambda _self: {}))
 
 
+@fault("old-status-ends-an-alert", PlanFile("up-from-before-the-alert"))
+def _(patch):
+    """A status from before an unconfirmed alert counts as its recovery, so the alert is sent again."""
+    patch(loss_context.StepContext, "has_status_from_before", lambda *_: False)
+
+
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
     """An outage that was alerted before the loss of the majority gets no recovery during it."""
@@ -1666,7 +1672,10 @@ def _(patch):
     patch(PeerAnswers, "complete_round", faulty_complete_round)
 
 
-@fault("keeps-a-future-ping", PlanFile("pinged-at-a-clock-ahead"))
+@fault(
+    "keeps-a-future-ping",
+    UnitTest("unit.core.ledger.test_state_machine", "test_a_ping_from_the_future_is_replaced"),
+)
 def _(patch):
     """A ping that a wrong clock has dated hides the job's pings for an hour."""
     patch(peers, "MISDATED_PINGS_SINCE", math.inf)

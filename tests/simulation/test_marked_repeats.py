@@ -18,7 +18,7 @@ def marks(faults: str, channel: str, service: str, kind: str = "resolved", lasts
 
 
 def test_after_a_recovery_that_the_ledger_could_not_record() -> None:
-    faults = "8 fail web refuses for 10; 17 hang chat for 9; 24 switch-off b c for 35"
+    faults = "8 fail web refuses for 7; 15 hang chat for 12; 25 switch-off b c for 34"
     assert marks(faults, "chat", "web") == [True]
 
 

@@ -30,6 +30,7 @@ from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
 from watchtower.core.verdicts.prometheus import EXPIRED
+from watchtower.core.verdicts.quorum import FRESH_S
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 
@@ -102,6 +103,12 @@ class StepContext(Struct, frozen=True, kw_only=True):
         if held is None:
             return is_posted(subject) and subject in self.own.up
         return held.level is held.verdict.level is Level.UP
+
+    def has_status_from_before(self, subject: str, alert: UnconfirmedAlert) -> bool:
+        """True if the votes may predate a recent alert, whose sender answers and would report its end."""
+        held, age_s = self.context.view.held_verdicts.get(subject), self.context.now.wall - alert.at_wall
+        is_older = held is not None and 0 <= age_s < min(FRESH_S, self.boot - held.since_boot)
+        return is_older and not self.is_back and alert.by in self.turns.others.present(self.boot)
 
     def is_resolved(self, subject: str) -> bool:
         """True if the subject has recovered or was removed.

@@ -488,6 +488,7 @@ class QuorumLossSender:
                 subject
                 for subject in alert.subjects
                 if step.is_agreed_up(subject) and not step.is_ongoing(subject)
+                if not step.has_status_from_before(subject, alert)
             ]
             ended = self._recoveries.recovered_wall  # the alert's sender may not know these
             up += [

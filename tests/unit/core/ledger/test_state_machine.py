@@ -396,7 +396,7 @@ def test_a_run_begins_and_ends() -> None:
 
 @pytest.mark.parametrize(
     ("gate", "first_s", "second_s", "kept_s"),
-    [(6, 3_600, 0, 0), (6, 0, -3_600, 0), (6, 30, 0, 30), (5, 3_600, 0, 3_600)],
+    [(6, 0, -3_600, 0), (6, 30, 0, 30), (5, 3_600, 0, 3_600)],
 )
 def test_only_a_ping_from_the_future_is_replaced(gate: int, first_s: int, second_s: int, kept_s: int) -> None:
     """A correct ping is not replaced by an older one. The peers' reports show which clock was wrong."""
@@ -405,6 +405,10 @@ def test_only_a_ping_from_the_future_is_replaced(gate: int, first_s: int, second
     for offset_s in (first_s, second_s):
         book.must("b", c.Ping(service="job", at_wall=WALL + offset_s))
     assert book.state.heartbeats["job"].at_wall == WALL + kept_s
+
+
+def test_a_ping_from_the_future_is_replaced() -> None:
+    test_only_a_ping_from_the_future_is_replaced(6, 3_600, 0, 0)
 
 
 def test_a_late_ping_replaces_no_newer_one() -> None:
