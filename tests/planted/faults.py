@@ -1402,6 +1402,12 @@ def _(patch):
     patch(loss_context.StepContext, "has_status_from_before", lambda *_: False)
 
 
+@fault("both-end-a-new-alert", PlanFile("learned-by-two-at-once"))
+def _(patch):
+    """Two peers that learn of an alert in the same round each send its recovery."""
+    patch(turns.SenderTurns, "_may_be_spreading", lambda *_: False)
+
+
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
     """An outage that was alerted before the loss of the majority gets no recovery during it."""

@@ -25,6 +25,8 @@ class Reply(Struct, frozen=True, kw_only=True):
     boot: float
     answer: PeerState
     knows: frozenset[str]
+    new: frozenset[str]
+    """Those that its previous answer lacked."""
 
 
 class PeerAnswers:
@@ -61,7 +63,8 @@ class PeerAnswers:
         if answer.has_quorum:  # it is about to replace each uncertain alert with copies, or to learn them
             uncertain = (alert for alert in answer.alerts if alert.subjects and not alert.taken_by)
             ids |= {copy_for(alert, channel).id for alert in uncertain for channel in alert.maybe_delivered}
-        self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
+        before = self._replies[peer].knows if peer in self._replies else frozenset()
+        self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids, new=ids - before)
 
     def dropped(self, alerts: Iterable[UnconfirmedAlert], answered: Iterable[str]) -> frozenset[str]:
         """The ids of the alerts that their senders have dropped as undelivered. Call this once a round.

@@ -171,6 +171,8 @@ class SenderTurns:
         """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
         present = self.others.present(boot)
         sender = present.get(alert.by) if alert else None
+        if alert and self._may_be_spreading(alert, boot):
+            return False
         if self.others.answered_boot == -math.inf or (
             sender and self.has_quorum and not sender.answer.has_quorum
         ):
@@ -192,6 +194,12 @@ class SenderTurns:
         if not reserve or (is_able and not is_taking_over):
             return True
         return (is_able or self._is_reserve) and self._me < min(reserve)
+
+    def _may_be_spreading(self, alert: UnconfirmedAlert, boot: float) -> bool:
+        """True for one round if an earlier peer may be learning the alert from its sender just now."""
+        present = self.others.present(boot)
+        is_new = alert.by in present and alert.id in present[alert.by].new
+        return self.has_quorum and is_new and min(present) < self._me
 
     def may_share_turn(self, boot: float) -> bool:
         """True without a majority if an earlier peer can notify.
