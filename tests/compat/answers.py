@@ -136,6 +136,14 @@ class Answers:
             stored.add_service(self._shop, "a", "monthly")
             wait_for(lambda: "customers: post NOTICE" in self._shop.notified(), 60, "the post is sent")
 
+    def restart_later(self, later_s: float) -> None:
+        """Start the peer again with its clock that much further ahead."""
+        self._shop.kill("a")
+        self._shop.ahead_s += later_s
+        self._shop.configure("a")
+        self._shop.start("a")
+        self._shop.wait_ready(timeout_s=90)
+
     def _note(self, facts: Facts) -> None:
         with self._noting:
             self.facts = merged(self.facts, facts)
@@ -220,6 +228,25 @@ def metrics(text: str) -> Facts:
     return found
 
 
+def _cause_single_messages(shop: Shop) -> None:
+    """Cause messages one by one, because what is due after the restore may share a digest."""
+
+    def wait_until_sent(line: str, count: int = 1) -> None:
+        wait_for(lambda: shop.notified().count(line) >= count, 60, line)
+
+    failing = ("checkout", "payments", "reports")
+    shop.fails(*failing, "search")
+    wait_until_sent("chat: search DOWN")
+    shop.fails(*failing)
+    wait_until_sent("chat: search RECOVERED")
+    if shop.release.has_revisions:
+        alert = {"labels": {"alertname": "QueueLong"}, "annotations": {"summary": "The queue is long"}}
+        shop.act("a", "/api/v2/alerts", [alert])
+        wait_until_sent("chat: alert/QueueLong FIRING")
+    shop.fails(*failing, "search")
+    wait_until_sent("chat: search DOWN", 2)
+
+
 @contextlib.contextmanager
 def lived(folder: Path, release: Release) -> Iterator[Answers]:
     """A peer of the running version. What was due is notified, a service fails, all acts are done."""
@@ -231,7 +258,6 @@ def lived(folder: Path, release: Release) -> Iterator[Answers]:
         shop.wait_ready(timeout_s=90)
         answers = Answers(shop)
         wait_for(lambda: "boss: payments DOWN" in shop.notified(), 60, "what was due is sent")
-        shop.fails("checkout", "payments", "reports", "search")
-        wait_for(lambda: "chat: search DOWN" in shop.notified(), 60, "a new outage is told")
+        _cause_single_messages(shop)
         answers.act()
         yield answers

@@ -7,9 +7,13 @@ from pathlib import Path
 
 import pytest
 from compat.answers import lived
+from compat.facts import merged
 from compat.promised import about, keep, offered, unexpected
 from compat.release import RELEASES, Release
 from support.cluster.processes import wait_for
+
+REMINDER = {"webhook": {"kind=reminder", "state=STILL"}}
+"""A restore announces the outages anew, so their next reminder is due only hours later."""
 
 
 @pytest.mark.timeout(600)
@@ -18,5 +22,10 @@ def test_a_running_peer(release: Release, tmp_path: Path) -> None:
     """Paths, fields of JSON, metrics, webhooks, events and exit codes are there, and of the same type."""
     answers = about("answers", offered(release))
     with lived(tmp_path, release) as peer, contextlib.suppress(AssertionError):  # `keep` says what is missing
+        wait_for(
+            lambda: not unexpected(answers, merged(peer.look(), REMINDER)), 60, "most answers", every_s=1
+        )
+        if unexpected(answers, peer.facts):
+            peer.restart_later(5 * 3_600)
         wait_for(lambda: not unexpected(answers, peer.look()), 60, "all answers", every_s=1)
     keep(answers, peer.facts)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 
 import pytest
+from msgspec.structs import replace
 from simulation import audience, outcome, plans, sabotage
 from simulation.checkers import pages
 from simulation.receivers import Word, read
@@ -35,7 +36,13 @@ def test_a_table_fails_without_trials_or_with_a_miss() -> None:
 )
 def test_the_long_outages_outlast_every_allowance(seed: int) -> None:
     """The receivers alone notice that one channel lacks the alert, whatever the peers have recorded."""
-    with outcome.simulated(plans.draw_plan(seed, 3, "ideal")) as (honest, replay):
+    plan = plans.draw_plan(seed, 3, "ideal")
+    # Some plans end the cause and its dependent early.
+    lasting = (
+        replace(one, kind="outage", for_s=0.0) if {*one.who} & {*plans.LONG_OUTAGES} else one
+        for one in plan.faults
+    )
+    with outcome.simulated(replace(plan, faults=tuple(lasting))) as (honest, replay):
         assert outcome.violations(honest, replay) == []
     promises = [one for one in audience.promises(honest.shape) if one.service in ("search", "store")]
     assert len(promises) == 4
