@@ -71,7 +71,7 @@ def extra_to_close(transaction: Transaction, incident: int) -> list[tuple[str, s
 def is_overtaken(state: State, item: Notification) -> bool:
     """True for the recovery of an extra page that another incident has joined since, and will close."""
     key = outbox.extra_page_of(state, item) if item.kind is NoticeKind.RESOLVED else ""
-    return _is_in_use(Transaction(state), item.channel, key)
+    return bool(key) and _is_in_use(Transaction(state), item.channel, key)
 
 
 def _is_in_use(transaction: Transaction, channel: str, key: str) -> bool:
