@@ -1,8 +1,9 @@
 """The HTTP client of the command line, and the options that select the peers.
 
 Reads go to the first peer that answers. A write goes to one peer and is not retried here, because
-it may have been applied. Responses are untrusted: their size is limited, and redirects, which would carry
-the token, are not followed. urllib is used because it is fast to import.
+it may have been applied. A token or a body goes only to an address that has answered as a peer. Responses
+are untrusted: their size is limited, and redirects, which would carry the token, are not followed.
+urllib is used because it is fast to import.
 
 A command reads a response in one of two ways, depending on what it does with it:
 
@@ -16,6 +17,7 @@ A command reads a response in one of two ways, depending on what it does with it
 
 from __future__ import annotations
 
+import copy
 import functools
 import getpass
 import http.client
@@ -25,8 +27,8 @@ import socket
 import sys
 import urllib.error
 import urllib.request
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
@@ -50,6 +52,7 @@ from watchtower.cli.options import (
 )
 from watchtower.cli.output import fail
 from watchtower.core.formatting import clean
+from watchtower.core.rules.access import PEER_HEADER
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.outbound import sockets
@@ -64,6 +67,8 @@ BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
 _BY_HEADER: Final = "send 'Authorization: Bearer <token>'"
 """The advice that a peer gives to a caller without a token."""
+_IDENTIFYING_PATHS: Final = ("/livez", "/api/v1/cluster")
+"""Every release has both. The second is for a proxy that passes on only the API."""
 
 _url_option = click.option(
     "--url",
@@ -94,6 +99,10 @@ _token_option = click.option(
 
 class NoAnswerError(Exception):
     """No peer gave a usable response. The message lists each peer with its error."""
+
+
+class NotPeerError(NoAnswerError):
+    """Another server has answered, so trying again does not help."""
 
 
 class RefusedError(NoAnswerError):
@@ -217,8 +226,14 @@ class Client:
 
     @functools.cached_property
     def reader(self) -> Peers:
-        """The peers, with `--token` only."""
-        return self.peers()
+        """The peers, for reading.
+
+        The file's token is sent only when a peer asks for one: it may be an admin's, or have been revoked.
+        """
+        peers = self.peers()
+        with suppress(click.UsageError):  # a token that no header can carry
+            peers.token_if_asked = self.peers("read", "write", "admin").token
+        return peers
 
     @functools.cached_property
     def writer(self) -> Peers:
@@ -280,14 +295,12 @@ class Peers:
         self._base_path = base_path and base_path.rstrip("/")
         self.urls = [url.rstrip("/") for url in urls]
         self._token = _checked_token(token)
+        self.token_if_asked = ""
+        self._identified: set[str] = set()
+        """The addresses whose latest response came from a peer."""
         # No handlers for redirects and proxies: requests go to the peers and nowhere else.
         self._opener = urllib.request.OpenerDirector()
-        for handler in (
-            _Handler(),
-            urllib.request.HTTPDefaultErrorHandler(),
-            urllib.request.HTTPErrorProcessor(),
-        ):
-            self._opener.add_handler(handler)
+        self._opener.add_handler(_Handler())
 
     @property
     def token(self) -> str:
@@ -296,14 +309,20 @@ class Peers:
 
     def only(self, url: str) -> Peers:
         """The one peer at `url`, with the same token."""
-        return Peers([url], self._token, base_path=self._base_path)
+        peer = copy.copy(self)
+        peer.urls = [url.rstrip("/")]
+        return peer
+
+    def without_token(self) -> Peers:
+        """The same addresses for public pages, which a proxy or a cache may serve alone."""
+        return Peers(self.urls, base_path=self._base_path)
 
     def get(self, path: str, *, timeout_s: float = READ_TIMEOUT_S) -> Any:
         """The JSON document at `path` from the first peer that returns it. That peer moves to the front."""
         reasons, refused = [], None
         for url in self.urls:
             try:
-                doc = self._get(url + path, timeout_s)
+                doc = self._get(url, path, timeout_s)
             except RefusedError as error:
                 refused = error
                 if error.status == 400:  # the other peers would answer the same
@@ -317,20 +336,23 @@ class Peers:
 
     def find_quorum(self) -> None:
         """Move the first peer that has a majority to the front, so that `post` goes to it."""
-        reasons = []
+        reasons, has_peer = [], False
         for url in self.urls:
             try:
-                self._get(url + "/quorum", READ_TIMEOUT_S)
+                self._identify(url, READ_TIMEOUT_S)
+                self._get(url, "/quorum", READ_TIMEOUT_S)
             except NoAnswerError as error:
                 reasons.append(f"{clean(url)}: {'no majority' if isinstance(error, RefusedError) else error}")
+                has_peer |= not isinstance(error, NotPeerError)
             else:
                 self._prefer(url)
                 return
-        raise NoAnswerError("; ".join(reasons))
+        raise (NoAnswerError if has_peer else NotPeerError)("; ".join(reasons))
 
     def get_bytes(self, path: str) -> bytes:
         """Download `path` from the first peer only."""
-        return self._send(self._request(self.urls[0] + path), BACKUP_BYTES_MAX, BACKUP_TIMEOUT_S)
+        url = self.urls[0]
+        return self._send(url, _request(url + path, self._token), BACKUP_BYTES_MAX, BACKUP_TIMEOUT_S)
 
     def post(
         self,
@@ -342,48 +364,80 @@ class Peers:
         headers: dict[str, str] | None = None,
     ) -> Any:
         """Send `body` as JSON to the first peer only."""
-        request = self._request(self.urls[0] + path)
+        url = self.urls[0]
+        request = _request(url + path, self._token)
         request.method = method
         request.data = b"" if body is None else json.dumps(body).encode()
         for name, value in {"Content-Type": "application/json", **(headers or {})}.items():
             request.add_header(name, value)
-        return _json(self._send(request, RESPONSE_BYTES_MAX, timeout_s))
+        return _json(self._send(url, request, RESPONSE_BYTES_MAX, timeout_s))
 
     def _prefer(self, url: str) -> None:
         self.urls = [url, *(other for other in self.urls if other != url)]
 
-    def _get(self, url: str, timeout_s: float) -> Any:
-        return _json(self._send(self._request(url), RESPONSE_BYTES_MAX, timeout_s))
-
-    def _request(self, url: str) -> urllib.request.Request:
-        headers = {"Accept": "application/json", "User-Agent": f"watchtower-cli/{__version__}"}
-        if self._token:
-            headers["Authorization"] = f"Bearer {self._token}"
-        return urllib.request.Request(url, headers=headers)  # noqa: S310 - the opener handles http(s) only
-
-    def _open(self, request: urllib.request.Request, timeout_s: float) -> Any:
+    def _get(self, url: str, path: str, timeout_s: float) -> Any:
         try:
-            return self._opener.open(request, timeout=timeout_s)
-        except urllib.error.HTTPError as error:
-            served, assumed = error.headers.get("X-Watchtower-Base-Path", ""), self._base_path
-            if error.code != 404 or assumed is None or served[:1] != "/" or served.rstrip("/") == assumed:
+            return _json(self._send(url, _request(url + path, self._token), RESPONSE_BYTES_MAX, timeout_s))
+        except RefusedError as error:
+            if error.status != 401 or self._token or not self.token_if_asked:
                 raise
-            error.close()
-        url = next(one for one in self.urls if request.full_url.startswith(one + "/"))
-        request.full_url = url.removesuffix(assumed) + served.rstrip("/") + request.full_url.removeprefix(url)
-        return self._opener.open(request, timeout=timeout_s)
+        request = _request(url + path, self.token_if_asked)
+        return _json(self._send(url, request, RESPONSE_BYTES_MAX, timeout_s))
 
-    def _send(self, request: urllib.request.Request, bytes_max: int, timeout_s: float) -> bytes:
-        try:
-            with self._open(request, timeout_s) as response:
-                body: bytes = response.read(bytes_max + 1)
-        except urllib.error.HTTPError as error:
-            raise _refusal(error) from None
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            raise NoAnswerError(network_error_text(error, timeout_s)) from None
+    def _send(self, url: str, request: urllib.request.Request, bytes_max: int, timeout_s: float) -> bytes:
+        if request.has_header("Authorization") or request.data:  # a body may hold secrets too
+            self._identify(url, min(timeout_s, WRITE_TIMEOUT_S))
+        with self._response(url, request, timeout_s) as response:
+            if response.status >= 300:
+                raise _refusal(response)
+            body = response.read(bytes_max + 1)
         if len(body) > bytes_max:
             raise NoAnswerError(f"the response is larger than {bytes_max // 2**20} MiB")
         return body
+
+    def _identify(self, url: str, timeout_s: float) -> None:
+        """Return only if `url` answers as a peer. A refusal from a peer counts."""
+        if url in self._identified:
+            return
+        for path in _IDENTIFYING_PATHS:
+            with self._response(url, _request(url + path), timeout_s) as response:
+                if PEER_HEADER in response.headers:
+                    return
+        if response.status >= 500:  # a proxy, whose peers may come back
+            raise NoAnswerError(f"HTTP {response.status}")
+        is_guarded = 300 <= response.status < 400 or response.status in (401, 403)
+        hint = ", or one behind a redirect or a login: connect to it directly" * is_guarded
+        raise NotPeerError(f"not a watchtower peer (HTTP {response.status}){hint}")
+
+    @contextmanager
+    def _response(
+        self, url: str, request: urllib.request.Request, timeout_s: float
+    ) -> Iterator[http.client.HTTPResponse]:
+        """The response to `request`, with any status. Notes whether a peer has sent it."""
+        self._identified.discard(url)  # if the peer has stopped, another program may take its port
+        try:
+            with self._open(url, request, timeout_s) as response:
+                if PEER_HEADER in response.headers:
+                    self._identified.add(url)
+                yield response
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            raise NoAnswerError(network_error_text(error, timeout_s)) from None
+
+    def _open(self, url: str, request: urllib.request.Request, timeout_s: float) -> Any:
+        response = self._opener.open(request, timeout=timeout_s)
+        served, assumed = response.headers.get("X-Watchtower-Base-Path", ""), self._base_path
+        if response.status != 404 or assumed is None or served[:1] != "/" or served.rstrip("/") == assumed:
+            return response
+        response.close()
+        request.full_url = url.removesuffix(assumed) + served.rstrip("/") + request.full_url.removeprefix(url)
+        return self._opener.open(request, timeout=timeout_s)
+
+
+def _request(url: str, token: str = "") -> urllib.request.Request:
+    headers = {"Accept": "application/json", "User-Agent": f"watchtower-cli/{__version__}"}
+    if token:
+        headers["Authorization"] = f"Bearer {token}"
+    return urllib.request.Request(url, headers=headers)  # noqa: S310 - the opener handles http(s) only
 
 
 def peer_url(settings: Settings, name: str) -> str:
@@ -417,14 +471,14 @@ def network_error_text(error: Exception, timeout_s: float) -> str:
     return clean(str(getattr(cause, "strerror", None) or cause).lower())
 
 
-def _refusal(error: urllib.error.HTTPError) -> RefusedError:
+def _refusal(response: http.client.HTTPResponse) -> RefusedError:
     """Why a peer refused: its `detail`, or the HTTP status when it sent none."""
     try:
-        doc = dict(json.loads(error.read(65_536)))
+        doc = dict(json.loads(response.read(65_536)))
     except (OSError, ValueError, TypeError):
         doc = {}
     detail = str(doc.get("detail", "")).replace(_BY_HEADER, "give it in --token or WATCHTOWER_TOKEN")
-    return RefusedError(error.code, clean(detail) or f"HTTP {error.code}", doc)
+    return RefusedError(response.status, clean(detail) or f"HTTP {response.status}", doc)
 
 
 def _json(body: bytes) -> Any:
@@ -440,6 +494,7 @@ def _checked_url(url: str) -> str:
     try:
         parts = urlsplit(url if "://" in url else f"http://{url}")
         is_address = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        is_address &= "@" not in parts.netloc  # an error would show the password
     except ValueError:
         is_address = False
     if not is_address:

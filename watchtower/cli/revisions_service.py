@@ -9,7 +9,15 @@ from typing import Any, Final
 
 import click
 
-from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, author_option, client_options
+from watchtower.cli.client import (
+    Client,
+    NoAnswerError,
+    NotPeerError,
+    Peers,
+    RefusedError,
+    author_option,
+    client_options,
+)
 from watchtower.cli.command_groups import Group
 from watchtower.cli.options import Duration, combine
 from watchtower.cli.output import fail, print_json
@@ -298,6 +306,8 @@ def _send(
 
 def _passing_code(error: NoAnswerError) -> str:
     """The peer's code for a failure that may pass, or "" if no peer has answered. Exits on any other."""
+    if isinstance(error, NotPeerError):
+        fail(f"not applied: {error}. --url is the address of a peer; the URL to probe goes after the name")
     if not isinstance(error, RefusedError):
         return ""
     code = str(error.doc.get("error", ""))

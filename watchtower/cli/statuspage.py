@@ -184,7 +184,7 @@ def _download(client: Client, page: str) -> tuple[PublicPage, dict[str, bytes]]:
     """The page and its logo, from a peer that has current data if there is one."""
     path, found, reasons = f"/status/{quote(page, safe='')}", [], []
     for url in client.reader.urls:
-        peer = client.reader.only(url)
+        peer = client.reader.without_token().only(url)
         try:
             doc = msgspec.convert(peer.get(f"{path}/{render.DOCUMENT}"), PublicPage)
             logo = {doc.logo: peer.get_bytes(f"{path}/{doc.logo}")} if doc.logo else {}

@@ -32,6 +32,7 @@ from watchtower.core.diagnostics.doctor import (
     Visit,
     Why,
 )
+from watchtower.core.rules.access import PEER_HEADER
 from watchtower.core.settings import ClusterSettings
 from watchtower.doctor.trials import trouble_of
 from watchtower.outbound.sessions import Resolver
@@ -156,9 +157,10 @@ class Visitor:
     async def _readiness(self) -> PeerReport | None:
         began_wall = time.time()
         response = await self._request(f"{self.visit.url}/readyz")
-        try:
+        doc = None
+        with suppress(ValueError):
             doc = msgspec.json.decode(response.body, type=_Readiness)
-        except ValueError:
+        if doc is None or PEER_HEADER not in response.headers:  # other services use this format too
             self._note(trouble=f"{Why.STRANGER}, with HTTP {response.status}")
             return None
         if self.visit.peer not in ("", doc.peer):
@@ -210,9 +212,7 @@ class Visitor:
                 raise ValueError("the reply is to another question")
             return reply
         refused = Why.SECRET if seal else Why.NO_ACCESS
-        meanings = (
-            {200: refused, 403: refused, 404: Why.OLD} if "X-Watchtower-Peer" in response.headers else {}
-        )
+        meanings = {200: refused, 403: refused, 404: Why.OLD} if PEER_HEADER in response.headers else {}
         self._note(trouble=meanings.get(response.status, f"HTTP {response.status}"))
         return None
 

@@ -37,6 +37,7 @@ from watchtower.core.model import Instant, Level, Outcome, Severity
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
+from watchtower.core.rules.access import PEER_HEADER
 from watchtower.core.schema.prometheus import alert_severity
 from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
 from watchtower.core.status import (
@@ -517,7 +518,7 @@ class OtherPeers:
                 self._session(peer) as session,
                 session.post(url, data=token, allow_redirects=False) as response,
             ):
-                is_reply = response.status == 200 and response.headers.get("X-Watchtower-Peer") == peer.name
+                is_reply = response.status == 200 and response.headers.get(PEER_HEADER) == peer.name
                 return await read_body(response) if is_reply else b""
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
             return b""
@@ -540,7 +541,7 @@ async def _query(session: aiohttp.ClientSession, peer: PeerSettings) -> QuorumDo
     url = f"{peer.http_url.rstrip('/')}/quorum?alerts=1&posted=1"
     try:
         async with session.get(url, allow_redirects=False) as response:
-            if response.headers.get("X-Watchtower-Peer") != peer.name:
+            if response.headers.get(PEER_HEADER) != peer.name:
                 return None
             doc = msgspec.json.decode(await read_body(response), type=QuorumDoc)
             return doc if doc.status == _STATUS.get(response.status) else None

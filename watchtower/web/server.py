@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from watchtower.clock import until_tick
 from watchtower.core.model import State
+from watchtower.core.rules.access import PEER_HEADER
 from watchtower.core.settings import Settings
 from watchtower.core.status import ClusterStatus, HistoryReader, Snapshot
 from watchtower.core.view import HeldVerdict
@@ -377,7 +378,7 @@ class WebServer:
         if response.status == 404:  # the client's configuration may have a different base path
             response.headers["X-Watchtower-Base-Path"] = self._base_path or "/"
         snap = self._snapshot()
-        response.headers["X-Watchtower-Peer"] = snap.settings.me
+        response.headers[PEER_HEADER] = snap.settings.me
         response.headers["X-Watchtower-Leader"] = snap.cluster.leader
         response.headers["X-Watchtower-Index"] = str(snap.cluster.applied_index)
         response.headers["X-Watchtower-Lag-Ms"] = str(int(snap.cluster.last_commit_age_s * 1000))

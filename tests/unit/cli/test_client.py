@@ -49,8 +49,7 @@ class Scripted(Peers):
         self.asked: list[str] = []
         self._answers = answers
 
-    def _get(self, url: str, _timeout_s: float) -> Any:
-        name = url.removesuffix("/x")
+    def _get(self, name: str, _path: str, _timeout_s: float) -> Any:
         self.asked.append(name)
         answer = self._answers[name]
         if isinstance(answer, Exception):

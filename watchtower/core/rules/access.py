@@ -19,6 +19,8 @@ from watchtower.core.schema.proxy_groups import ProxyGroups
 from watchtower.core.secret import Secret
 from watchtower.core.settings import HttpSettings, Settings, Token
 
+PEER_HEADER: Final = "X-Watchtower-Peer"
+"""Marks the responses of a peer, in every release. A client sends a token only after it has seen this."""
 NO_LEDGER: Final = (
     "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
     "another peer, or run `watchtower cluster token` on its host"
