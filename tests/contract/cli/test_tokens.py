@@ -33,7 +33,7 @@ COMMANDS = [
     "config rollback --yes",
     "cluster members",
     "cluster backup saved",
-    "undrain",
+    "drain --for 1h",
     "chaos list",
     "route test shop",
     "audit",
