@@ -40,9 +40,10 @@ from watchtower.cli.client import (
     file_or_client_options,
     peer_url,
 )
+from watchtower.cli.files import write_private
 from watchtower.cli.in_force import InForce, is_typed
 from watchtower.cli.options import FILE, read_settings
-from watchtower.cli.output import print_json, write_private
+from watchtower.cli.output import print_json
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.cli.route53 import from_plan_file
 from watchtower.clock import SystemClock

@@ -19,8 +19,9 @@ from msgspec import Struct
 
 from watchtower.cli.client import POLL_S, Client, NoAnswerError, Peers, RefusedError, client_options, peer_url
 from watchtower.cli.command_groups import LazyGroup
+from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, Duration, confirm, yes_option
-from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text, write_private
+from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text
 from watchtower.cli.status import exclusion_text
 from watchtower.core.formatting import clean
 from watchtower.core.model import trouble_text

@@ -21,8 +21,8 @@ import click
 from msgspec import Struct
 
 from watchtower.cli.check import send_test_messages
+from watchtower.cli.files import write_private
 from watchtower.cli.options import DEFAULT_CONFIG, FILE, json_option, read_settings
-from watchtower.cli.output import write_private
 from watchtower.config.loader import service_from_url
 from watchtower.config.urls import parse_channel_url
 from watchtower.core.addresses import parse_endpoint

@@ -15,8 +15,9 @@ import click
 import watchtower
 from watchtower import installed
 from watchtower.cli.client import POLL_S, NoAnswerError, Peers, RefusedError
+from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, config_option, json_option, peer_option
-from watchtower.cli.output import fail, note, print_json, write_private
+from watchtower.cli.output import fail, note, print_json
 from watchtower.cli.revisions_stored import stored_number
 from watchtower.core.formatting import clean, endpoint_text, joined, listed, plural
 from watchtower.core.settings import Settings

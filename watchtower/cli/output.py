@@ -1,4 +1,4 @@
-"""What commands print and write: tables, details, Nagios lines, errors, private files.
+"""What commands print: tables, details, Nagios lines, errors.
 
 A table is drawn and coloured on a terminal, and aligned with spaces in a pipe. Untrusted text is cleaned here
 and never interpreted as markup. The Nagios line follows https://nagios-plugins.org/doc/guidelines.html,
@@ -8,13 +8,11 @@ sections 2.2 (return codes) and 2.6 (performance data).
 from __future__ import annotations
 
 import json
-import os
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import IntEnum
 from functools import cache
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
@@ -64,18 +62,6 @@ def fail(text: str) -> NoReturn:
     """Print `text` to stderr and exit with 1."""
     click.echo(text, err=True)
     raise click.exceptions.Exit(1)
-
-
-def write_private(file: Path, raw: bytes) -> None:
-    """Replace `file` atomically with one that is created with mode 0600."""
-    temporary = file.with_name(f".{file.name}.new")
-    temporary.unlink(missing_ok=True)
-    handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(handle, "wb") as out:
-        out.write(raw)
-        out.flush()
-        os.fsync(out.fileno())
-    temporary.replace(file)
 
 
 def time_text(stamp: Any) -> str:

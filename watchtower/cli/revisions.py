@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 import click
 
+from watchtower.cli import revisions_pull
 from watchtower.cli.client import (
     POLL_S,
     Client,
@@ -28,19 +29,19 @@ from watchtower.cli.client import (
     failure_text,
     user_name,
 )
-from watchtower.cli.options import FILE, combine, confirm, limit_option, yes_option
-from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text
+from watchtower.cli.options import DEFAULT_CONFIG, FILE, combine, confirm, limit_option, yes_option
+from watchtower.cli.output import Cell, Row, fail, note, print_json, print_table, time_text
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import Scalar, find
+from watchtower.config.document import Scalar, Table, find
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
-from watchtower.config.sources import REVISION, normalized
-from watchtower.core.formatting import clean
+from watchtower.config.sources import INCLUDE, REVISION
+from watchtower.core.formatting import clean, listed
 from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
-from watchtower.revisions.flatten import flatten
+from watchtower.revisions.flatten import PULLED, flatten, read_files
 
 CONFIG: Final = "/api/v1/config"
 REVISIONS: Final = CONFIG + "/revisions"
@@ -77,16 +78,15 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     tree = parsed(text, parse_short_sections)
     if not tree.entries:
         fail(f"{file} is empty")
-    node = find(tree, ("cluster", "name"))
-    written = node.text if isinstance(node, Scalar) and node is not find(tree, ("cluster",)) else None
-    name = written if NAME.fullmatch(written or "") else None
+    name = _cluster_name(tree)
     if file.is_file() and not PLACEHOLDER.search(text):
         client.fall_back_to(file, names_cluster=bool(name))
     with admin_peers(client) as peers:
         # The peers would ignore the name, like every local key, and run staging's file in production.
-        if name and (cluster := peers.get("/api/v1/cluster")["cluster"]) != name:
-            fail(safe_line(f"{file} is for cluster {name}, but these peers are cluster {cluster}"))
-        is_joined = file.is_file() and normalized(file.read_text("utf-8")) != text
+        _require_cluster(peers, file, name)
+        is_joined = (
+            file.is_file() and INCLUDE in parsed(file.read_text("utf-8"), parse_short_sections).entries
+        )
         _change(
             peers,
             {"text": text},
@@ -94,6 +94,17 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
             source=f"{file}{' with its includes' * is_joined}",
             **options,
         )
+
+
+def _cluster_name(tree: Table) -> str | None:
+    node = find(tree, ("cluster", "name"))
+    written = node.text if isinstance(node, Scalar) and node is not find(tree, ("cluster",)) else None
+    return written if NAME.fullmatch(written or "") else None
+
+
+def _require_cluster(peers: Peers, file: Path, name: str | None) -> None:
+    if name and (cluster := peers.get("/api/v1/cluster")["cluster"]) != name:
+        fail(safe_line(f"{file} is for cluster {name}, but these peers are cluster {cluster}"))
 
 
 @click.group
@@ -179,6 +190,39 @@ def rollback(*, client: Client, number: int | None, **options: Any) -> None:
     """Undo the latest change, or apply the text of revision NUMBER again."""
     with admin_peers(client) as peers:
         _change(peers, {"rollback": number} if number else _undo_request(client), **options)
+
+
+@config.command
+@click.option("--dry-run", is_flag=True, help="Show the changes, but write nothing.")
+@click.option("--discard-edits", is_flag=True, help="Overwrite edits of the file that are not in force.")
+@client_options
+def pull(*, client: Client, dry_run: bool, discard_edits: bool, as_json: bool) -> None:
+    """Write the configuration in force into the local file.
+
+    Comments, local keys, references and includes are kept. If a secret or an edit that is not in force would
+    be lost, nothing is written. Needs an admin token.
+    """
+    file = client.file or Path(DEFAULT_CONFIG)
+    files = read_files(file, os.environ)
+    tree = parsed(files[0].text, parse_short_sections)
+    if not tree.entries and not client.urls:
+        fail(f"{file} is empty. To restore it, name a peer with --url and set WATCHTOWER_TOKEN.")
+    with admin_peers(client) as peers:
+        peers.find_quorum()
+        _require_cluster(peers, file, _cluster_name(tree))
+        found = revisions_pull.compare(peers, files, TIMEOUT_S)
+    written = revisions_pull.update(files, found, discard_edits=discard_edits, dry_run=dry_run)
+    names = list(map(str, written))
+    what = f"revision {found.revision}" if found.revision else f"the file that peer {found.peer} runs"
+    if as_json:
+        print_json({"revision": found.revision, "changes": found.changes, "files": names})
+    elif written:
+        print_changes(list(found.changes))
+        click.echo(safe_line(f"{'Would write' if dry_run else 'Wrote'} {what} to {listed(names, 10)}."))
+    else:
+        click.echo(safe_line(f"Nothing to change: {file} agrees with {what}."))
+    if any(PULLED in name for name in names):
+        note(f"back up {PULLED}, and keep it out of version control")
 
 
 def _undo_request(client: Client) -> dict[str, Any]:
@@ -291,7 +335,7 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
     for warning in plan["warnings"]:
         click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)
     if marks:
-        hint = "To keep them, copy them from `watchtower config show`"
+        hint = "To keep them, run `watchtower config pull` before you edit the file"
         click.echo(
             f"Warning: the lines marked with ! lose changes that were made meanwhile. {hint}", err=True
         )

@@ -20,6 +20,7 @@ from watchtower.config.access import load_access, load_rules
 from watchtower.config.masking import InvalidConfig
 from watchtower.core.rules.access import under_rules
 from watchtower.core.settings import Settings
+from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 
 
@@ -79,6 +80,19 @@ def note_only_file(path: Path, local: Settings, why: str) -> None:
 def stored_number(path: Path, local: Settings) -> int:
     """The revision that a peer on this host runs; 0 if none is known."""
     return _stored_revision(path, local)[0]
+
+
+def stored_text(path: Path, peer: str, number: int) -> str:
+    """The text of revision `number` with its secrets, if `peer` or another one runs it on this host."""
+    with suppress(ConfigError):
+        local = load_access(path, os.environ, "")
+        # An emptied file names no peers.
+        for name in filter(NAME.fullmatch, (*local.cluster.peer_names, peer)):
+            store = TextStore(located(replace(local, me=name), path))
+            latest, text_hash = store.current().latest
+            if latest == number and (text := store.read(text_hash)):
+                return text.decode()
+    return ""
 
 
 def _stored_revision(path: Path, local: Settings) -> tuple[int, str]:

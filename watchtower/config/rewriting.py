@@ -27,6 +27,11 @@ def scalars(tree: Tree, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Scalar]]:
         yield path, tree
 
 
+def comments(text: str) -> list[str]:
+    """The comments of a text, and whatever looks like one within a value."""
+    return [one.rstrip() for one in re.findall(r"(?<!\S)#.*", text)]
+
+
 class Rewriter:
     """Collects replacements for scalars that were parsed from `text`."""
 

@@ -365,7 +365,7 @@ class Expansion:
         if inner.startswith("file:") and "\0" not in inner:
             file = folder / at_home(inner.removeprefix("file:"))
             self._admit(file, path, start, width)
-            return _content(file, start, width)
+            return file_text(file, start, width)
         variable = _VARIABLE.fullmatch(inner)
         if variable is None:
             fix = "write ${VAR}, ${VAR:-default} or ${file:/path}; a literal ${ is $${"
@@ -388,8 +388,8 @@ def at_home(name: str) -> str:
     return os.path.expanduser(name)  # noqa: PTH111 - Path.expanduser raises for a user without a home
 
 
-def _content(path: Path, start: int, width: int) -> str:
-    """The text of a file without trailing line breaks."""
+def file_text(path: Path, start: int = 0, width: int = 0) -> str:
+    """The text of a file without trailing line breaks. Raises InvalidValue."""
     try:
         with path.open("rb") as handle:
             raw = handle.read(SECRET_FILE_BYTES_MAX + 1)

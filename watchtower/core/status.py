@@ -580,7 +580,8 @@ class RunningRevision(Struct, frozen=True, kw_only=True):
         if self.overridden:
             return (
                 f"revision {self.number} overrides edits of the local file: {listed(self.overridden, 5)}. "
-                "Use `watchtower apply`, or `watchtower config use-files` to go back to files"
+                "`watchtower apply` puts the file in force instead. To keep the revision's changes, run "
+                "`watchtower config pull --discard-edits` and repeat the edits first"
             )
         return ""
 

@@ -12,6 +12,7 @@ from watchtower.config.access import parse_short_sections
 from watchtower.config.document import Parse, as_content, parse, path_text
 from watchtower.config.masking import mask_value, parsed
 from watchtower.config.placeholders import PLACEHOLDER
+from watchtower.config.rewriting import comments
 from watchtower.config.sources import LOCAL_KEYS, is_local
 from watchtower.core.formatting import clean, listed, redact
 from watchtower.core.keys import KeyPath
@@ -57,6 +58,30 @@ def changes(old: str, new: str, parse: Parse = parse, *, is_whole: bool = False)
         else:
             found += _changed((section,), was or None, now or None, is_whole=is_whole)
     return sorted(found, key=lambda change: (change.sign != "-", not change.removes, change.sign != "+"))
+
+
+def is_same(old: str, new: str, parse: Parse = parse) -> bool:
+    """Whether the texts differ at most in formatting and local keys. Raises ConfigError."""
+
+    def comparable(value: Any, path: KeyPath) -> Any:
+        if not isinstance(value, dict):
+            return value
+        kept = {
+            key: comparable(one, (*path, key)) for key, one in value.items() if not is_local((*path, key))
+        }
+        if not path:
+            return {key: one for key, one in kept.items() if one or key == "prometheus"}
+        return list(kept.items()) if is_ordered(path) else kept
+
+    if old == new or sorted(comments(old)) != sorted(comments(new)):
+        return old == new
+    before, after = (comparable(as_content(parsed(one, parse)), ()) for one in (old, new))
+    return bool(before == after)
+
+
+def is_ordered(path: KeyPath) -> bool:
+    """Whether the order of the keys at `path` can matter: that of entries, or of the rows of a page."""
+    return len(path) > 2 or (len(path) == 1 and path[0] in NAMED) or (len(path) == 2 and path[0] not in NAMED)
 
 
 def ignored(local: str, new: str) -> list[str]:

@@ -32,6 +32,7 @@ from watchtower.core.records.revisions import (
 from watchtower.core.revisions import rerouting
 from watchtower.core.revisions.editing import (
     ChangeBody,
+    Comparison,
     Difference,
     KindForm,
     Plan,
@@ -45,8 +46,9 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
-from watchtower.revisions.changes import Change, changes, ignored
+from watchtower.revisions.changes import Change, changes, ignored, is_same
 from watchtower.revisions.checks import DryRun, RevisionChecks
+from watchtower.revisions.comparison import compare
 from watchtower.revisions.overwrites import overwrites
 from watchtower.revisions.proposals import Proposer
 from watchtower.revisions.service_edits import dependents, service_entry, with_service
@@ -107,6 +109,13 @@ class ConfigEditor:
         found = await to_thread(changes, old, new, self._parse, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
+    async def compare(self, given: str) -> Comparison:
+        """How the text of a file differs from the one in force."""
+        revision = in_force(self._state().revisions)
+        current, local = await self._text(revision), await self._texts.loaded_text()
+        found = await compare(given, current, self._texts.earlier(), local=local, parse=self._parse)
+        return replace(found, peer=self._me, revision=revision.number if revision else 0)
+
     async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
         """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
         state, base = self._state(), self._base(change)
@@ -143,7 +152,10 @@ class ConfigEditor:
             ),
             refusal=refusal,
             summary=summary,
-            is_needed=change.release or new != old or in_force(state.revisions) is None,
+            is_needed=change.release
+            or bool(changed)
+            or in_force(state.revisions) is None
+            or not await to_thread(is_same, old, new, self._parse),
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 

@@ -6,16 +6,23 @@ import io
 import os
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from watchtower.config.access import parse_short_sections
 from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse
-from watchtower.config.masking import InvalidConfig, parsed
+from watchtower.config.masking import InvalidConfig, parsed, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
-from watchtower.config.sources import INCLUDE, SHARED, Source, Sources
+from watchtower.config.sources import INCLUDE, SHARED, Source, Sources, file_text, is_local
+from watchtower.core.keys import InvalidValue
 
-_RELATIVE_FILE: Final = re.compile(r"(?<!\$)\$\{file:(?![/~])")
+RELATIVE_FILE: Final = re.compile(r"(?<!\$)\$\{file:(?![/~])")
+PULLED: Final = "secrets/pulled"
+"""The folder in which `config pull` keeps the literal secrets of a revision."""
+_PULLED_FILE: Final = re.compile(rf"(?<!\$)\$\{{file:((?:[^{{}}\n]*/)?{PULLED}/[\w.-]+)\}}")
 _MARKER: Final = re.compile(r"---\s*|\.\.\.\s*")
 
 
@@ -24,7 +31,7 @@ def flatten(path: str | Path, environ: Mapping[str, str]) -> str:
 
     Comments are kept, except within sections that are written in flow style. Raises ConfigError.
     """
-    return flatten_files(read_files(path, environ, _parse_if_joined))
+    return flatten_files([with_pulled_secrets(one) for one in read_files(path, environ, _parse_if_joined)])
 
 
 def _parse_if_joined(text: str, file: int) -> tuple[Tree | None, list[Problem]]:
@@ -33,12 +40,35 @@ def _parse_if_joined(text: str, file: int) -> tuple[Tree | None, list[Problem]]:
     return (tree, problems) if isinstance(tree, Table) and INCLUDE not in tree.entries else parse(text, file)
 
 
-def read_files(path: str | Path, environ: Mapping[str, str], parse: Parse) -> list[Source]:
+def read_files(path: str | Path, environ: Mapping[str, str], parse: Parse = parse) -> list[Source]:
     """The file and its includes. Raises ConfigError."""
     sources = Sources(Path(path), environ, parse=parse)
     if sources.problems:
         raise InvalidConfig(sources.files, sources.problems)
     return sources.files
+
+
+def with_pulled_secrets(file: Source, unwritten: Mapping[Path, str] | None = None) -> Source:
+    """`file` with the secrets in PULLED as literals, as they are in the revision: other hosts lack the files.
+
+    A reference to an empty or unreadable file stays, so that the peers report it.
+    """
+    if PULLED not in file.text:
+        return file
+
+    def secret(match: re.Match[str]) -> str:
+        path = Path(os.path.normpath(file.folder.resolve() / match[1]))
+        with suppress(InvalidValue):
+            found = (unwritten or {}).get(path) or file_text(path).removeprefix("\ufeff")
+            return found.replace("${", "$${") if found.strip() else match[0]
+        return match[0]
+
+    rewriter = Rewriter(file.text)
+    for path, scalar in scalars(parsed(file.text)):
+        value, count = _PULLED_FILE.subn(secret, scalar.written or "")
+        if count and not is_local(path) and secret_ranges(path, value):  # elsewhere it would not be masked
+            rewriter.set(scalar, value)
+    return replace(file, text=rewriter.text(), tree=parsed(rewriter.text()))
 
 
 def flatten_files(files: list[Source], parse: Parse = parse) -> str:
@@ -49,7 +79,7 @@ def flatten_files(files: list[Source], parse: Parse = parse) -> str:
     content: dict[str, Any] = {}
     sections: dict[str, list[str]] = {}
     for file in files:
-        text = _rebased(file, main.folder)
+        text = rebased(file, main.folder)
         tree = file.tree if text == file.text and isinstance(file.tree, Table) else parsed(text, parse)
         for key, above, header, body in _sections(text, tree):
             content[key] = _joined(content.get(key), as_content(tree.entries[key].value))
@@ -73,15 +103,20 @@ def _joined(first: Any, second: Any) -> Any:
     return second if first is None else first
 
 
-def _rebased(file: Source, folder: Path) -> str:
+def folder_prefix(folder: Path, main: Path) -> str:
+    """What a path that is relative to `folder` begins with when it is written in the `main` folder."""
+    is_below = folder.absolute().is_relative_to(main.absolute())
+    return "" if folder == main else f"{os.path.relpath(folder, main) if is_below else folder}/"
+
+
+def rebased(file: Source, folder: Path) -> str:
     """The text of `file`, with each relative `${file:}` starting from `folder`."""
     if file.folder == folder or file.tree is None:
         return file.text
-    is_below = file.folder.absolute().is_relative_to(folder.absolute())
-    prefix = os.path.relpath(file.folder, folder) if is_below else file.folder
+    prefix = folder_prefix(file.folder, folder)
     rewriter = Rewriter(file.text)
     for _, scalar in scalars(file.tree):
-        value, count = _RELATIVE_FILE.subn(lambda match: f"{match[0]}{prefix}/", scalar.written or "")
+        value, count = RELATIVE_FILE.subn(lambda match: match[0] + prefix, scalar.written or "")
         if count:
             rewriter.set(scalar, value)
     return rewriter.text()

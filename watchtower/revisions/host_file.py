@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import threading
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -32,7 +32,7 @@ from watchtower.core.settings import HistorySettings, Settings
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.notify import channels
 from watchtower.probes.permissions import check_permissions
-from watchtower.revisions.flatten import flatten_files, read_files
+from watchtower.revisions.flatten import flatten_files, read_files, with_pulled_secrets
 
 log = logging.getLogger("watchtower.host_file")
 
@@ -112,7 +112,7 @@ class HostFile:
             check_permissions(loaded)
         if text is None:
             self._loaded.pop(loaded.config_hash, None)
-            self._loaded[loaded.config_hash] = files
+            self._loaded[loaded.config_hash] = _texts(files)
             for old in list(self._loaded)[:-_LOADED_KEPT]:
                 self._loaded.pop(old, None)
         return loaded
@@ -136,7 +136,7 @@ class HostFile:
     def text(self) -> str:
         """The local file with its includes."""
         files = read_files(self.path, self._environ, self.parse)
-        return self._flattened(tuple(replace(one, tree=None) for one in files))
+        return self._flattened(_texts(files))
 
     def text_as_loaded(self, settings: Settings | None = None) -> str:
         """The local file as it was when it gave `settings`, or was last loaded; else as it is now."""
@@ -194,6 +194,10 @@ class HostFile:
         rules = self.rules(current, None if raw is None else raw.decode(), start.settings)
         settings = under_rules(start.settings, rules)
         return replace(start, settings=settings, trouble=cannot_run(number, why), rules=rules)
+
+
+def _texts(files: Iterable[Source]) -> tuple[Source, ...]:
+    return tuple(replace(with_pulled_secrets(one), tree=None) for one in files)
 
 
 def _unusable_channels(settings: Settings) -> Iterator[Fault]:

@@ -82,26 +82,28 @@ def _replaced(revisions: Revisions, revision: Revision) -> Revision | None:
     return earlier.local_file if earlier and earlier.is_release else earlier
 
 
-def _content(text: str, parse: Parse = parse) -> dict[str, Any]:
+def long_content(text: str, parse: Parse = parse) -> dict[str, Any]:
+    """The content of `text`, with every service and channel as a mapping."""
     content: dict[str, Any] = as_content(parsed(text, parse))
     return content | {
         section: {name: long_form(section, one) for name, one in (content.get(section) or {}).items()}
         for section in NAMED
+        if isinstance(content.get(section) or {}, dict)
     }
 
 
 def _planned(old: str, new: str, parse: Parse) -> _Planned:
-    return dict(_differences((), _content(old, parse), _content(new, parse)))
+    return dict(differences((), long_content(old, parse), long_content(new, parse)))
 
 
-def _differences(path: KeyPath, was: Any, now: Any) -> Iterator[tuple[KeyPath, tuple[Any, Any]]]:
+def differences(path: KeyPath, was: Any, now: Any) -> Iterator[tuple[KeyPath, tuple[Any, Any]]]:
     """Lists are not entered, because their items have no names that last from one revision to the next."""
     if was == now or is_local(path):
         return
     is_whole_entry = len(path) == 2 and path[0] in NAMED and None in (was, now)
     if not is_whole_entry and (was or now) and isinstance(was or {}, dict) and isinstance(now or {}, dict):
         for key in (now or {}) | (was or {}):
-            yield from _differences((*path, key), value_at(was, (key,)), value_at(now, (key,)))
+            yield from differences((*path, key), value_at(was, (key,)), value_at(now, (key,)))
     else:
         yield path, (was, now)
 
@@ -112,7 +114,7 @@ def _entry(path: KeyPath) -> str:
 
 def _overwritten(planned: _Planned, text: str, step: Sequence[Revision]) -> list[Overwrite]:
     """The entries in which the plan loses something that the revisions of `step` changed in `text`."""
-    content = _content(text)  # not cached: it would displace the texts that the revision needs
+    content = long_content(text)  # not cached: it would displace the texts that the revision needs
     verbs: dict[str, str] = {}
     for path, (current, new) in planned.items():
         if (before := value_at(content, path)) == new:

@@ -12,6 +12,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any, Final
 
 from yaml import events
@@ -22,14 +23,24 @@ from watchtower.config.placeholders import mask, masked_values
 from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.syntax.events import NULLS, InvalidYaml
+from watchtower.core.keys import KeyPath
 from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
 from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
+from watchtower.revisions.changes import is_ordered
 
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")
 _COMMENT: Final = re.compile(r"(?<!\S)#.*")
 _COMMA: Final = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
 _REFUSAL: Final = "this service cannot be changed on its own as it is written: edit the whole file"
+
+
+class _Null(str):
+    __slots__ = ()
+
+
+NULL: Final = _Null()
+"""An empty value that is written as `null`, and not as an empty text."""
 
 
 @dataclass(slots=True)
@@ -165,6 +176,39 @@ _Edit = tuple[int, int, str]
 """Start, end, and what stands there instead."""
 
 
+def with_content(text: str, wanted: dict[str, Any]) -> str:
+    """`text` with the `wanted` content, and the entries of its sections in that order. Raises ConfigError."""
+    whole = text if text.endswith("\n") else text + "\n"
+    new = _spliced(whole, _edits(whole, _parse(whole), wanted))
+    while moves := list(_moves(new, _parse(new), wanted, ())):
+        new = _spliced(new, moves)
+    found = as_content(_tree(new, parse), empty="")
+    if {key: one or "" for key, one in found.items()} != {key: one or "" for key, one in wanted.items()}:
+        raise ConfigError(_REFUSAL)
+    return text if new == whole else new
+
+
+def _moves(text: str, node: _Node, wanted: Any, path: KeyPath) -> Iterator[_Edit]:
+    """Sort the outermost mappings that are out of order. An entry takes the comments above it along."""
+    if not (isinstance(node.content, dict) and isinstance(wanted, dict) and node.children):
+        return
+    pairs = list(zip(node.children[::2], node.children[1::2], strict=True))
+    if node.content.keys() != wanted.keys() or len(pairs) != len(wanted):
+        raise ConfigError(_REFUSAL)
+    if not is_ordered(path) or list(node.content) == list(wanted):
+        for key, value in pairs:
+            yield from _moves(text, value, wanted[key.content], (*path, key.content))
+        return
+    spans = [(key.start, value.end) for key, value in pairs]
+    if not node.is_flow:
+        start = _line_start(text, pairs[0][0])
+        while start and text[(above := text.rfind("\n", 0, start - 1) + 1) : start].lstrip().startswith("#"):
+            start = above
+        spans = list(pairwise([start, *(_next_line(text, end) for _, end in spans)]))
+    written = {name: text[start:end] for name, (start, end) in zip(node.content, spans, strict=True)}
+    yield from ((start, end, written[name]) for name, (start, end) in zip(wanted, spans, strict=True))
+
+
 def _spliced(text: str, edits: list[_Edit]) -> str:
     parts, at = [], 0
     for start, end, instead in sorted(edits, key=lambda edit: edit[:2]):
@@ -271,6 +315,8 @@ def _flow(content: Any) -> str:
         return "{" + ", ".join(f"{_flow(key)}: {_flow(value)}" for key, value in content.items()) + "}"
     if isinstance(content, list):
         return "[" + ", ".join(map(_flow, content)) + "]"
+    if content is NULL:
+        return "null"
     if _PLAIN.fullmatch(content):
         return str(content)
     return "'{}'".format(content.replace("'", "''")) if content.isprintable() else double_quoted(content)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -74,6 +74,20 @@ class RevisionTexts:
         """The local file as this peer runs it, without the edits since it was loaded."""
         return await asyncio.to_thread(self._file.text_as_loaded, self._settings())
 
+    async def loaded_text(self) -> str:
+        """The local file as it was last loaded, even if a revision overrides it."""
+        return await asyncio.to_thread(self._file.text_as_loaded)
+
+    async def earlier(self) -> AsyncGenerator[str]:
+        """The texts that a file may stem from: this peer's unedited file, then the history, newest first."""
+        own = await asyncio.to_thread(self._store.current)
+        history = reversed(self._cluster.state.revisions or ())
+        applied = (one for one in history if one.stage is RevisionStage.APPLIED)
+        hashes = (text_hash for one in applied for text_hash in (one.text_hash, one.local_hash or ""))
+        for text_hash in filter(None, dict.fromkeys((own.local_hash, *hashes))):
+            with suppress(MissingTextError):
+                yield await self.fetch(text_hash, self._me)
+
     async def backup(self) -> bytes:
         """A backup of the state, with the masked text of the revision in force."""
         revision, masked = None, ""
@@ -114,6 +128,7 @@ class RevisionTexts:
         if not current.text_hash:
             current = replace(current, local_hash="")
         if text is not None:
+            previous = self._store.read(self._store.current().text_hash)
             self._store.keep(text.encode())
             self._store.set_current(current)  # at once: comparing large texts takes seconds
             try:
@@ -122,6 +137,8 @@ class RevisionTexts:
                     current = replace(current, local_hash=self._store.keep(loaded))
                 local = self._file.text()
                 edits = self._overridden_edits(current, text, local)
+                if edits and previous and not changes(previous.decode(), local, self.parse):
+                    edits = ()  # the file was pulled just before this revision
                 if not edits:
                     current = replace(current, local_hash=self._store.keep(local.encode()))
             except ConfigError:

@@ -30,7 +30,7 @@ from watchtower.cli.demo.services import (
     ReservedPort,
     Sink,
 )
-from watchtower.cli.output import write_private
+from watchtower.cli.files import write_private
 from watchtower.errors import ClusterError
 from watchtower.process import module_command
 

@@ -83,6 +83,22 @@ class Plan(Struct, frozen=True, kw_only=True):
     is_needed: bool = True
 
 
+class Comparison(Struct, frozen=True, kw_only=True):
+    """How a file differs from the masked `text` in force. Revision 0 is the local file of `peer`.
+
+    `edits`: the keys at which the file is not merely out of date. `secrets`: pairs of a path in `text` and
+    the path at which the file has that value. `local_keys`: those of `peer`, masked.
+    """
+
+    peer: str = ""
+    revision: int = 0
+    text: str
+    changes: tuple[str, ...]
+    edits: tuple[str, ...]
+    secrets: tuple[tuple[tuple[str | int, ...], ...], ...]
+    local_keys: dict[str, Any]
+
+
 ServiceKeys = dict[str, Any]
 """Keys of a service, as written: texts, lists and mappings. In an edit, an empty text removes its key."""
 
@@ -138,6 +154,9 @@ class Editor(Protocol):
 
     async def difference(self, revision: Revision, since: Revision | None) -> Difference:
         """What a revision changes against another; by default against what it replaced."""
+
+    async def compare(self, given: str) -> Comparison:
+        """How the text of a file differs from the one in force."""
 
     async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
         """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""

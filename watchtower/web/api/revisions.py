@@ -13,7 +13,7 @@ from msgspec import Struct
 from watchtower.core.formatting import to_datetime
 from watchtower.core.ledger.revisions import running_on
 from watchtower.core.records.revisions import Revision, RevisionStage, base_of, by_number, in_force
-from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, Plan
+from watchtower.core.revisions.editing import ChangeBody, Comparison, Difference, Editor, Plan
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.web.auth import Scope, author
@@ -47,6 +47,12 @@ class ConfigText(Struct, frozen=True):
 
     revision: int
     base: int
+    text: str
+
+
+class FileBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The text of a configuration file, joined with its includes."""
+
     text: str
 
 
@@ -99,6 +105,21 @@ class ConfigApi(Resource):
         """What a change would do, and whether every peer can run it. Changes nothing."""
         change = await json_body(request, ChangeBody)
         return await self.plan(change, author(request, change.author), _file(request, change))
+
+    @route(
+        "POST",
+        CONFIG + "/compare",
+        Scope.ADMIN,
+        body=FileBody,
+        errors=(404, 409),
+        bytes_max=ESCAPED_BYTES_MAX,
+    )
+    async def compare_config(self, request: web.Request) -> Comparison:
+        """How a file differs from the configuration in force, for `config pull`. Changes nothing."""
+        body = await json_body(request, FileBody)
+        await self.validate(ChangeBody(text=body.text))
+        with self.editor() as editor:
+            return await editor.compare(body.text)
 
     @route("GET", REVISIONS, Scope.READ)
     async def list_revisions(self, _request: web.Request) -> RevisionList:

@@ -58,7 +58,8 @@ _TOO_DEEP: Final = f"the keys are nested more than {_DEPTH_MAX} levels deep"
 _ERRORS: Final = (409, 412)
 _OVERRIDES_FILES: Final = (
     "a revision overrides the local files, so editing them has no effect. "
-    "`watchtower config use-files` returns to them, without this change"
+    "`watchtower config pull` writes it into a file. `watchtower config use-files` "
+    "returns to them, without this change"
 )
 
 _Edit = Callable[[ServiceEntry | None], ServiceKeys | None]

@@ -1,0 +1,55 @@
+"""From `init` through changes that are in no file back to a file that a peer starts from."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from support.cluster.processes import wait_for
+from support.ports import free_port
+from support.sinks.http import HttpSink
+
+COMMAND = (sys.executable, "-m", "watchtower")
+
+
+def test_what_is_pulled_survives_the_loss_of_the_data_folder(tmp_path: Path) -> None:
+    def run(line: str, code: int | None = 0) -> str:
+        done = subprocess.run(
+            [*COMMAND, *line.split()], cwd=tmp_path, capture_output=True, text=True, check=False
+        )
+        assert code in (None, done.returncode), done.stderr
+        return done.stdout + done.stderr * (not line.startswith("config show"))
+
+    @contextmanager
+    def peer() -> Iterator[None]:
+        with subprocess.Popen([*COMMAND, "run"], cwd=tmp_path) as process:
+            try:
+                wait_for(lambda: "Nothing to change" in run("config pull", None), 60, "a peer")
+                yield
+            finally:
+                process.terminate()
+
+    with HttpSink() as sink:
+        host, file = f"127.0.0.1:{sink.port}", tmp_path / "watchtower.yaml"
+        ports = f"--peers 127.0.0.1:{free_port()} --port-base {free_port()}"
+        run(f"init --name prod {ports} --watch tcp://{host} --alert=")
+        file.write_text(file.read_text().replace("0.0.0.0:", "127.0.0.1:"))
+        lines = {line for line in file.read_text().splitlines() if not line.startswith("notify:")}
+        with peer():
+            run(f"service add intranet http://bob:hunter2@{host}/")
+            text = re.sub(r"(?m)^notify:.*", f"notify:\n  hook: json://{host}/hunter3", run("config show"))
+            page = "status_pages:\n  all: {title: All, services: {intranet: Intranet}}\n"
+            (tmp_path / "other.yaml").write_text(text + page)
+            run("apply other.yaml --yes")
+            assert "Wrote revision 2" in run("config pull")
+            assert "hunter" not in file.read_text()
+            assert lines < set(file.read_text().splitlines())
+            assert "Nothing to change" in run("apply watchtower.yaml")
+        shutil.rmtree(tmp_path / "data")
+        with peer():
+            run("notify test")

@@ -1,0 +1,94 @@
+"""The work of `watchtower config pull`: ask a peer what is in force, and write it into the local files."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import stat
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from watchtower.cli.client import Peers, RefusedError
+from watchtower.cli.files import NewFile, in_place_of, write_files
+from watchtower.cli.revisions_stored import stored_text
+from watchtower.config.sources import Source, normalized
+from watchtower.core.formatting import clean, listed
+from watchtower.core.revisions.editing import Comparison
+from watchtower.errors import ConfigError
+from watchtower.revisions.pull import Pulled, as_applied, pulled
+
+_EDITS_MAX: Final = 10
+
+
+def compare(peers: Peers, files: list[Source], timeout_s: float) -> Comparison:
+    """The answer of the first of `peers`. Raises ConfigError and NoAnswerError."""
+    try:
+        doc = peers.post("/api/v1/config/compare", {"text": as_applied(files)}, timeout_s=timeout_s)
+        return msgspec.convert(doc, Comparison)
+    except RefusedError as error:
+        if error.status == 404:
+            raise ConfigError("this peer runs an earlier release: name an upgraded one with --url") from None
+        raise
+    except msgspec.ValidationError:
+        raise ConfigError("the peer's response has an unexpected format") from None
+
+
+def update(files: list[Source], found: Comparison, *, discard_edits: bool, dry_run: bool) -> list[Path]:
+    """Write what is in force, and return the files that change. Raises ConfigError and OSError."""
+    path = Path(files[0].name)
+    if found.edits and not discard_edits:
+        raise ConfigError(
+            f"{path} has edits that are not in force: {clean(listed(found.edits, _EDITS_MAX), 1000)}.\n"
+            f"Apply them with `watchtower apply {path}`. If its plan undoes other changes, copy the file, "
+            "pull with --discard-edits, and repeat the edits.\nNothing was written."
+        )
+    try:
+        new = pulled(files, found, stored_text(path, found.peer, found.revision))
+        texts = [_replacement(one, new.texts[Path(one.name)]) for one in files if Path(one.name) in new.texts]
+    except ConfigError as error:
+        raise ConfigError(f"{error}\nNothing was written.") from None
+    if not dry_run:
+        _write(path, new, texts)
+    return [*(path.parent / one.relative_to(path.parent.resolve()) for one in new.secrets), *new.texts]
+
+
+def _replacement(file: Source, text: str) -> NewFile:
+    """`text` with the line ends and the byte order mark of `file`."""
+    old = Path(file.name).read_bytes()
+    if normalized(old.decode(errors="replace")) != file.text:
+        raise ConfigError(f"{file.name} was changed meanwhile. Run this again.")
+    if 2 * old.count(b"\r\n") > old.count(b"\n"):
+        text = text.replace("\n", "\r\n")
+    return in_place_of(Path(file.name), codecs.BOM_UTF8 * old.startswith(codecs.BOM_UTF8) + text.encode())
+
+
+def _write(path: Path, new: Pulled, texts: list[NewFile]) -> None:
+    """Secrets get the owner of the file. Its group may read them only if the file is closed to others."""
+    status = path.stat()
+    is_for_group = status.st_mode & (stat.S_IRGRP | stat.S_IROTH) == stat.S_IRGRP
+    mode, owner = 0o750 if is_for_group else 0o700, (status.st_uid, status.st_gid)
+    secrets = [NewFile(file, f"{one}\n".encode(), mode & 0o666, owner) for file, one in new.secrets.items()]
+    with ExitStack() as undo:
+        for folder in sorted({one for file in new.secrets for one in file.parents[:2] if not one.exists()}):
+            folder.mkdir(0o700)
+            undo.callback(_remove_if_empty, folder)
+            os.chown(folder, *owner)
+            folder.chmod(mode)
+        for file in new.secrets:
+            undo.callback(_remove_if_unused, file, texts)
+        write_files([*secrets, *texts])
+        undo.pop_all()
+
+
+def _remove_if_unused(secret: Path, texts: list[NewFile]) -> None:
+    with suppress(OSError):
+        if all(one.path.read_bytes() != one.content for one in texts):
+            secret.unlink()
+
+
+def _remove_if_empty(folder: Path) -> None:
+    with suppress(OSError):
+        folder.rmdir()
