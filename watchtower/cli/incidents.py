@@ -5,7 +5,10 @@ List incidents, show one with its probe results, timeline and notifications, ack
 
 from __future__ import annotations
 
+import functools
 import re
+import sys
+from collections.abc import Callable
 from typing import Any, Final
 
 import click
@@ -15,7 +18,6 @@ from watchtower.cli.command_groups import Listing
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import limit_option, timestamp
 from watchtower.cli.output import (
-    Cell,
     Row,
     empty_text,
     fail,
@@ -26,11 +28,16 @@ from watchtower.cli.output import (
     service_text,
     time_text,
 )
-from watchtower.core.formatting import clean, stage_word, vote_text, with_more
+from watchtower.cli.problems import Layout, Report, drawn, evidence_lines
+from watchtower.core.formatting import clean, stage_word, with_more
 from watchtower.core.keys import InvalidValue
+from watchtower.core.rules import urgency
 from watchtower.core.values import parse_duration
 
 GROUPED_SHOWN_MAX: Final = 20
+PAGE_MAX: Final = 200
+PAGES_MAX: Final = 500
+"""The API lists the newest incidents first, so up to this many pages of open ones are read and sorted."""
 _MUTED: Final = {
     "maintenance": "muted: maintenance",
     "silenced": "muted: silence",
@@ -74,7 +81,7 @@ def incidents(
     as_json: bool,
     **query: Any,
 ) -> None:
-    """List incidents, open ones first. With NUMBER, show the details of one."""
+    """List incidents, the most urgent first. With NUMBER, show the details of one."""
     if isinstance(which, int):
         incident = client.read(f"/api/v1/incidents/{which}", f"incident {which}")
         if as_json:
@@ -84,16 +91,20 @@ def incidents(
         return
     query["service"] = which or query["service"]
     query |= {key: _past_time(query[key], f"--{key}", client) for key in ("since", "until") if query[key]}
-    doc = client.read(
-        "/api/v1/incidents", state="open" if only_open else "", severity=",".join(severities), **query
+    read = functools.partial(
+        client.read,
+        "/api/v1/incidents",
+        state="open" if only_open else "",
+        severity=",".join(severities),
+        **query,
     )
+    doc = read() if as_json else _most_urgent(read, client, query["cursor"], query["limit"])
     if as_json:
         print_json(doc)
     elif not doc["incidents"]:
         click.echo(empty_text("incidents", doc))
     else:
-        columns = ("no", "service", "status", "since", "state", "reason")
-        print_table("Incidents", columns, map(_row, doc["incidents"]))
+        _print_list(doc)
         if doc.get("next"):
             click.echo(f"There are more: add --cursor {clean(str(doc['next']))}", err=True)
 
@@ -160,44 +171,72 @@ def _past_time(text: str, option: str, client: Client) -> str:
     return text
 
 
+def _most_urgent(read: Callable[..., Any], client: Client, cursor: str, limit: int) -> dict[str, Any]:
+    """A page like the API's, but cut after all open incidents have been sorted, and with their `causes`."""
+    skipped = urgency.shown_before(cursor)
+    doc: dict[str, Any] = read(cursor="" if skipped else cursor)
+    if cursor and not skipped:
+        return doc
+    found = {one["number"]: one for one in doc["incidents"]}
+    for _ in range(PAGES_MAX):
+        if not doc["next"] or not (doc["incidents"][-1]["open"] or len(found) < skipped + limit):
+            break
+        doc = read(cursor=doc["next"], limit=PAGE_MAX)
+        found |= {one["number"]: one for one in doc["incidents"]}
+    has_several = sum(one["open"] for one in found.values()) > 1
+    causes = client.read("/api/v1/status", match="level!=up").get("causes", {}) if has_several else {}
+    report = Report({"incidents": list(found.values()), "causes": causes})
+    numbers = [one.number for one in urgency.flattened(report.problems)] + [
+        one.number for one in report.ended
+    ]
+    page, following = [found[number] for number in numbers[skipped : skipped + limit]], None
+    if page and (doc["next"] or len(numbers) > skipped + limit):
+        following = urgency.cursor_after(skipped + limit) if page[-1]["open"] else f"c{page[-1]['number']}"
+    return doc | {"incidents": page, "next": following, "causes": causes}
+
+
+def _print_list(doc: dict[str, Any]) -> None:
+    if not sys.stdout.isatty():
+        columns = ("no", "service", "status", "since", "state", "reason")
+        print_table("Incidents", columns, map(_row, doc["incidents"]))
+        return
+    from rich.console import Console  # noqa: PLC0415 - slow, and not needed in a pipe
+
+    terminal, report = Console(), Report(doc)
+    layout = Layout(report, terminal, dependents_max=PAGE_MAX)
+    lines = [line for block in layout.problems([one] for one in report.problems) for line in block]
+    terminal.print(drawn([*lines, *layout.ended()][1:], terminal), end="")
+
+
 def _row(incident: dict[str, Any]) -> Row:
     level = str(incident["level"])
-    evidence = "; ".join(_evidence(incident))
+    evidence = "; ".join(evidence_lines(incident))
     return [
         str(incident["number"]),
         service_text(incident["service"], incident["title"]),
-        Cell(level, level if incident["open"] else "dim"),
+        level,
         period_text(incident["since"], incident["closed_at"]),
         _state(incident),
         f"{incident['reason']}{': ' if evidence else ''}{evidence}",
     ]
 
 
-def _evidence(doc: dict[str, Any]) -> list[str]:
-    """One line per distinct probe result, with the peers that report it."""
-    peers_by_text: dict[str, list[str]] = {}
-    for item in doc["evidence"]:
-        text = vote_text(str(item["opinion"]), str(item["text"]), is_suspect=bool(item.get("suspect")))
-        peers_by_text.setdefault(text, []).append(str(item["peer"]))
-    return [f"{', '.join(peers)} {text}" for text, peers in peers_by_text.items()]
-
-
-def _state(incident: dict[str, Any]) -> Cell:
+def _state(incident: dict[str, Any]) -> str:
     if not incident["open"]:
-        return Cell("resolved", "dim")
+        return str(incident.get("ending", "resolved"))
     if incident["withheld"]:
         why, root = str(incident["withheld"]["why"]), incident["withheld"]["root"]
-        return Cell(f"{_MUTED.get(why, why)}{f' #{root}' if root else ''}", "warn")
+        return f"{_MUTED.get(why, why)}{f' #{root}' if root else ''}"
     if incident["ack"]:
-        return Cell(f"acknowledged by {incident['ack']['by']}", "good")
-    return Cell("flapping" if incident["flapping"] else "open")
+        return f"acknowledged by {incident['ack']['by']}"
+    return "flapping" if incident["flapping"] else "open"
 
 
 def _print_incident(incident: dict[str, Any]) -> None:
     if incident["open"]:
         state = f"{incident['level']} since {time_text(incident['since'])}"
     else:
-        state = f"resolved at {time_text(incident['closed_at'])}"
+        state = f"{_state(incident)} at {time_text(incident['closed_at'])}"
     service = service_text(incident["service"], incident["title"])
     title = f"#{incident['number']} {service}: {state} ({incident['severity']})"
     affected = [
@@ -207,7 +246,7 @@ def _print_incident(incident: dict[str, Any]) -> None:
     grouped = [f"#{one['number']} {one['title']}: {one['reason']}" for one in incident["dependents"]]
     timeline = [f"{time_text(step['at'])} {step['level']}: {step['reason']}" for step in incident["timeline"]]
     sections = {
-        "Probe results": _evidence(incident),
+        "Probe results": evidence_lines(incident),
         "Affected services": with_more(affected, incident["impact"]["count"]),
         "Grouped under this incident": with_more(grouped[:GROUPED_SHOWN_MAX], len(incident["folded"])),
         "Timeline": timeline,

@@ -38,6 +38,10 @@ STYLES: Final = {
     **dict.fromkeys(("bad", "down", "dead"), "bold red"),
     **dict.fromkeys(("dim", "cancelled", "superseded", "digested"), "dim"),
     "unknown": "magenta",
+    "acknowledged": "yellow",
+    "muted": "dim",
+    "maintenance": "cyan",
+    "strong": "bold",
 }
 """The rich style of each status and stage. Colour only ever repeats what the text says."""
 
@@ -140,21 +144,19 @@ def _draw(title: str, columns: Sequence[str], rows: Iterable[Row], optional: Seq
 
 
 def drawn_table(
-    columns: Sequence[str], rows: Iterable[Row], room: int, *, optional: Sequence[str] = (), wrap: bool = True
+    columns: Sequence[str], rows: Iterable[Row], room: int, *, optional: Sequence[str] = ()
 ) -> Table:
-    """A table for a terminal that is `room` characters wide. Without `wrap`, each row is cut to one line."""
+    """A table for a terminal that is `room` characters wide."""
     from rich import box, table, text  # noqa: PLC0415 - slow, and not needed in a pipe
 
     cells = _cleaned(rows)
     texts = [columns, *([cell.text for cell in row] for row in cells)]
-    if not wrap:  # a whole cell then counts as one word
-        texts = [[one.replace(" ", "_") for one in row] for row in texts]
     widths = column_widths(texts, room, [columns.index(name) for name in optional])
     grid = table.Table(
         box=box.SIMPLE_HEAD, header_style="dim", padding=(0, 1, 0, 0), pad_edge=False, show_edge=False
     )
     for at, width in widths.items():
-        grid.add_column(columns[at], overflow="fold" if wrap else "ellipsis", no_wrap=not wrap, width=width)
+        grid.add_column(columns[at], overflow="fold", width=width)
     for row in cells:
         grid.add_row(*(text.Text(row[at].text, style=STYLES.get(row[at].style, "")) for at in widths))
     return grid

@@ -1,4 +1,4 @@
-"""`watchtower status`: one Nagios line and a table of services, from any peer; once, or continuously.
+"""`watchtower status`: one Nagios line and the problems, from any peer; once, or continuously.
 
 A peer that is not active is a WARNING: services are still monitored, but may not be
 after the next failure. Without a majority, and without services, the state is UNKNOWN.
@@ -14,7 +14,6 @@ import signal
 import sys
 import textwrap
 import time
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -33,16 +32,16 @@ from watchtower.cli.output import (
     Measure,
     NagiosCommand,
     Row,
-    drawn_table,
     nagios_line,
     print_json,
     print_table,
-    service_text,
     time_text,
     worst,
 )
+from watchtower.cli.problems import Layout, Line, Report, drawn, heading, status_cell
 from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.records.prometheus import is_posted
+from watchtower.core.rules.urgency import LEVEL_RANKS, Problem, bundled, tally
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.errors import WatchtowerError
 
@@ -59,7 +58,11 @@ _HEALTH_OF: Final = {
 }
 SECONDS_SHOWN_MAX_S: Final = 600.0
 WATCH_EVERY_S: Final = 1.0
-_COLUMNS: Final = ("service", "status", "votes", "since", "reason", "target")
+PROBLEMS_MAX: Final = 50
+DEPENDENTS_MAX: Final = 10
+HEALTHY_MAX: Final = 20
+"""These three limits do not apply to services that were asked for, and the last only beside problems."""
+_COLUMNS: Final = ("service", "status", "votes", "since", "reason", "target", "state")
 _STYLE_OF: Final = {
     Health.OK: "good",
     Health.WARNING: "warn",
@@ -68,7 +71,6 @@ _STYLE_OF: Final = {
 }
 _NAMED_MAX: Final = 5
 _WARNING_MAX: Final = 1000
-_ORDER: Final = ("down", "partial", "degraded", "unknown", "up")
 _EXCLUSIONS: Final = {
     "not joined": "not joined",
     "leaving": "drained",
@@ -84,6 +86,7 @@ class Reading(Struct, frozen=True):
     health: Health
     text: str
     doc: dict[str, Any] | None = None
+    is_selection: bool = False
 
 
 @click.command(cls=NagiosCommand)
@@ -93,7 +96,7 @@ class Reading(Struct, frozen=True):
 )
 @client_options
 def status(*, services: tuple[str, ...], client: Client, watch: bool, as_json: bool) -> None:
-    """Show the status of services and peers, failing ones first.
+    """Show the status of services, peers and alerts, the most urgent first.
 
     With SERVICES, only those are considered. Give names or matchers: shop, 'shop-*', group=web.
 
@@ -117,7 +120,7 @@ def _read(peers: Peers, matchers: Sequence[str] = (), *, only_failing: bool = Fa
     try:
         if matchers:
             doc = peers.get(f"/api/v1/status?{urlencode({'match': matchers}, doseq=True)}")
-            return Reading(*_summarize_selection(doc), doc)
+            return Reading(*_summarize_selection(doc), doc, is_selection=True)
         doc = peers.get("/api/v1/status" + "?match=level!=up" * only_failing)
         if only_failing and "paused" not in doc:  # 0.1.0 takes `level` for a label that no service has
             return _read(peers)
@@ -138,7 +141,7 @@ def _print(reading: Reading, *, as_json: bool) -> None:
         warnings = reading.doc.get("config", {}).get("revision_warnings", ())
         for warning in filter(None, (reading.doc.get("disk_warning"), *warnings)):
             click.echo(clean(f"Warning from peer {reading.doc['peer']}: {warning}", _WARNING_MAX))
-        _print_services(reading.doc)
+        _print_report(reading, reading.doc)
 
 
 def _headline(health: Health, text: str, data: Sequence[Measure] = ()) -> str:
@@ -288,7 +291,10 @@ def is_peer(service: dict[str, Any]) -> bool:
 def _services_text(services: Sequence[dict[str, Any]], total: int) -> str:
     if not total:
         return "no services configured, nothing is monitored"
-    failing = sorted((one for one in services if one["verdict"] != "up"), key=_rank)
+    failing = sorted(
+        (one for one in services if one["verdict"] != "up"),
+        key=lambda one: LEVEL_RANKS.get(one["verdict"], 0),
+    )
     if not failing:
         return f"{plural(total, 'service')} up"
     shown = [f"{service['name']} {service['verdict']}" for service in failing[:_NAMED_MAX]]
@@ -296,41 +302,77 @@ def _services_text(services: Sequence[dict[str, Any]], total: int) -> str:
     return f"{len(failing)} of {plural(total, 'service')} not up: {', '.join(shown + more)}"
 
 
-def _rank(service: dict[str, Any]) -> int:
-    """Sort key: the worst status first."""
-    level = service["verdict"]
-    return _ORDER.index(level) if level in _ORDER else 0
-
-
-def _print_services(doc: dict[str, Any]) -> None:
-    """Every service on a terminal, failing ones first; in a pipe only those, as Nagios shows long output."""
-    services = (
-        doc["services"] if sys.stdout.isatty() else [s for s in doc["services"] if s["verdict"] != "up"]
-    )
-    if not services:
+def _print_report(reading: Reading, doc: dict[str, Any]) -> None:
+    """The problems, and on a terminal the healthy services too: Nagios shows all the output of a pipe."""
+    if not sys.stdout.isatty():
+        report = _report(reading, doc)
+        if rows := [row for place in bundled(report.problems) for row in _rows(place, report)]:
+            print_table(_title(doc), _COLUMNS, rows)
         return
-    rows = [_row(service) for service in sorted(services, key=_rank)]
-    print_table(_title(doc), _COLUMNS, rows, optional=("target", "votes"))
+    from rich.console import Console  # noqa: PLC0415 - slow, and not needed by a Nagios check
+
+    terminal = Console(highlight=False)
+    terminal.print(_title(doc), style="dim", markup=False, emoji=False)
+    terminal.print(drawn(_lines(reading, doc, terminal), terminal), end="")
+
+
+def _report(reading: Reading, doc: dict[str, Any]) -> Report:
+    if not reading.is_selection:
+        return Report(doc)
+    names = {one["name"] for one in doc["services"]}  # the peer adds the incidents of monitoring itself
+    wanted = [one for one in doc["incidents"] if one["service"] in names or is_posted(one["service"])]
+    return Report(doc | {"incidents": wanted})
+
+
+def _lines(reading: Reading, doc: dict[str, Any], terminal: Console, room: int = sys.maxsize) -> list[Line]:
+    """At most `room` lines, and one more that counts what is left out."""
+    if doc.get("founding"):
+        return [(), (Cell("Monitoring begins once all peers have started and reached each other."),)]
+    report, is_whole = _report(reading, doc), reading.is_selection and room == sys.maxsize
+    places = bundled(report.problems)
+    wanted = places if is_whole else places[:PROBLEMS_MAX]
+    layout = Layout(report, terminal, dependents_max=room if is_whole else DEPENDENTS_MAX)
+    blocks = list(layout.problems(wanted))
+    if sum(map(len, blocks)) > room:
+        brief = Layout(report, terminal, dependents_max=0, is_brief=True)
+        blocks = [list(filter(None, block)) for block in brief.problems(wanted)]
+    count = sum(end <= room for end in itertools.accumulate(map(len, blocks)))
+    lines = [line for block in blocks[:count] for line in block]
+    hidden = [one for place in places[count:] for problem in place for one in problem.members]
+    healthy = [one for one in report.healthy if reading.is_selection or not one.name.startswith(PEER_PREFIX)]
+    left = 0 if hidden else max(room - len(lines) - 2, 0)
+    # A long list would scroll the problems off the screen.
+    shown = healthy[: HEALTHY_MAX if places and room == sys.maxsize and not is_whole else left]
+    lines += [*heading("Up"), *layout.healthy(shown, len(doc["peers"]))] if shown else []
+    up = len(healthy) - len(shown)
+    if counts := ", ".join(filter(None, (tally(hidden), f"{up} up" * bool(up)))):
+        hint = "; all services: watchtower status '*'" * (room == sys.maxsize)
+        lines.append((Cell(f"and {len(hidden) + up} more: {counts}{hint}", "dim"),))
+    return lines
 
 
 def _title(doc: dict[str, Any]) -> str:
     alerter = f"{doc['alerter']} sends alerts" if doc["alerter"] else "no peer sends alerts"
     seen = f"Cluster {doc['cluster']}, seen from peer {doc['peer']}"
-    return clean(f"{seen}; {alerter if doc['quorum'] else 'no majority'}")
+    return clean(f"{seen}; {alerter if doc['quorum'] else doc.get('founding') or 'no majority'}")
 
 
-def _row(service: dict[str, Any]) -> Row:
-    votes = " ".join(f"{vote['peer']}:{vote['opinion']}" for vote in service["votes"])
-    opinions = ("down", "degraded", "unknown") if service["verdict"] == "unknown" else ("down", "degraded")
-    reasons = [v["text"] for one in opinions for v in service["votes"] if v["opinion"] == one and v["text"]]
-    return [
-        service_text(service["name"], service["title"]),
-        Cell(str(service["verdict"]), str(service["verdict"])),
-        Cell(votes, "dim"),
-        time_text(service["since"]),
-        str(reasons[0] if reasons else service["reason"]),
-        Cell(str(service["instance"]), "dim"),
-    ]
+def _rows(place: Sequence[Problem], report: Report) -> Iterator[Row]:
+    """The rows of a problem and its dependents, or the one row of a bundle of alerts."""
+    if len(place) > 1:
+        yield [plural(len(place), "alert"), "firing", "", "", report.names(place), "", report.state(place[0])]
+        return
+    for one in (one for one in place[0].members if one.number or one.level != "up"):
+        service = report.services.get(one.subject)
+        yield [
+            report.name(one),
+            status_cell(one),
+            " ".join(f"{vote.peer}:{vote.opinion}" for vote in report.votes(one)),
+            time_text(report.source(one).since),
+            report.reason(one),
+            service.instance if service else "",
+            report.state(one),
+        ]
 
 
 # --watch
@@ -385,7 +427,7 @@ def _redraw(readings: Iterator[Reading]) -> None:
 
 
 def screen(reading: Reading, terminal: Console) -> Group:
-    """As many services as fit on the terminal, failing ones first, and a count of the others."""
+    """As much as fits on the terminal, the most urgent first, and a count of the rest."""
     from rich import console, text  # noqa: PLC0415 - slow, and not needed by a Nagios check
 
     line = functools.partial(text.Text, no_wrap=True, overflow="ellipsis", style="dim")
@@ -394,14 +436,6 @@ def screen(reading: Reading, terminal: Console) -> Group:
     updated = f"{datetime.now(UTC):%H:%M:%S} UTC"
     if reading.doc is None:
         return console.Group(*head, line(f"{updated}  Trying again. Ctrl-C stops."))
-    services = sorted(reading.doc["services"], key=lambda one: (_rank(one), is_peer(one)))
-    room = max(terminal.height - len(head) - 5, 1)  # title, gap, two lines of column heads, the count
-    rows = map(_row, services[:room])
-    hidden = Counter(service["verdict"] for service in services[room:])
-    counts = ", ".join(f"{count} {verdict}" for verdict, count in hidden.items())
-    return console.Group(
-        *head,
-        line(f"{updated}  {_title(reading.doc)}. Ctrl-C stops.\n"),
-        drawn_table(_COLUMNS, rows, terminal.width, optional=("target", "votes"), wrap=False),
-        line(clean(f"and {hidden.total()} more: {counts}") if hidden else ""),
-    )
+    lines = _lines(reading, reading.doc, terminal, max(terminal.height - len(head) - 2, 0))
+    title = line(f"{updated}  {_title(reading.doc)}. Ctrl-C stops.")
+    return console.Group(*head, title, drawn(lines, terminal))

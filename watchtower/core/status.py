@@ -503,7 +503,8 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     recovery found on disk at the start. `members`: the peers that Raft counts, including this one.
     `snapshot_s`: how long the latest snapshot blocked. `namesakes`: for each peer name that two processes
     use, the address of the other. `sync_s`: the usual time of the latest syncs, or the wait for the disk that
-    is going on if that is longer. `stall`, `alerter`: as in MajorityProgress.
+    is going on if that is longer. `stall`, `alerter`: as in MajorityProgress. `is_new`: neither this peer nor
+    any that it has reached has data.
     """
 
     role: str = "follower"
@@ -529,6 +530,13 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     sync_s: float = 0.0
     stall: Stall | None = None
     alerter: str = ""
+    is_new: bool = False
+
+    @property
+    def founding(self) -> str:
+        """`new cluster, waiting for c`, or "". A cluster is founded by all its peers, not by a majority."""
+        missing = self.is_new and sorted(peer for peer, is_up in self.links.items() if not is_up)
+        return f"new cluster, waiting for {', '.join(missing)}" if missing else ""
 
     @property
     def is_linked(self) -> bool:

@@ -9,7 +9,7 @@ import logging
 from collections import Counter
 from collections.abc import Iterator
 
-from watchtower.core.alerting.incidents import GONE, PAUSED
+from watchtower.core.alerting.incidents import Ending
 from watchtower.core.changes import written
 from watchtower.core.formatting import span, utc
 from watchtower.core.model import DRILL_PREFIX, Incident, MuteReason, Opinion, PeerRow, State, finding_of
@@ -96,7 +96,7 @@ def _cause(incident: Incident) -> str:
 def _end(incident: Incident, subject: str, *, is_drill: bool) -> str:
     lasted = span(round(max(0.0, incident.closed_wall - incident.since_wall)))
     reason = incident.timeline[-1].reason
-    if is_drill or reason == PAUSED or reason.startswith(GONE):
+    if is_drill or Ending.of(reason) is Ending.CLOSED:
         return f"closed: {subject} {reason}, after {lasted}"
     return f"resolved: {subject} up after {lasted}"
 

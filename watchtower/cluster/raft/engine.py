@@ -371,6 +371,7 @@ class Engine:
             had_quorum=inside.commit_index > 1 or inside.applied_index > 1,
             trouble=journal.trouble or self._exchange.trouble,
             quarantine=guard.waits_for,
+            is_new=guard.quarantine.reason == EMPTY and guard.quarantine.are_others_blank,
             members=tuple(sorted({self._me, *partners})),
             findings=self._storage.findings,
             snapshot_s=self._exchange.stall_s,

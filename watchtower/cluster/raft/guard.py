@@ -560,6 +560,11 @@ class Quarantine:
             for peer in self._configured
         )
 
+    @property
+    def are_others_blank(self) -> bool:
+        """True if no peer has reported any data."""
+        return all(hello.is_blank for hello in self._hellos.values())
+
     def lift(self) -> None:
         """End the quarantine."""
         self.reason = ""

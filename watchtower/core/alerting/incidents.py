@@ -6,6 +6,7 @@ A transition and its notifications are one log entry; announce.py decides whethe
 from __future__ import annotations
 
 from collections.abc import Iterator
+from enum import StrEnum
 from typing import Final
 
 from msgspec import UNSET
@@ -23,13 +24,14 @@ from watchtower.core.alerting.context import (
 from watchtower.core.commands import Close, Command, Draft, Open, Shift
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.model import Incident, Instant, Level, Notice, NoticeKind, finding_of
+from watchtower.core.model import DRILL_PREFIX, Incident, Instant, Level, Notice, NoticeKind, finding_of
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import is_catching_up
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.verdicts.placement import is_unconfirmed
+from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.core.versions import GROUPS_SINCE, HELD_SUMMARIES_SINCE, PLACEMENT_SINCE
 from watchtower.core.view import HeldVerdict
 
@@ -42,6 +44,30 @@ DEGRADED_DEBOUNCE_S: Final = 5.0
 """Replaces DEBOUNCE_S for a degraded peer or cluster, because peers are often unhealthy for a moment."""
 CLUSTER_DRAFTS_MAX: Final = 10
 """Each draft repeats the reason, which for the cluster may be a long list. announce.py notifies the rest."""
+
+
+class Ending(StrEnum):
+    """How an incident has ended. Only RESOLVED is a recovery."""
+
+    RESOLVED = "resolved"
+    EXPIRED = "expired"
+    CLOSED = "closed"
+
+    @classmethod
+    def of(cls, reason: str) -> Ending:
+        """The ending of an incident that was closed for `reason`."""
+        if reason == PAUSED or reason.startswith(GONE):
+            return cls.CLOSED
+        return cls.EXPIRED if EXPIRED in reason else cls.RESOLVED
+
+
+def ending_of(incident: Incident) -> Ending | None:
+    """How the incident has ended; None while it is open."""
+    if incident.is_open:
+        return None
+    if incident.service.startswith(DRILL_PREFIX) and not incident.ack:
+        return Ending.EXPIRED
+    return Ending.of(incident.timeline[-1].reason if incident.timeline else "")
 
 
 def transitions(context: Context) -> Iterator[Command]:

@@ -457,7 +457,8 @@ def judge_peer(peer: str, votes: Verdict, state: State, view: View, now: Instant
 def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Instant) -> Verdict:
     row = state.row(peer)
     if peer not in state.members:
-        return Verdict(level=None, reason="not a member of the cluster", counts=votes.counts)
+        reason = "not a member of the cluster" if state.members else "the members are not known yet"
+        return Verdict(level=None, reason=reason, counts=votes.counts)
     silent_s = quorum.silent_s(peer, view, now)
     if _is_in_planned_stop(peer, row, view, now):
         what = "drained until" if silent_s <= quorum.FRESH_S else "stopped on purpose, expected back by"

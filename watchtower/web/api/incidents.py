@@ -18,6 +18,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
 from watchtower.core.alerting import routing
+from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.commands import Acknowledge, AddNote
 from watchtower.core.dependencies.causes import AffectedServices, impact
 from watchtower.core.formatting import clean, to_datetime
@@ -36,6 +37,7 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.records.prometheus import Alert
+from watchtower.core.rules import urgency
 from watchtower.core.schema.prometheus import alert_links, shown_annotations, shown_labels
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
@@ -124,7 +126,7 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
 
     Once it is resolved, `level`, `reason`, `severity` and `evidence` describe its worst status. `levels`
     lists every status that it has had. `withheld` says why it is muted. `folded` lists the incidents that are
-    grouped under it.
+    grouped under it. `ending` is null while it is open; only `resolved` is a recovery.
     """
 
     number: int
@@ -143,6 +145,7 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
     flapping: bool
     folded: list[int]
     evidence: list[EvidenceDoc]
+    ending: Ending | None
 
 
 class AffectedDoc(Struct, frozen=True, kw_only=True):
@@ -298,7 +301,9 @@ def open_incidents(state: State) -> list[Incident]:
     return sorted(found, key=attrgetter("number"), reverse=True)
 
 
-def incident_list(snap: Snapshot, query: Mapping[str, str]) -> IncidentList:
+def incident_list(
+    snap: Snapshot, query: Mapping[str, str], ranks: Mapping[int, int] | None = None
+) -> IncidentList:
     """The page that a query with FILTERS, cursor and limit asks for. Raises BadQuery."""
     services, hint = service_names(snap, query.get("service", ""))
     selection = Selection(
@@ -315,6 +320,7 @@ def incident_list(snap: Snapshot, query: Mapping[str, str]) -> IncidentList:
         wanted=query.get("state", ""),
         cursor=query.get("cursor", ""),
         limit=page_size(query.get("limit", "")),
+        ranks=ranks,
     )
     return IncidentList(incident_docs(snap, page), following, hint)
 
@@ -351,15 +357,23 @@ def _parse_wall(query: Mapping[str, str], key: str, now_wall: float) -> float:
 
 
 def incident_page(
-    snap: Snapshot, selection: Selection, *, wanted: str = "", cursor: str = "", limit: int = 50
+    snap: Snapshot,
+    selection: Selection,
+    *,
+    wanted: str = "",
+    cursor: str = "",
+    limit: int = 50,
+    ranks: Mapping[int, int] | None = None,
 ) -> tuple[list[Incident], str | None]:
     """One page of incidents and the cursor of the next (None at the end).
 
     `wanted` is "", `open` or `closed`; `cursor` is what an earlier page gave. Raises BadQuery.
+    With `ranks`, by number, open incidents are in that order, and their cursor counts those already shown.
     """
     if wanted not in {"", "open", "closed"}:
         raise BadQuery("state must be 'open' or 'closed'")
-    (is_past_open, below), ledger = _incident_cursor(cursor), snap.state.incidents
+    skipped = urgency.shown_before(cursor) if ranks is not None else 0
+    (is_past_open, below), ledger = _incident_cursor("" if skipped else cursor), snap.state.incidents
     matching = list(filter(selection.matches, ledger.values()))
     numbers: list[int] = []
     if wanted != "closed" and not is_past_open:
@@ -367,6 +381,8 @@ def incident_page(
             (incident.number for incident in matching if incident.is_open and incident.number < below),
             reverse=True,
         )
+    if ranks is not None:
+        numbers = sorted(numbers, key=lambda number: ranks.get(number, -1))[skipped:]
     if wanted != "open" and len(numbers) <= limit:
         closed = [number for number in snap.archive.select(selection) if number not in ledger]
         closed += [incident.number for incident in matching if not incident.is_open]
@@ -374,6 +390,8 @@ def incident_page(
     page = _incidents(snap, numbers[:limit])
     if len(numbers) <= limit:
         return page, None
+    if ranks is not None and page[-1].is_open:
+        return page, urgency.cursor_after(skipped + limit)
     return page, f"{'o' if page[-1].is_open else 'c'}{page[-1].number}"
 
 
@@ -483,6 +501,7 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
         flapping=incident.is_flapping,
         folded=grouped,
         evidence=evidence_docs(incident.evidence),
+        ending=ending_of(incident),
     )
 
 

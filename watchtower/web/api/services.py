@@ -390,7 +390,8 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     drained = drained_peers(state, snap.view, snap.now)
     missing = missing_peers(state, snap.view, snap.now) if drained else ()
     peers = (reasons, drained, missing, defaults, state.members, state.replaced, snap.settings.config_hash)
-    context = (services, peers, snap.cluster.is_quorum_lost, round(snap.now.wall - snap.now.boot))
+    majority = (snap.cluster.is_quorum_lost, snap.cluster.founding)
+    context = (services, peers, majority, round(snap.now.wall - snap.now.boot))
     rows = list(map(state.services.get, services))
     inputs = zip(
         map(_SHOWN_OF_VERDICT, map(snap.view.held_verdicts.get, services, repeat(NO_VERDICT))),
@@ -491,7 +492,7 @@ def _service_doc(
         instance=old.instance if old else service.target.instance(),  # parsing a URL is slow
         labels=dict(service.labels),
         verdict=held.level,
-        reason=NO_QUORUM if is_lost else held.verdict.reason,
+        reason=snap.cluster.founding or (NO_QUORUM if is_lost else held.verdict.reason),
         undecided=is_lost or held.verdict.level is None,
         since=to_datetime(_since_wall(snap, service.name, held)),
         votes=[_vote_doc(snap, peer, service, reasons.get(peer, "config"), unknown) for peer in voters],

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from copy import copy
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Final
 
 import msgspec
@@ -17,11 +18,14 @@ from msgspec.structs import asdict, replace
 
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.delivery import Waiting
+from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import duration, listed, plural, shown_key, utc
 from watchtower.core.model import Level, MuteReason
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules import matching
 from watchtower.core.rules.filters import Filter, Filters
+from watchtower.core.rules.urgency import FAILING, Problem, by_urgency, symptom
+from watchtower.core.schema.graph import Graph
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.status import Snapshot
@@ -80,11 +84,12 @@ class ConfigDoc(Struct, frozen=True, kw_only=True):
     revision_warnings: tuple[str, ...] = ()
 
 
-class StatusDoc(Struct, frozen=True, kw_only=True):
+class StatusDoc(Struct, frozen=True, kw_only=True, dict=True):
     """The status as one peer knows it. `doubt` says why that peer is unhealthy, if it is.
 
     `stall` says why it has no majority although it has a leader and links. `disk_warning` is set if its disk
-    is slow.
+    is slow. `founding` says which peers a new cluster waits for. `causes` has the root causes of each service
+    that a failing dependency explains.
     """
 
     cluster: str
@@ -108,6 +113,13 @@ class StatusDoc(Struct, frozen=True, kw_only=True):
     incidents: list[IncidentDoc]
     stall: str = ""
     disk_warning: str = ""
+    founding: str = ""
+    causes: dict[str, tuple[str, ...]] = {}
+
+    @cached_property
+    def problems(self) -> list[Problem]:
+        """The problems, the most urgent first."""
+        return by_urgency(self.services, self.incidents, self.causes)
 
 
 class Freshness(Struct, frozen=True, kw_only=True):
@@ -262,6 +274,8 @@ def status_doc(
         quorum=cluster.has_quorum,
         stall=cluster.stall_reason,
         disk_warning=cluster.disk_warning,
+        founding=cluster.founding,
+        causes=_causes(services, incidents, snap.settings.graph),
         leader=cluster.leader or None,
         alerter=alerter_of(state),
         epoch=state.lease.epoch,
@@ -286,6 +300,22 @@ def status_doc(
         paused=list(snap.settings.paused),
         incidents=incidents,
     )
+
+
+def _causes(
+    services: list[ServiceDoc], incidents: list[IncidentDoc], graph: Graph
+) -> dict[str, tuple[str, ...]]:
+    """Root causes by statuses, which change before incidents do and do not depend on muting."""
+    recorded = {one.service: Level.DOWN if one.flapping else one.level for one in incidents}
+    levels = {
+        doc.name: doc.verdict if doc.verdict in FAILING else recorded.get(doc.name, Level.UP)
+        for doc in services
+        if doc.incident or doc.verdict in FAILING
+    }
+    disputed = (doc for doc in services if doc.name in graph.needs and symptom(doc.votes)) if levels else ()
+    levels = {doc.name: Level.UP for doc in disputed} | levels
+    causes = Causes(graph, levels)
+    return {name: roots for name, level in levels.items() if (roots := causes.roots(name, level))}
 
 
 def _cluster_verdict(snap: Snapshot) -> tuple[Level, str]:
@@ -367,6 +397,7 @@ def _narrowed(doc: StatusDoc, wanted: Filter, snap: Snapshot) -> StatusDoc:
         doc,
         summary=_summary(services, counted),
         services=list(shown.values()),
+        causes={name: roots for name, roots in doc.causes.items() if name in shown},
         paused=[name for name in doc.paused if name in names],
         incidents=incidents,
     )

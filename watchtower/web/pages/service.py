@@ -17,6 +17,7 @@ from watchtower.core.history.archive import Selection
 from watchtower.core.records.chaos import deciding_runs
 from watchtower.core.rules import heartbeat
 from watchtower.core.rules.response_status import unchecked_status_warning
+from watchtower.core.rules.urgency import flattened
 from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
 from watchtower.core.targets import HeartbeatTarget
@@ -25,7 +26,6 @@ from watchtower.web.api.incidents import incident_docs, incident_page, service_n
 from watchtower.web.api.services import result_doc, service_detail
 from watchtower.web.auth import Scope
 from watchtower.web.pages import trends
-from watchtower.web.pages.overview import root_causes
 from watchtower.web.pages.trends import WINDOWS
 from watchtower.web.pages.views import HTML, Templates
 from watchtower.web.routes import NAME, route
@@ -75,7 +75,7 @@ class ServicePage:
             service=detail,
             configured=configured,
             prober=prober,
-            roots=root_causes(status.services, by_number, snap.settings.graph),
+            troubled={one.subject: one.urgency.style for one in flattened(status.problems)},
             by_name={one.name: one for one in status.services},
             by_number=by_number,
             job=_job(snap, configured, is_admin=self._templates.allows(request, Scope.ADMIN)),

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Mapping
-from itertools import groupby
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 from urllib.parse import urlencode
 
@@ -16,14 +15,13 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from watchtower.core.model import Level
+from watchtower.core.rules.urgency import FAILING
 from watchtower.web.api.services import ServiceDoc
 from watchtower.web.routes import whole_number
 
 ROWS_MAX: Final = 100
 CHOICES_MAX: Final = 200
 """The maximum number of choices in a menu. The search finds the other labels and groups."""
-FAILING: Final = (Level.DOWN, Level.PARTIAL, Level.DEGRADED)
-"""The failing statuses, worst first."""
 
 
 class Filter(Struct, frozen=True, kw_only=True):
@@ -86,22 +84,29 @@ class ServiceListPage(Struct, frozen=True, kw_only=True):
     labels: list[str]
 
 
-def service_page(services: list[ServiceDoc], wanted: Filter, above: Collection[str] = ()) -> ServiceListPage:
-    """A page of services, grouped in configuration order. Only a search repeats those shown `above`."""
+def service_page(
+    services: list[ServiceDoc], wanted: Filter, urgent: Sequence[str], above: Collection[str]
+) -> ServiceListPage:
+    """A page of services by group: the `urgent` ones in that order, then the others as they are configured.
+
+    Only a search repeats those shown `above`.
+    """
     names = list(dict.fromkeys(doc.group for doc in services if doc.group))
     position = {name: at for at, name in enumerate((*names, ""))}
     matching = list(filter(wanted.matches, services)) if wanted.is_set else services
     found = [doc for doc in matching if wanted.is_set or doc.name not in above]
-    found.sort(key=lambda doc: position[doc.group])
+    ranks = {name: at for at, name in enumerate(urgent)}
+    found.sort(key=lambda doc: (ranks.get(doc.name, len(ranks)), position[doc.group]))
     pages = max(1, math.ceil(len(found) / ROWS_MAX))
     page = min(wanted.page, pages)
     total, listed = Counter(doc.group for doc in matching), Counter(doc.group for doc in found)
     up = Counter(doc.group for doc in matching if doc.verdict is Level.UP)
+    by_group: dict[str, list[ServiceDoc]] = {}
+    for doc in found[(page - 1) * ROWS_MAX : page * ROWS_MAX]:
+        by_group.setdefault(doc.group, []).append(doc)
     groups = [
-        Group(
-            name=name, services=list(docs), total=total[name], up=up[name], above=total[name] - listed[name]
-        )
-        for name, docs in groupby(found[(page - 1) * ROWS_MAX : page * ROWS_MAX], lambda doc: doc.group)
+        Group(name=name, services=docs, total=total[name], up=up[name], above=total[name] - listed[name])
+        for name, docs in by_group.items()
     ]
     labels = Counter(label for doc in services for label in _labels(doc))
     return ServiceListPage(

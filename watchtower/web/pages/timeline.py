@@ -59,8 +59,8 @@ def _step(incident: IncidentDetail, step: StepDoc) -> Entry:
         title, _, text = step.reason.partition(": ")
         return Entry(at=step.at, kind="action", title=title[0].upper() + title[1:], text=text)
     title, level = f"Now {step.level}", str(step.level)
-    if step is incident.timeline[-1] and not incident.open:
-        title = "Resolved"
+    if step is incident.timeline[-1] and incident.ending:
+        title, level = incident.ending.capitalize(), level if incident.ending == "resolved" else "closed"
     elif incident.service.startswith(DRILL_PREFIX):
         title, level = "Fire drill started", "drill"
     elif step.at == incident.opened_at:

@@ -35,7 +35,7 @@ from watchtower.core.formatting import (
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
 from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
-from watchtower.core.rules import action_links
+from watchtower.core.rules import action_links, urgency
 from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.status import Snapshot
 from watchtower.web.api.incidents import (
@@ -67,7 +67,8 @@ from watchtower.web.api.silences import (
 from watchtower.web.api.status import StatusCache, freshness
 from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
 from watchtower.web.pages import trends
-from watchtower.web.pages.overview import cause, headline, is_disputed, overview
+from watchtower.web.pages.headline import headline, tab_icon
+from watchtower.web.pages.overview import overview
 from watchtower.web.pages.service_list import Filter
 from watchtower.web.pages.timeline import timeline
 from watchtower.web.pages.trends import WINDOWS
@@ -101,6 +102,7 @@ _STATIC: Final = {
     "editor.js": "text/javascript",
     "up.svg": "image/svg+xml",
     "trouble.svg": "image/svg+xml",
+    "calm.svg": "image/svg+xml",
     "blind.svg": "image/svg+xml",
 }
 _ORIGIN: Final = re.compile(r"^https?://[^/]*")
@@ -141,13 +143,19 @@ class Pages:
 
     @route("GET", "/incidents", Scope.READ, HTML)
     async def incidents(self, request: web.Request) -> web.Response:
-        """Incidents, open ones first, with the filters of `/api/v1/incidents`."""
+        """Incidents, the most urgent first, with the filters of `/api/v1/incidents`."""
+        snap, status = self._templates.cache.refresh(), self._templates.cache.doc
+        ranks = {one.number: at for at, one in enumerate(urgency.flattened(status.problems))}
         try:
-            found = incident_list(self._snapshot(), request.query)
+            found = incident_list(snap, request.query, ranks)
         except BadQuery as error:
             return self._templates.not_found(request, f"That page cannot be shown: {error}.")
         wanted = {one.name: text for one in FILTERS if (text := request.query.get(one.name))}
-        return self._templates.page("incidents.html", request, found=found, wanted=wanted)
+        opened = {one.number: one for one in found.incidents if one.open}
+        problems = urgency.by_urgency((), opened.values(), status.causes)
+        return self._templates.page(
+            "incidents.html", request, found=found, wanted=wanted, opened=opened, problems=problems
+        )
 
     @route("GET", "/incidents/{number}", Scope.READ, HTML)
     async def incident(
@@ -288,7 +296,7 @@ class Pages:
             return self._fragments[key]
         fresh = freshness(snap)
         page, _ = notification_page(snap.state, limit=LATEST)
-        view = overview(doc, fresh.knowledge_age_s, snap.settings.graph, wanted)
+        view = overview(doc, fresh.knowledge_age_s, wanted)
         fitting = trends.fitting_window(snap.uptime, snap.settings.services)
         window = WINDOWS.get(wanted.window, fitting)
         text = self._templates.render(
@@ -545,8 +553,10 @@ class Templates:
             vote_text=vote_text,
             stage_word=stage_word,
             service_path=self._service_path,
-            cause=cause,
-            is_disputed=is_disputed,
+            cause=urgency.symptom,
+            is_disputed=urgency.is_disputed,
+            urgency_of=urgency.urgency_of,
+            tab_icon=tab_icon,
             exposed=risk.exposed,
             listed=listed,
             lifetime=lifetime,

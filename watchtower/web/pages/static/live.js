@@ -19,7 +19,29 @@
     return `${pattern.replace(/%(.)/g, (_, letter) => two(parts[letter]))} ${zoneOf(at)}`;
   }
 
+  // Recorded sentences have their times as text: "until 19:31 UTC (20:31 Europe/Berlin)".
+  const IN_TEXT = /(?:(\d{4}-\d\d-\d\d) |(?<=until |back by ))(\d\d:\d\d(:\d\d)?) UTC(?: \([\d :-]{5,16} [\w/+-]+\))?/;
+  const DAY_MS = 86400000;
+
+  function markTime(node) {
+    const found = IN_TEXT.exec(node.data);
+    if (!found || node.parentElement.closest("time, svg, pre, code, textarea, option, .editor")) return;
+    const [text, day, clock, seconds] = found;
+    // A time without a date is within a day after the sentence was written, rounded down to the minute.
+    const from = new Date(new Date(node.parentElement.closest("[data-written]")?.dataset.written ?? Date.now()) - 60000);
+    const at = new Date(`${day ?? from.toISOString().slice(0, 10)}T${clock}Z`);
+    if (Number.isNaN(+at)) return;
+    const time = document.createElement("time");
+    time.dateTime = new Date(+at + (!day && at < from ? DAY_MS : 0)).toISOString();
+    time.dataset.local = `${day ? "%Y-%m-%d " : ""}%H:%M${seconds ? ":%S" : ""}`;
+    time.textContent = text;
+    node.after(time, node.data.slice(found.index + text.length));
+    node.data = node.data.slice(0, found.index);
+  }
+
   function localize(root) {
+    const texts = document.createTreeWalker(root, NodeFilter.SHOW_TEXT);
+    while (texts.nextNode()) markTime(texts.currentNode);
     for (const time of root.querySelectorAll("time")) {
       const at = new Date(time.dateTime);
       if (time.dataset.local) {

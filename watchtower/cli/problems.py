@@ -1,0 +1,280 @@
+"""Problems on a terminal: each once, with its reason on lines of its own and its dependents below it.
+
+`watchtower status` and `watchtower incidents` share this layout. In a pipe they print tables instead.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from watchtower.cli.output import DETAIL_MAX, STYLES, Cell, period_text, service_text, time_text
+from watchtower.core.formatting import clean, listed, plural, vote_text
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.rules.urgency import Kind, Problem, Urgency, by_urgency, is_disputed, symptom
+from watchtower.core.settings import PEER_PREFIX
+
+if TYPE_CHECKING:
+    from rich.console import Console
+    from rich.segment import Segments
+
+NAMED_MAX: Final = 3
+_MARGIN: Final = 12
+"""The width of the column of statuses."""
+_NAME_COLUMN_MAX: Final = 30
+_ALL_IS_WELL: Final = re.compile(r"(\d+) of \d+ peers? sees? it up|reports and answers")
+
+Line = Sequence[Cell]
+
+
+# The fields that every release sends, and later ones with a default. Words are not checked against this
+# release's, so that a newer peer can be read too.
+
+
+class _Vote(Struct, frozen=True):
+    peer: str
+    opinion: str
+    text: str
+    counted: bool = True
+    suspect: bool = False
+
+
+class _Service(Struct, frozen=True):
+    name: str
+    title: str
+    instance: str
+    verdict: str
+    reason: str
+    since: str | None
+    votes: list[_Vote]
+
+
+class _Muted(Struct, frozen=True):
+    why: str
+    text: str
+    root: int | None
+
+
+class _Ack(Struct, frozen=True):
+    by: str
+    note: str
+
+
+class _Incident(Struct, frozen=True):
+    number: int
+    service: str
+    title: str
+    open: bool
+    level: str
+    severity: str
+    reason: str
+    since: str | None
+    closed_at: str | None
+    withheld: _Muted | None
+    ack: _Ack | None
+    flapping: bool
+    evidence: list[_Vote]
+    ending: str | None = None
+
+
+class Report:
+    """The `services` and `incidents` of an answer, by urgency. Raises msgspec.ValidationError."""
+
+    def __init__(self, doc: Mapping[str, Any]) -> None:
+        services = msgspec.convert(doc.get("services", ()), list[_Service])
+        incidents = msgspec.convert(doc["incidents"], list[_Incident])
+        self.services = {one.name: one for one in services}
+        self.incidents = {one.service: one for one in incidents if one.open}
+        self.ended = [one for one in incidents if not one.open]
+        self.problems = by_urgency(services, self.incidents.values(), doc.get("causes", {}))
+        troubled = {one.subject for problem in self.problems for one in problem.members}
+        self.healthy = [one for one in services if one.name not in troubled]
+
+    def source(self, problem: Problem) -> _Service | _Incident:
+        """Its service, which is more recent than its incident, or else that."""
+        return self.services.get(problem.subject) or self.incidents[problem.subject]
+
+    def name(self, problem: Problem) -> str:
+        """What it is called."""
+        return _name(problem.subject, self.source(problem).title)
+
+    def names(self, problems: Sequence[Problem]) -> str:
+        """The first names, and a count of the others."""
+        return listed([self.name(one) for one in problems[:NAMED_MAX]], NAMED_MAX, len(problems))
+
+    def votes(self, problem: Problem) -> list[_Vote]:
+        """What each peer sees."""
+        source = self.source(problem)
+        return source.votes if isinstance(source, _Service) else source.evidence
+
+    def reason(self, problem: Problem) -> str:
+        """What is wrong, in the words of the probes if they have any."""
+        votes = [one for one in self.votes(problem) if one.counted and problem.kind is not Kind.PEER]
+        unknown = (one.text for one in votes if one.text and one.opinion == problem.level == "unknown")
+        return symptom(votes) or next(unknown, self.source(problem).reason)
+
+    def state(self, problem: Problem, *, with_cause: bool = True) -> str:
+        """Who has acknowledged it and why it is muted, or ""."""
+        if (incident := self.incidents.get(problem.subject)) is None:
+            return ""
+        ack, muted = incident.ack, incident.withheld
+        parts = (
+            ack and f"acknowledged by {ack.by}{ack.note and ': '}{ack.note}",
+            "flapping" if incident.flapping else "",
+            muted.text if muted and muted.why != "flapping" and (with_cause or not muted.root) else "",
+        )
+        return "; ".join(filter(None, parts))
+
+
+class Layout:
+    """Makes the lines of a report. If it `is_brief`, each text is cut to one line."""
+
+    def __init__(
+        self, report: Report, terminal: Console, *, dependents_max: int, is_brief: bool = False
+    ) -> None:
+        self._report, self._terminal, self._width = report, terminal, terminal.width
+        self._dependents_max, self._is_brief = dependents_max, is_brief
+
+    def problems(self, places: Iterable[Sequence[Problem]]) -> Iterator[list[Line]]:
+        """The lines of each problem or bundle. The first of each urgency has the heading."""
+        urgency = None
+        for place in places:
+            head = [] if place[0].urgency is urgency else heading(place[0].urgency.heading)
+            urgency = place[0].urgency
+            yield [*head, *(self._bundle(place) if len(place) > 1 else self._problem(place[0]))]
+
+    def ended(self) -> Iterator[Line]:
+        """The incidents that have ended."""
+        yield from heading("Resolved") if self._report.ended else ()
+        for one in self._report.ended:
+            level = "" if is_posted(one.service) else f"{one.level} "
+            facts = f"#{one.number}, {one.severity}, {level}{period_text(one.since, one.closed_at)}"
+            yield from self._title(
+                Cell(one.ending or "resolved", "dim"), Cell(_name(one.service, one.title)), facts
+            )
+            yield from self._text(symptom(one.evidence) or one.reason, "dim")
+
+    def healthy(self, services: Sequence[_Service], peer_count: int) -> Iterator[Line]:
+        """One line for each service, with its reason and its peers only if they are unusual."""
+        from rich.cells import cell_len  # noqa: PLC0415 - slow, and not needed in a pipe
+
+        names = [clean(service_text(one.name, one.title)) for one in services]
+        width = min(max(map(cell_len, names), default=0), _NAME_COLUMN_MAX)
+        for name, one in zip(names, services, strict=True):
+            is_placed = 0 < len(one.votes) < peer_count and not one.name.startswith(PEER_PREFIX)
+            parts = (
+                "" if _ALL_IS_WELL.fullmatch(one.reason) else one.reason,
+                f"from {', '.join(vote.peer for vote in one.votes)}" if is_placed else "",
+                one.instance,
+            )
+            gap, rest = " " * max(width - cell_len(name), 0), clean("; ".join(filter(None, parts)))
+            yield _margin(Cell("up", "up")), Cell(name), Cell(f"{gap}  {rest}", "dim")
+
+    def _problem(self, problem: Problem) -> Iterator[Line]:
+        report, votes = self._report, self._report.votes(problem)
+        since = time_text(report.source(problem).since)
+        facts = (f"#{problem.number}, {problem.severity}" * bool(problem.number), since and f"since {since}")
+        name = Cell(report.name(problem), "strong" if problem.urgency is Urgency.OPEN else "")
+        service = report.services.get(problem.subject)
+        target = service.instance if service else ""
+        yield from self._title(status_cell(problem), name, ", ".join(filter(None, facts)), target)
+        counted = [one for one in votes if one.counted]
+        if problem.kind is Kind.SERVICE and is_disputed(counted) and not self._is_brief:
+            yield from self._text(report.source(problem).reason)
+            for text in _by_result(counted):
+                yield from self._text(text)
+        else:
+            yield from self._text(report.reason(problem))
+        yield from self._text(report.state(problem), problem.urgency.style)
+        yield from self._dependents(problem)
+
+    def _dependents(self, problem: Problem) -> Iterator[Line]:
+        report, rest = self._report, problem.dependents[self._dependents_max :]
+        for one in problem.dependents[: self._dependents_max]:
+            branch, below = ("└ ", "  ") if one is problem.dependents[-1] else ("├ ", "│ ")
+            number = f"#{one.number}" if one.number else ""
+            yield from self._title(status_cell(one), Cell(report.name(one)), number, branch=branch)
+            yield from self._text(report.reason(one), branch=below)
+            yield from self._text(report.state(one, with_cause=False), one.urgency.style, below)
+        if rest:
+            yield _margin(), Cell(clean(f"└ {report.names(rest)}"), "dim")
+
+    def _bundle(self, alerts: Sequence[Problem]) -> Iterator[Line]:
+        first = alerts[0]
+        yield from self._title(status_cell(first), Cell(plural(len(alerts), "alert")), "")
+        yield from self._text(self._report.names(alerts))
+        yield from self._text(first.muted.text if first.muted else "", first.urgency.style)
+
+    def _title(
+        self, status: Cell, name: Cell, facts: str, target: str = "", branch: str = ""
+    ) -> Iterator[Line]:
+        """The first line of an entry. The target is shown only if it fits."""
+        from rich.cells import cell_len  # noqa: PLC0415 - slow, and not needed in a pipe
+
+        text, facts = clean(name.text), clean(facts)
+        room = self._width - _MARGIN - cell_len(f"{branch}{text}  ")
+        whole = ", ".join(filter(None, (facts, clean(target))))
+        fitting = next((one for one in (whole, facts) if cell_len(one) <= room), "")
+        yield (
+            _margin(status),
+            Cell(branch, "dim"),
+            Cell(text, name.style),
+            Cell(fitting and f"  {fitting}", "dim"),
+        )
+        yield from () if fitting or self._is_brief else self._text(facts, "dim")
+
+    def _text(self, text: str, style: str = "", branch: str = "") -> Iterator[Line]:
+        from rich.text import Text  # noqa: PLC0415 - slow, and not needed in a pipe
+
+        whole, room = Text(clean(text, DETAIL_MAX)), max(self._width - _MARGIN - len(branch), 1)
+        for line in filter(None, [whole] if self._is_brief else list(whole.wrap(self._terminal, room))):
+            yield _margin(), Cell(branch, "dim"), Cell(line.plain.rstrip(), style)
+
+
+def heading(text: str) -> list[Line]:
+    """An empty line and a heading."""
+    return [(), (Cell(text, "strong"),)]
+
+
+def status_cell(problem: Problem) -> Cell:
+    """Its status, which has an alarming colour only while it needs a person."""
+    word = {Kind.ALERT: "firing", Kind.DRILL: "drill"}.get(problem.kind, problem.level)
+    return Cell(word, problem.urgency.style or ("unknown" if word in ("up", "drill") else problem.level))
+
+
+def drawn(lines: Iterable[Line], terminal: Console) -> Segments:
+    """The lines with their styles, each cut to the width of the terminal."""
+    from rich.segment import Segment, Segments  # noqa: PLC0415 - slow, and not needed in a pipe
+
+    styles, width = {name: terminal.get_style(style) for name, style in STYLES.items()}, terminal.width
+    segments = []
+    for line in lines:
+        parts = [Segment(cell.text, styles.get(cell.style)) for cell in line if cell.text]
+        if Segment.get_line_length(parts) > width:
+            parts = [*Segment.adjust_line_length(parts, width - 1), Segment("…", parts[-1].style)]
+        segments += [*parts, Segment.line()]
+    return Segments(segments)
+
+
+def evidence_lines(incident: Mapping[str, Any]) -> list[str]:
+    """One line per distinct probe result, with the peers that report it."""
+    return _by_result(msgspec.convert(incident["evidence"], list[_Vote]))
+
+
+def _by_result(votes: Iterable[_Vote]) -> list[str]:
+    peers: dict[str, list[str]] = {}
+    for one in votes:
+        peers.setdefault(vote_text(one.opinion, one.text, is_suspect=one.suspect), []).append(one.peer)
+    return [f"{', '.join(names)} {text}" for text, names in peers.items()]
+
+
+def _name(subject: str, title: str) -> str:
+    return title if is_posted(subject) else service_text(subject, title)
+
+
+def _margin(status: Cell | None = None) -> Cell:
+    return Cell(f"  {clean(status.text)}".ljust(_MARGIN), status.style) if status else Cell(" " * _MARGIN)
