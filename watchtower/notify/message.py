@@ -37,12 +37,14 @@ _LOOKALIKE: Final = "\N{FULLWIDTH COMMERCIAL AT}"
 _MORE: Final = re.compile(r"and (\d+) more")
 DURATION: Final = re.compile(r"\b[\d.]{1,12} m?s\b")
 _AT_PEER: Final = re.compile(r" \(peer ([^ ()]+)\)$")
+_NO_RECOVERY: Final = frozenset(("CLOSED", "EXPIRED", "NOTICE"))
+"""The states of alerts that end although nothing was seen to work again."""
 Fact = tuple[str, str]
 """A label and its text."""
 
 
 class Tone(StrEnum):
-    """The colour of a message: red, orange, green, blue. The values are the notify types of apprise."""
+    """The notify types of apprise, drawn red, orange, green and blue. SUCCESS also closes a page."""
 
     FAILURE = "failure"
     WARNING = "warning"
@@ -228,6 +230,12 @@ class Message(Struct, frozen=True, kw_only=True):
     def thread(self) -> str:
         """Messages with the same thread belong together: one per incident, or as `root` says."""
         return self.root or (f"incident-{self.incident}" if self.incident else self.kind or "notice")
+
+    @property
+    def colour(self) -> Tone:
+        """The tone that it is drawn in. It is green only if everything in it has recovered."""
+        states = (self.state, *(one.state for one in self.members))
+        return Tone.INFO if self.tone is Tone.SUCCESS and not _NO_RECOVERY.isdisjoint(states) else self.tone
 
     def headed(self, headline: str) -> Message:
         """A copy with an outline that shows the summary, facts and groups unchanged."""

@@ -12,15 +12,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.formatting import listed, plural, to_datetime
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.statuspage import post_of
 from watchtower.core.model import DRILL_PREFIX, Arrival, Level, NoticeKind, Notification, Severity, State
 from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.records.statuspage import PostStatus
-from watchtower.core.settings import Settings
+from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
-from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.digests import ended_keys
 from watchtower.notify.message import SUBJECT_MAX, Member, Message, Tone
 from watchtower.notify.quorum_loss import NOTICE
@@ -161,7 +161,8 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
                 members=members,
             )
         )
-    state = "DOWN" if is_down else "RECOVERED" if members else "CLOSED"
+    is_monitored = all(name in severities or name == CLUSTER_SUBJECT for name in names)
+    state = "DOWN" if is_down else "RECOVERED" if members and is_monitored else "CLOSED"
     if not (is_down or all(alert.is_resolved for alert in outgoing.posted.values())):
         state = "EXPIRED"
     title = "a confirmed alert has taken over"
@@ -173,7 +174,7 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
 def _as_incident(message: Message, item: Notification, state: State) -> Message:
     word, tone = item.notice.level.upper(), _TONES.get(item.notice.level, Tone.WARNING)
     if item.kind is NoticeKind.RESOLVED:
-        word, tone = "EXPIRED" if EXPIRED in item.notice.reason else "RESOLVED", Tone.SUCCESS
+        word, tone = Ending.of(item.notice.reason).upper(), Tone.SUCCESS
     elif item.kind is NoticeKind.FLAPPING:
         word, tone = "FLAPPING", Tone.WARNING
     if item.service.startswith(DRILL_PREFIX):
@@ -207,12 +208,14 @@ def _as_digest(message: Message, item: Notification, state: State) -> Message:
 
 def _as_member(item: Notification, state: State) -> Member:
     incident = state.incidents.get(item.incident)
-    has_ended = item.kind is NoticeKind.RESOLVED or (incident is not None and not incident.is_open)
+    ending = ending_of(incident) if incident else None
+    ending = Ending.of(item.notice.reason) if item.kind is NoticeKind.RESOLVED else ending
     return Member(
         incident=item.incident,
         service=item.service,
-        kind=(NoticeKind.RESOLVED if has_ended else item.kind).value,
-        level=(Level.UP if has_ended else item.notice.level).value,
+        kind=(NoticeKind.RESOLVED if ending else item.kind).value,
+        level=(Level.UP if ending else item.notice.level).value,
+        state=ending.upper() if ending else "",
         severity=item.notice.severity.value,
     )
 

@@ -78,6 +78,8 @@ _TEXT_MESSAGES: Final = frozenset(
 _MAIL_APIS: Final = frozenset(
     ("ses", "sendgrid", "mailgun", "resend", "sparkpost", "smtp2go", "postmark", "brevo")
 )
+_READ_BY_PROGRAMS: Final = frozenset(("apprise", "form", "ifttt", "json", "rsyslog", "syslog", "xml"))
+"""These pass the notify type on as data, on which a receiver may close its own alert. Others draw it."""
 _RSYSLOG: Final = frozenset(("rsyslog",))
 _XMPP: Final = frozenset(("xmpp", "xmpps"))
 _NTFY: Final = frozenset(("ntfy", "ntfys"))
@@ -305,7 +307,7 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     """Pass `message` to the plugin. With `ended`, close that thread's on-call alert instead."""
     if isinstance(plugin, Plugin | Webhook | Opsgenie | ServiceManagement):
         plugin.message = message
-    kind = NotifyType(message.tone.value)
+    kind = NotifyType((message.tone if _has_scheme(plugin, _READ_BY_PROGRAMS) else message.colour).value)
     if pagers.is_joined(plugin):
         pagers.join(plugin, message, ended)
         kind = NotifyType.SUCCESS if ended else pagers.event_of(message)

@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting.incidents import GONE
+from watchtower.core.alerting.incidents import Ending
 from watchtower.core.dependencies import causes, risk
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local, with_more
 from watchtower.core.model import (
@@ -38,7 +38,6 @@ from watchtower.core.schema.prometheus import alert_links, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.verdicts.evaluate import LAST_REPORTED
 from watchtower.core.verdicts.placement import is_unconfirmed
-from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.core.verdicts.quorum import LAST_VOTE, is_last_vote
 from watchtower.notify.message import (
     LINE_MAX,
@@ -128,21 +127,23 @@ def is_service(subject: str) -> bool:
 
 def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
     """The state and phrase for an incident closed for `reason`. A removed service has not recovered."""
-    if is_posted(subject):
-        return ("EXPIRED", "has expired") if EXPIRED in reason else ("RESOLVED", "is resolved")
-    if subject.startswith(RESTORE_PREFIX):
-        return "RECOVERED", "is complete"
-    if subject.startswith(EXPERIMENT_PREFIX) and reason != GONE:
-        return "RECOVERED", "has a new result"
-    if subject.startswith(CHANNEL_PREFIX) and subject.removeprefix(CHANNEL_PREFIX) in settings.channels:
-        return "RECOVERED", "works again"
-    if subject in settings.services or subject == CLUSTER_SUBJECT or subject.startswith(DRILL_PREFIX):
-        return "RECOVERED", "is up again"
-    return (
-        ("RECOVERED", "has ended")
-        if subject.startswith(TEST_OUTAGE)
-        else ("CLOSED", "is no longer monitored")
-    )
+    how = Ending.of(reason)
+    if how is Ending.CLOSED and subject in settings.services:  # resumed since, or of another kind now
+        return "CLOSED", "has been reconfigured"
+    if is_posted(subject) and how is not Ending.CLOSED:
+        return ("EXPIRED", "has expired") if how is Ending.EXPIRED else ("RESOLVED", "is resolved")
+    recoveries = {
+        "is complete": subject.startswith(RESTORE_PREFIX),
+        "has a new result": subject.startswith(EXPERIMENT_PREFIX) and how is Ending.RESOLVED,
+        "works again": subject.startswith(CHANNEL_PREFIX)
+        and subject.removeprefix(CHANNEL_PREFIX) in settings.channels,
+        "is up again": subject in settings.services
+        or subject == CLUSTER_SUBJECT
+        or subject.startswith(DRILL_PREFIX),
+        "has ended": subject.startswith(TEST_OUTAGE),
+    }
+    phrase = next((phrase for phrase, applies in recoveries.items() if applies), "")
+    return ("RECOVERED", phrase) if phrase else ("CLOSED", "is no longer monitored")
 
 
 def period(since_wall: float, until_wall: float, settings: Settings) -> str:

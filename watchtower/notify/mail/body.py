@@ -55,7 +55,7 @@ class MailParts(Struct, frozen=True, kw_only=True):
 def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
     """Both parts of a mail. The HTML loads nothing from the network."""
     layout = post_layout(message, message.page) if message.page else layout_of(message)
-    colour = _POST_COLOURS.get(message.state, _COLOURS[message.tone])
+    colour = _POST_COLOURS.get(message.state, _COLOURS[message.colour])
     logo = message.page.logo if message.page and with_logo else None
     subtype = _LOGO_SUBTYPES.get(logo.file, "") if logo else ""
     html = _MAIL.render(

@@ -88,7 +88,7 @@ def _post(message: Message, page: StatusPage) -> Layout:
 def _arranged(message: Message, layout: Layout) -> list[Json]:
     # The subject appears only in the preview, so the header must distinguish production from staging.
     cluster = "" if layout.headline == message.subject else slack_text(f" - {message.cluster}", 70)
-    header = slack_text(f"{_MARK[message.tone]} {layout.headline}", HEADER_MAX - len(cluster)) + cluster
+    header = slack_text(f"{_MARK[message.colour]} {layout.headline}", HEADER_MAX - len(cluster)) + cluster
     peers = [f"*{PEERS}:* {slack_text(line)}" for line in layout.peers]
     if len(peers) > 1:
         peers = _group(Group(title=PEERS, lines=layout.peers))
@@ -233,7 +233,7 @@ def _ever_shorter(message: Message, room: int) -> Iterator[str]:
 
 
 def _preview(message: Message) -> str:
-    subject = slack_text(f"{_MARK[message.tone]} {message.subject}", CONTEXT_MAX)
+    subject = slack_text(f"{_MARK[message.colour]} {message.subject}", CONTEXT_MAX)
     return f"{subject} {_mentions(message)}".rstrip()
 
 
