@@ -12,17 +12,19 @@ import pytest
 from msgspec.structs import replace
 from support.cli.commands import asked, refusing_address
 from support.web.status_pages import add_trouble, post, published
-from support.web.world import NOW, READ, WRITE, World, ask, bearer
+from support.web.world import NOW, READ, WRITE, World, ask, bearer, http_service
 
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
-from watchtower.core.model import Level, Matcher, Silence, SilenceKind
+from watchtower.core.model import Level, Matcher, Muted, MuteReason, Silence, SilenceKind
 from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX
+from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import Logo
 from watchtower.core.versions import POSTS_SINCE
 
 PAGE = "/status/customers"
 BEGAN = int(NOW) - 2 * DAY_S
+DB, SPARE = "internal-db", "internal-spare"
 HOSTILE = '<b id="x">&]]>'
 
 
@@ -53,6 +55,77 @@ def test_the_status_in_plain_words(levels: str, headline: str, group: str) -> No
         made.judge(f"internal-{n}", Level(level), "")
     doc = _doc(made)
     assert (doc["headline"], doc["components"][-1]["status"]) == (headline, group)
+    assert ("hero now operational" in ask(made, PAGE)[2]) is (levels == "up up")
+
+
+def test_pausing_a_failing_service_is_no_recovery() -> None:
+    made = published(2, groups=(("all", "Everything"),))
+    services = dict(made.snap.settings.services)
+    paused = {"internal-0": services.pop("internal-0")}
+    spans = sample_spans({"internal-0": [(Status.DOWN, NOW - 900, NOW)]}, NOW - DAY_S, NOW - 600)
+    made.turn(
+        settings=replace(made.snap.settings, services=services, paused_services=paused),
+        uptime=Uptime(spans, NOW),
+    )
+    doc = _doc(made)
+    assert (doc["headline"], doc["status"]) == ("Recovery not confirmed", "no_data")
+    assert [one["status"] for one in doc["components"]] == ["no_data", "operational", "no_data"]
+
+
+def _with_dependencies(need: Need, starts_s: dict[str, int]) -> World:
+    """Login needs Checkout, which has `need`. Each service in `starts_s` has ten minutes of maintenance."""
+    made = published()
+    needs = {"internal-0": (need,), "internal-1": (Need(names=("internal-0",)),), DB: (), SPARE: ()}
+    services = made.snap.settings.services | {name: http_service(name, needs=needs[name]) for name in needs}
+    silences = {
+        name: Silence(
+            id=name,
+            kind=SilenceKind.MAINTENANCE,
+            matchers=(Matcher(label="service", patterns=(name,)),),
+            author="internal",
+            reason="internal",
+            starts_wall=NOW + start_s,
+            ends_wall=NOW + start_s + 600,
+            created_wall=NOW,
+        )
+        for name, start_s in starts_s.items()
+    }
+    made.turn(
+        settings=replace(made.snap.settings, services=services),
+        state=replace(made.snap.state, silences=silences),
+    )
+    return made
+
+
+@pytest.mark.parametrize(
+    ("need", "starts_s", "rows"),
+    [
+        (Need(names=(DB,)), {DB: 0}, ["Checkout, Login"]),
+        (Need(names=(DB,)), {DB: DAY_S, SPARE: 0}, ["Checkout, Login"]),
+        (Need(names=(DB,), degraded="internal"), {DB: 0}, ["Checkout"]),
+        (Need(names=(DB, SPARE)), {DB: 0, SPARE: 600}, []),
+        (Need(names=(DB, SPARE)), {DB: 0, SPARE: 300}, ["Checkout, Login"] * 2),
+    ],
+)
+def test_maintenance_of_a_dependency_is_announced(
+    need: Need, starts_s: dict[str, int], rows: list[str]
+) -> None:
+    made = _with_dependencies(need, starts_s)
+    doc = _doc(made)
+    assert [", ".join(work["components"]) for work in doc["maintenance"]] == rows
+    for text in (ask(made, PAGE)[2], ask(made, f"{PAGE}/feed.atom")[2]):
+        assert all(f": {names}<" in text for names in rows)
+        assert "internal" not in text + str(doc)
+
+
+def test_a_row_that_fails_for_maintenance_unexpectedly_gets_its_period() -> None:
+    made = _with_dependencies(Need(names=(DB,), degraded="slower"), {DB: 0})
+    made.open(DB, 1)
+    made.open("internal-1", 2)
+    incidents = dict(made.snap.state.incidents)
+    incidents[2] = replace(incidents[2], muted=Muted(why=MuteReason.MAINTENANCE, text="", root=1))
+    made.turn(state=replace(made.snap.state, incidents=incidents))
+    assert [work["components"] for work in _doc(made)["maintenance"]] == [["Checkout", "Login"]]
 
 
 @pytest.mark.parametrize(

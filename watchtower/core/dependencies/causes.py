@@ -5,7 +5,7 @@ A subject is failing if it has an open incident and its status is not `unknown`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -165,7 +165,19 @@ def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     return AffectedServices(rows=tuple(rows[:AFFECTED_SHOWN_MAX]), count=len(rows), failing=count)
 
 
-def _unmet_need(groups: tuple[Need, ...], gone: Mapping[str, int], bad: Mapping[str, Level]) -> Need | None:
+def reached_by(
+    graph: Graph, lost: Iterable[str], also_lost: Container[str], among: Iterable[str]
+) -> list[str]:
+    """The services that would go down or degrade without `lost`. `among` has dependencies first."""
+    gone, found = set(lost), []
+    for name in among:
+        if need := _unmet_need(graph.needs[name], gone, also_lost):
+            found.append(name)
+            gone.update(() if need.degraded else (name,))
+    return found
+
+
+def _unmet_need(groups: tuple[Need, ...], gone: Container[str], bad: Container[str]) -> Need | None:
     """A need that is unmet because of what is `gone`, preferably one without `degraded:`."""
     unmet = [
         need

@@ -5,12 +5,14 @@ Only times and rows are compared, so it does not matter whether a command or the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.alerting import muting
+from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, utc
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.model import Level, Matcher, SilenceKind, State
@@ -30,13 +32,14 @@ KEPT_MAX: Final = 50
 """The limit of current announcements, and separately of withdrawals."""
 
 
-class Work(Struct, frozen=True):
-    """One period of maintenance. Its reason is internal."""
+class Work(Struct, frozen=True, omit_defaults=True):
+    """One period of maintenance. Its reason is internal. `explained`: the dependents that it mutes now."""
 
     starts_wall: float
     ends_wall: float
     matchers: tuple[Matcher, ...]
     created_wall: float
+    explained: tuple[str, ...] = ()
 
     @property
     def announced_wall(self) -> float:
@@ -65,21 +68,63 @@ def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
         for one in settings.maintenance
     )
     near = (one for one in works if min(now_wall, one.ends_wall) > one.starts_wall - ANNOUNCED_S)
-    shown = (one for one in near if max(one.starts_wall, one.ends_wall) > now_wall)
+    shown = [one for one in near if max(one.starts_wall, one.ends_wall) > now_wall]
+    if settings.graph.needs and any(one.starts_wall <= now_wall for one in shown):
+        shown = _with_explained(shown, state, settings, now_wall)
     return sorted(shown, key=lambda work: (work.starts_wall, work.ends_wall))
 
 
-def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> Plans:
-    """The works that cover any row. Pausing or renaming a service does not call its maintenance off."""
+def _with_explained(works: Sequence[Work], state: State, settings: Settings, now_wall: float) -> list[Work]:
+    """A service can fail for maintenance although `needs:` says that it would keep running."""
+    by_root: dict[int, list[str]] = {}
+    for incident in muting.in_maintenance_by_cause(state):
+        by_root.setdefault(incident.muted.root if incident.muted else 0, []).append(incident.service)
     index = matching.Index(tuple(work.matchers for work in works))
-    covered: list[dict[str, Row]] = [{} for _ in works]
-    for row in rows if works else ():
+    explained: list[list[str]] = [[] for _ in works]
+    for root in filter(None, map(state.incidents.get, by_root)):
+        for place in index.fitting(matching.incident_facts(root, settings)):
+            explained[place] += by_root[root.number] if works[place].starts_wall <= now_wall else ()
+    return [replace(work, explained=tuple(sorted(some))) for work, some in zip(works, explained, strict=True)]
+
+
+def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> Plans:
+    """The works that cover any row, directly or through what it needs.
+
+    Pausing or renaming a service does not call its maintenance off.
+    """
+    places: dict[str, list[int]] = {}
+    for at, row in enumerate(rows if works else ()):
         for service in filter(None, map(settings.service_called, row.services)):
-            facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
-            facts = matching.labels_of(service) | facts  # a paused service has labels too
-            for place in index.fitting(facts):
-                covered[place][row.id] = row
-    return [(work, list(found.values())) for work, found in zip(works, covered, strict=True) if found]
+            places.setdefault(service.name, []).append(at)
+    plans = []
+    for work, names in zip(works, _covered(works, list(places), settings), strict=True):
+        if found := sorted({at for name in names for at in places.get(name, ())}):
+            plans.append((work, [rows[at] for at in found]))
+    return plans
+
+
+def _covered(works: Sequence[Work], shown: Sequence[str], settings: Settings) -> Iterator[list[str]]:
+    """For each work, the services that it reaches among those `shown` and their dependencies."""
+    graph, index = settings.graph, matching.Index(tuple(work.matchers for work in works))
+    names = dict.fromkeys((*shown, *causes.dependencies_of(settings, *shown)))
+    matched: list[list[str]] = [[] for _ in works]
+    for service in filter(None, map(settings.service_called, names)):
+        facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
+        facts = matching.labels_of(service) | facts  # a paused service has labels too
+        for place in index.fitting(facts):
+            matched[place].append(service.name)
+    needed = [[name for name in some if name in graph.dependents] for some in matched]
+    for work, direct, lost in zip(works, matched, needed, strict=True):
+        dependents = (name for name in causes.dependents_of(settings, *lost) if name in names)
+        among = sorted(dependents, key=lambda name: graph.depths[name])
+        # Two works at a time can take away all members of an `any_of`.
+        others = zip(works, needed, strict=True) if among else ()
+        also_lost = {name for other, some in others if _overlap(work, other) for name in some}
+        yield [*direct, *work.explained, *causes.reached_by(graph, lost, also_lost, among)]
+
+
+def _overlap(one: Work, other: Work) -> bool:
+    return max(one.starts_wall, other.starts_wall) < min(one.ends_wall, other.ends_wall)
 
 
 def announcements(

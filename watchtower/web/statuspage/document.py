@@ -184,6 +184,14 @@ class PublicPage(Struct, frozen=True, kw_only=True):
     subscribe_url: _Link = ""
 
     @property
+    def colour(self) -> PublicStatus:
+        """The status that the banner is drawn in. It is green only if every row is known to work."""
+        if self.is_partly_down:
+            return PublicStatus.OUTAGE
+        is_well = self.status is PublicStatus.OPERATIONAL
+        return worst((self.status, *(one.status for one in self.components))) if is_well else self.status
+
+    @property
     def is_partly_down(self) -> bool:
         """True if only some rows are down. `status` is then `partial_outage`.
 

@@ -11,9 +11,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
+from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.history.archive import Selection
 from watchtower.core.history.spans import DAY_S, Span, union
-from watchtower.core.history.uptime import MergedOutage, Period, Uptime
+from watchtower.core.history.uptime import BRIDGED_S, MergedOutage, Period, Uptime
 from watchtower.core.model import Incident, Level, Matcher
 from watchtower.core.records.statuspage import PostStatus, by_incident
 from watchtower.core.records.statuspage_rows import AnnouncementKind, PageRecord
@@ -92,10 +93,14 @@ class Publisher:
         for incident in (self._archived | snap.state.incidents).values():
             by_service.setdefault(incident.service, []).append(incident)
         components, outages = [], list[PublicOutage]()
-        marks = self._marks(snap)
+        marks, is_unrecovered = self._marks(snap), False
         for row, history in zip(self._rows, self._histories, strict=True):
             statuses = (_status(snap, name, is_in_maintenance=name in covered) for name in row.services)
             status = worst(one for one in statuses if one is not PublicStatus.NO_DATA)
+            names = (one for name in row.services for one in snap.settings.names_of(name))
+            known = [one for name in names for one in by_service.get(name, ())]
+            if _is_paused_while_failing(snap, history, known):
+                status, is_unrecovered = worst((status, PublicStatus.NO_DATA)), True
             shown, window = worst((status, marks.get(row.id, status))), history.window
             components.append(
                 PublicComponent(
@@ -109,13 +114,11 @@ class Publisher:
                     days=_with_today(history.days, shown),
                 )
             )
-            names = (one for name in row.services for one in snap.settings.names_of(name))
-            known = [one for name in names for one in by_service.get(name, ())]
             outages += outages_of(row, status, history.outages, known, covered)
         ongoing = (one for one in outages if not one.ended_at)
         ended = (one for one in outages if one.ended_at)
         incidents = tuple(_incidents(snap, page.name, self._by_key))
-        status, headline = _summary(components, incidents)
+        status, headline = _summary(components, incidents, is_unrecovered=is_unrecovered)
         # Only a majority can commit a report, so this time stands still without one.
         reported_wall = max((row.reported_wall for row in snap.state.peers.values()), default=0.0)
         last_wall = (snap.uptime.as_of_wall or now_wall) - 1
@@ -217,8 +220,17 @@ def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStat
     return STATUSES[known.level] if known else PublicStatus.NO_DATA
 
 
+def _is_paused_while_failing(snap: Snapshot, history: _RowHistory, incidents: Iterable[Incident]) -> bool:
+    """True if a paused service of the row was last seen failing. The history is some seconds behind."""
+    paused, now_wall = snap.settings.paused_services, snap.now.wall
+    recent = (one for one in incidents if one.is_open or now_wall - one.closed_wall < BRIDGED_S)
+    return any(name in paused for one in history.outages for name in one.unrecovered) or any(
+        one.service in paused and ending_of(one) is not Ending.RESOLVED for one in recent
+    )
+
+
 def _summary(
-    components: Sequence[PublicComponent], incidents: Iterable[PublicIncident]
+    components: Sequence[PublicComponent], incidents: Iterable[PublicIncident], *, is_unrecovered: bool
 ) -> tuple[PublicStatus, str]:
     """The overall status and headline. A row without data or an open post rules out "all operational"."""
     statuses = {one.status for one in components}
@@ -228,6 +240,8 @@ def _summary(
     if not status.is_failing and statuses != {PublicStatus.NO_DATA}:
         if any(one.updates[0].status.is_open for one in incidents):
             return PublicStatus.DEGRADED, "We are working on an incident"
+        if status is PublicStatus.NO_DATA and is_unrecovered:
+            return status, "Recovery not confirmed"
         if status is PublicStatus.NO_DATA:
             return PublicStatus.OPERATIONAL, "No known problems"
     return status, _HEADLINES[status]

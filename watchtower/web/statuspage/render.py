@@ -98,10 +98,9 @@ def file(page: PublicPage, name: str) -> bytes:
 
 
 def _badge(page: PublicPage, stem: str) -> badges.Badge:
-    if stem == "badge" and page.is_partly_down:
-        return badges.Badge(page.title, "some systems down", badges.COLOURS[PublicStatus.OUTAGE])
     if stem == "badge":
-        return badges.of_status(page.title, page.status)
+        text = "some systems down" if page.is_partly_down else page.status.text
+        return badges.Badge(page.title, text, badges.COLOURS[page.colour])
     _, wanted, kind = stem.split("/")
     row = next(one for one in page.components if wanted in (one.id, *one.former_ids))
     if kind == "status":
