@@ -204,7 +204,8 @@ def _print_list(doc: dict[str, Any]) -> None:
 
     terminal, report = Console(), Report(doc)
     layout = Layout(report, terminal, dependents_max=PAGE_MAX)
-    lines = [line for block in layout.problems([one] for one in report.problems) for line in block]
+    blocks = layout.problems(urgency.bundled(report.problems), lists_alerts=True)
+    lines = [line for block in blocks for line in block]
     terminal.print(drawn([*lines, *layout.ended()][1:], terminal), end="")
 
 

@@ -26,6 +26,7 @@ NAMED_MAX: Final = 3
 _MARGIN: Final = 12
 """The width of the column of statuses."""
 _NAME_COLUMN_MAX: Final = 30
+_ASCII: Final = str.maketrans("├└│…", "+`|~")
 _ALL_IS_WELL: Final = re.compile(r"(\d+) of \d+ peers? sees? it up|reports and answers")
 
 Line = Sequence[Cell]
@@ -117,15 +118,15 @@ class Report:
         unknown = (one.text for one in votes if one.text and one.opinion == problem.level == "unknown")
         return symptom(votes) or next(unknown, self.source(problem).reason)
 
-    def state(self, problem: Problem, *, with_cause: bool = True) -> str:
+    def state(self, problem: Problem, *, with_muting: bool = True) -> str:
         """Who has acknowledged it and why it is muted, or ""."""
         if (incident := self.incidents.get(problem.subject)) is None:
             return ""
         ack, muted = incident.ack, incident.withheld
         parts = (
-            ack and f"acknowledged by {ack.by}{ack.note and ': '}{ack.note}",
+            f"acknowledged by {ack.by}{ack.note and ': '}{ack.note}" if ack else "",
             "flapping" if incident.flapping else "",
-            muted.text if muted and muted.why != "flapping" and (with_cause or not muted.root) else "",
+            muted.text if muted and muted.why != "flapping" and with_muting else "",
         )
         return "; ".join(filter(None, parts))
 
@@ -139,13 +140,17 @@ class Layout:
         self._report, self._terminal, self._width = report, terminal, terminal.width
         self._dependents_max, self._is_brief = dependents_max, is_brief
 
-    def problems(self, places: Iterable[Sequence[Problem]]) -> Iterator[list[Line]]:
+    def problems(
+        self, places: Iterable[Sequence[Problem]], *, lists_alerts: bool = False
+    ) -> Iterator[list[Line]]:
         """The lines of each problem or bundle. The first of each urgency has the heading."""
         urgency = None
         for place in places:
             head = [] if place[0].urgency is urgency else heading(place[0].urgency.heading)
             urgency = place[0].urgency
-            yield [*head, *(self._bundle(place) if len(place) > 1 else self._problem(place[0]))]
+            is_bundle = len(place) > 1
+            lines = self._bundle(place, lists_alerts=lists_alerts) if is_bundle else self._problem(place[0])
+            yield [*head, *lines]
 
     def ended(self) -> Iterator[Line]:
         """The incidents that have ended."""
@@ -190,41 +195,38 @@ class Layout:
         else:
             yield from self._text(report.reason(problem))
         yield from self._text(report.state(problem), problem.urgency.style)
-        yield from self._dependents(problem)
+        yield from self._branches(problem.dependents)
 
-    def _dependents(self, problem: Problem) -> Iterator[Line]:
-        report, rest = self._report, problem.dependents[self._dependents_max :]
-        for one in problem.dependents[: self._dependents_max]:
-            branch, below = ("└ ", "  ") if one is problem.dependents[-1] else ("├ ", "│ ")
-            number = f"#{one.number}" if one.number else ""
-            yield from self._title(status_cell(one), Cell(report.name(one)), number, branch=branch)
-            yield from self._text(report.reason(one), branch=below)
-            yield from self._text(report.state(one, with_cause=False), one.urgency.style, below)
+    def _branches(self, problems: Sequence[Problem]) -> Iterator[Line]:
+        """The dependents of a cause, or the alerts of a bundle."""
+        report, rest = self._report, problems[self._dependents_max :]
+        for one in problems[: self._dependents_max]:
+            branch, below = ("└ ", "  ") if one is problems[-1] else ("├ ", "│ ")
+            text = report.name(one) + f" #{one.number}" * bool(one.number) + f": {report.reason(one)}"
+            first, *others = self._text(text, branch=below)
+            yield _margin(status_cell(one)), Cell(branch, "dim"), first[-1]
+            yield from others
+            is_said = one.kind is Kind.ALERT or bool(one.muted and one.muted.root)
+            yield from self._text(report.state(one, with_muting=not is_said), one.urgency.style, below)
         if rest:
-            yield _margin(), Cell(clean(f"└ {report.names(rest)}"), "dim")
+            yield from self._text(f"└ {report.names(rest)}", "dim")
 
-    def _bundle(self, alerts: Sequence[Problem]) -> Iterator[Line]:
+    def _bundle(self, alerts: Sequence[Problem], *, lists_alerts: bool) -> Iterator[Line]:
         first = alerts[0]
-        yield from self._title(status_cell(first), Cell(plural(len(alerts), "alert")), "")
-        yield from self._text(self._report.names(alerts))
+        yield _margin(status_cell(first)), Cell(plural(len(alerts), "alert"))
+        yield from () if lists_alerts else self._text(self._report.names(alerts))
         yield from self._text(first.muted.text if first.muted else "", first.urgency.style)
+        yield from self._branches(alerts if lists_alerts else ())
 
-    def _title(
-        self, status: Cell, name: Cell, facts: str, target: str = "", branch: str = ""
-    ) -> Iterator[Line]:
+    def _title(self, status: Cell, name: Cell, facts: str, target: str = "") -> Iterator[Line]:
         """The first line of an entry. The target is shown only if it fits."""
         from rich.cells import cell_len  # noqa: PLC0415 - slow, and not needed in a pipe
 
         text, facts = clean(name.text), clean(facts)
-        room = self._width - _MARGIN - cell_len(f"{branch}{text}  ")
+        room = self._width - _MARGIN - cell_len(f"{text}  ")
         whole = ", ".join(filter(None, (facts, clean(target))))
         fitting = next((one for one in (whole, facts) if cell_len(one) <= room), "")
-        yield (
-            _margin(status),
-            Cell(branch, "dim"),
-            Cell(text, name.style),
-            Cell(fitting and f"  {fitting}", "dim"),
-        )
+        yield _margin(status), Cell(text, name.style), Cell(fitting and f"  {fitting}", "dim")
         yield from () if fitting or self._is_brief else self._text(facts, "dim")
 
     def _text(self, text: str, style: str = "", branch: str = "") -> Iterator[Line]:
@@ -257,6 +259,8 @@ def drawn(lines: Iterable[Line], terminal: Console) -> Segments:
         if Segment.get_line_length(parts) > width:
             parts = [*Segment.adjust_line_length(parts, width - 1), Segment("…", parts[-1].style)]
         segments += [*parts, Segment.line()]
+    if terminal.options.ascii_only:
+        segments = [Segment(one.text.translate(_ASCII), one.style) for one in segments]
     return Segments(segments)
 
 

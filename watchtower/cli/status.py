@@ -332,7 +332,7 @@ def _lines(reading: Reading, doc: dict[str, Any], terminal: Console, room: int =
     places = bundled(report.problems)
     wanted = places if is_whole else places[:PROBLEMS_MAX]
     layout = Layout(report, terminal, dependents_max=room if is_whole else DEPENDENTS_MAX)
-    blocks = list(layout.problems(wanted))
+    blocks = list(layout.problems(wanted, lists_alerts=is_whole))
     if sum(map(len, blocks)) > room:
         brief = Layout(report, terminal, dependents_max=0, is_brief=True)
         blocks = [list(filter(None, block)) for block in brief.problems(wanted)]
@@ -343,7 +343,7 @@ def _lines(reading: Reading, doc: dict[str, Any], terminal: Console, room: int =
     left = 0 if hidden else max(room - len(lines) - 2, 0)
     # A long list would scroll the problems off the screen.
     shown = healthy[: HEALTHY_MAX if places and room == sys.maxsize and not is_whole else left]
-    lines += [*heading("Up"), *layout.healthy(shown, len(doc["peers"]))] if shown else []
+    lines += [*heading("Healthy"), *layout.healthy(shown, len(doc["peers"]))] if shown else []
     up = len(healthy) - len(shown)
     if counts := ", ".join(filter(None, (tally(hidden), f"{up} up" * bool(up)))):
         hint = "; all services: watchtower status '*'" * (room == sys.maxsize)

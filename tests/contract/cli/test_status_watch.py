@@ -51,9 +51,10 @@ def test_the_screen_has_the_failing_first_and_counts_the_rest(width: int, height
     terminal = Console(file=out, width=width, height=height, force_terminal=False)
     terminal.print(screen(Reading(*summarize(doc), doc), terminal))
     lines = out.getvalue().splitlines()
-    *rows, count = lines[next(at for at, line in enumerate(lines) if "──" in line) + 1 :]
-    assert len(lines) == height
-    assert [row.split()[:2] for row in rows[:3]] == [["s99", "down"], ["s50", "degraded"], ["s0", "up"]]
-    assert "[red]" in rows[0]
-    assert "\x1b" not in rows[0]
-    assert count.startswith(f"and {len(doc['services']) - len(rows)} more: ")
+    rows = [line.split() for line in lines if line.startswith(("  down", "  degraded", "  up"))]
+    assert height - 2 <= len(lines) <= height
+    assert max(map(len, lines)) <= width
+    assert [row[1] for row in rows] == ["s99", "s50", *(f"s{n}" for n in range(len(rows) - 2))]
+    assert "[red]" in out.getvalue()
+    assert "\x1b" not in out.getvalue()
+    assert lines[-1] == f"and {100 - len(rows)} more: {100 - len(rows)} up"

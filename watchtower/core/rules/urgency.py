@@ -160,7 +160,8 @@ def by_urgency(
             inherited = problems[roots[name]].urgency
             below[roots[name]].append(replace(one, urgency=inherited) if _follows_cause(one) else one)
     found = (
-        replace(problems[name], dependents=tuple(sorted(some, key=_rank))) for name, some in below.items()
+        replace(problems[name], dependents=tuple(sorted(some, key=lambda one: (_rank(one), one.subject))))
+        for name, some in below.items()
     )
     return sorted(found, key=lambda one: (min(map(_rank, one.members)), -len(one.dependents), -one.number))
 

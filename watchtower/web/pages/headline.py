@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.formatting import duration, plural
+from watchtower.core.formatting import duration, listed, plural
 from watchtower.core.model import Level, MuteReason
 from watchtower.core.rules.urgency import LEVEL_RANKS, Kind, Problem, Urgency, flattened, tally
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
@@ -54,6 +54,7 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     detail = f"{len(status.peers)} peers agree." if len(status.peers) > 1 else "Seen from one peer."
     if dissent := sum(one.kind is Kind.SERVICE and not one.number for one in problems):
         detail = f"{dissent} of them {'fails' if dissent == 1 else 'fail'} from a minority of the peers."
+    detail += f" Paused: {listed(status.paused, 3)}." if status.paused else ""
     return Headline(tone="up", text="All systems operational", detail=f"{text}. {detail}", brief="all up")
 
 
@@ -104,16 +105,15 @@ def _of_problems(status: StatusDoc, problems: list[Problem]) -> Headline:
     else:
         text, brief = f"{name} is {word}" if count == 1 else f"{counted} are {word}", f"{count} {word}"
         text += "".join(f", {more} {other}" for other, more in milder)
-        detail = (
-            detail if count == 1 else f"{status.summary.up} of {status.summary.services} services are up."
-        )
+        detail = detail if count == 1 else ""
     if urgency.style:
         text += "" if text.endswith(urgency.text) else f" ({urgency.text})"
         brief = f"{len(equal)} {urgency.text}"
     others = Counter((one.kind, _word(one)) for one in equal if one.kind is not kind)
     rest = [f"{plural(more, _NOUNS[other])} {state}" for (other, state), more in others.items()]
     if also := ", ".join(filter(None, (*rest, tally(problems[len(equal) :])))):
-        detail = f"{detail.removesuffix('.')}. Also: {also}."
+        detail = ". ".join(filter(None, (detail.removesuffix("."), f"Also: {also}.")))
+    detail = detail or f"{status.summary.up} of {status.summary.services} services are up."
     level = Level.DEGRADED if alike[0].level == Level.UP else alike[0].level
     return Headline(tone=urgency.style or str(level), text=text, detail=detail, brief=brief)
 

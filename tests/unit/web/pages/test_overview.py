@@ -14,12 +14,13 @@ from watchtower.core.model import Level, Opinion
 from watchtower.core.schema.parts import Need
 from watchtower.core.status import Stall
 from watchtower.web.api.status import status_doc
-from watchtower.web.pages.overview import Overview, headline, notices, overview
+from watchtower.web.pages.headline import headline
+from watchtower.web.pages.overview import Overview, notices, overview
 from watchtower.web.pages.service_list import Filter
 
 
 def _view(made: World, **query: str) -> Overview:
-    return overview(status_doc(made.snap), 1.0, made.snap.settings.graph, Filter.of(query))
+    return overview(status_doc(made.snap), 1.0, Filter.of(query))
 
 
 def _say(made: World) -> tuple[str, str, str]:
@@ -80,14 +81,16 @@ def test_dissent_is_shown_although_the_verdict_is_up() -> None:
     made = world()
     made.vote("c", "shop", Opinion.DOWN, "connection refused")
     view = _view(made)
-    assert [(one.service.name, one.is_disputed) for one in view.problems] == [("shop", True)]
+    assert [(one.service and one.service.name, one.is_disputed) for one in view.problems] == [("shop", True)]
     assert view.headline.tone == "up"
     assert "from a minority of the peers" in view.headline.detail
 
 
 def test_a_cause_has_one_card_with_what_it_affects() -> None:
     view = _view(break_redis(fleet(20)))
-    assert [(one.service.name, one.affects) for one in view.problems] == [("redis", "shop, login")]
+    assert [(one.service and one.service.name, one.affects) for one in view.problems] == [
+        ("redis", "login, shop")
+    ]
     group = view.services.groups[0]
     assert (group.total, group.up, group.above, len(group.services)) == (7, 4, 3, 4)
     assert not view.has_peer_trouble
@@ -112,7 +115,7 @@ def test_the_pages_together_have_every_service_once() -> None:
     for name in list(made.snap.settings.services)[100:120]:
         fail(made, name, "timeout")
     views = [_view(made, page=page) for page in "123"]
-    assert (len(views[0].problems), views[0].more) == (8, 12)
+    assert (len(views[0].problems), views[0].more) == (8, "12 open")
     assert [len(view.names) for view in views] == [108, 108, 50]
     assert len({name for view in views for name in view.names}) == 250
     assert [_view(made, page=page).services.page for page in ("0", "x", "-1", "99")] == [1, 1, 1, 3]
@@ -124,7 +127,7 @@ def test_the_pages_together_have_every_service_once() -> None:
         ({"q": " SHOP "}, ["shop", "shop-10", "shop-19"]),
         ({"q": "shop platform"}, ["shop-10"]),
         ({"q": "hunter2"}, []),
-        ({"state": "failing"}, ["redis", "shop", "login"]),
+        ({"state": "failing"}, ["redis", "login", "shop"]),
         ({"state": "degraded"}, ["shop"]),
         ({"group": "storefront", "label": "team=team-0"}, ["redis", "payments"]),
         ({"label": "team=team"}, []),
@@ -140,9 +143,10 @@ def test_every_incident_has_one_place() -> None:
     for number, subject in enumerate(("shop", "peer/c", "cluster", "drill/chat"), 1):
         made.open(subject, number)
     view = _view(made)
-    assert [one.service.incident for one in view.problems] == [1]
+    assert sorted(one.incident.number for one in view.problems if one.incident) == [1, 2, 3]
+    assert not view.has_peer_trouble
     assert [card.peer.name for card in view.peers if card.is_troubled] == ["c"]
-    assert ([one.number for one in view.incidents], [one.number for one in view.drills]) == ([3], [4])
+    assert [one.number for one in view.drills] == [4]
 
 
 def test_drift_an_unhealthy_peer_and_a_refused_reload_are_noticed() -> None:
