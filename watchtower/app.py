@@ -75,17 +75,22 @@ TRIM_HEAP_EVERY_S: Final = 60.0
 
 
 async def run_peer(
-    config_path: Path, peer: str | None, environ: Mapping[str, str], *, keep_history: bool = True
+    config_path: Path,
+    peer: str | None,
+    environ: Mapping[str, str],
+    *,
+    keep_history: bool = True,
+    listen: tuple[str, int] | None = None,
 ) -> int:
     """Run one peer until SIGTERM or SIGINT and return the exit code. SIGHUP reloads the configuration.
 
-    `keep_history=False` overrides the configuration. Raises ConfigError if the file is invalid or needs
-    permissions that this process lacks, and ClusterError if the peer cannot start.
+    `keep_history=False` and `listen` override the configuration. Raises ConfigError if the file is invalid or
+    needs permissions that this process lacks, and ClusterError if the peer cannot start.
     """
     loop, hangups = asyncio.get_running_loop(), list[None]()
     # A large file takes seconds, and may be replaced meanwhile.
     loop.add_signal_handler(signal.SIGHUP, hangups.append, None)
-    file = HostFile(path=config_path, peer=peer, environ=environ, keep_history=keep_history)
+    file = HostFile(path=config_path, peer=peer, environ=environ, keep_history=keep_history, listen=listen)
     start = file.start()
     await restore_addresses(start.settings)
     cleanup = AsyncExitStack()

@@ -372,7 +372,9 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
 def _next_steps(written: Written, option: str) -> list[str]:
     peers = written.settings.cluster.peers
     hosts = [peer.raft_host for peer in peers]
-    if _share_a_host(hosts):
+    if _share_a_host(hosts) and len(set(hosts)) == 1:
+        start = f"Start the peers: watchtower run --all{option}"
+    elif _share_a_host(hosts):
         start = "Start the peers:" + "".join(
             f"\n       HTTP_PORT={urlsplit(peer.http_url).port} watchtower run{option} --peer {peer.name}"
             for peer in peers

@@ -18,10 +18,13 @@ from pathlib import Path
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from watchtower import log_output
 from watchtower.cli.options import config_option, peer_option
+from watchtower.core.addresses import parse_listen
 from watchtower.core.formatting import clean, redact
+from watchtower.core.keys import InvalidValue
 from watchtower.process import end_with, switch_threads_often
 
 MESSAGE_MAX: Final = 2_000
@@ -32,9 +35,24 @@ MACOS_OPEN_MAX: Final = 10_240
 """macOS reports no hard limit, but may refuse more than this."""
 
 
+def _checked_listen(
+    _context: click.Context, _option: click.Parameter, text: str | None
+) -> tuple[str, int] | None:
+    try:
+        return None if text is None else parse_listen(text)
+    except InvalidValue as error:
+        raise click.BadParameter(f"{error.what}; {error.fix}") from None
+
+
 @click.command
 @config_option
 @peer_option
+@click.option(
+    "--all", "is_all", is_flag=True, help="Run all peers of the file on this machine, to try it out."
+)
+@click.option(
+    "--listen", metavar="HOST:PORT", callback=_checked_listen, help="Use this in place of http.listen."
+)
 @click.option(
     "--log-level",
     type=click.Choice(("debug", "info", "warning", "error"), case_sensitive=False),
@@ -56,6 +74,8 @@ def run(
     *,
     config_path: Path,
     peer: str | None,
+    is_all: bool,
+    listen: tuple[str, int] | None,
     log_level: str,
     log_format: str,
     no_history: bool,
@@ -67,14 +87,23 @@ def run(
     SIGTERM and SIGINT stop it, SIGHUP reloads the configuration file.
     """
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # it would end the process, which reads its file anyway
-    from watchtower.app import run_peer  # noqa: PLC0415 - slow, and `check` imports this module
-
-    log_to_stderr(log_level, log_format)
+    is_named = click.get_current_context().get_parameter_source("peer") is ParameterSource.COMMANDLINE
+    if is_all and (is_named or listen):
+        raise click.UsageError("--peer and --listen are for one peer: leave them out, or --all")
+    log_format = log_to_stderr(log_level, log_format)
     if end_with_parent:
         end_with(parent_pid or os.getppid())
+    if is_all:
+        from watchtower.cli.local_peers import LocalPeers  # noqa: PLC0415 - as below
+
+        options = ["--log-level", log_level, "--log-format", log_format, *["--no-history"] * no_history]
+        if (peers := LocalPeers(config_path, options, is_logfmt=log_format == "logfmt")).count > 1:
+            raise click.exceptions.Exit(asyncio.run(peers.run()))
+    from watchtower.app import run_peer  # noqa: PLC0415 - slow, and `check` imports this module
+
     raise_open_files_limit()
     switch_threads_often()
-    running = run_peer(config_path, peer, os.environ, keep_history=not no_history)
+    running = run_peer(config_path, peer, os.environ, keep_history=not no_history, listen=listen)
     raise click.exceptions.Exit(asyncio.run(running))
 
 
@@ -95,8 +124,8 @@ def raise_open_files_limit() -> None:
             return
 
 
-def log_to_stderr(level: str, style: str) -> None:
-    """Send the log of this process to stderr. `style` is `text`, `logfmt` or `auto`."""
+def log_to_stderr(level: str, style: str) -> str:
+    """Send the log to stderr. `style` is `text`, `logfmt` or `auto`; returns the one in use."""
     log_output.install()
     if style == "auto":
         style = "text" if sys.stderr.isatty() else "logfmt"
@@ -106,6 +135,7 @@ def log_to_stderr(level: str, style: str) -> None:
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)
     logging.getLogger("watchtower").setLevel(level.upper())
+    return style
 
 
 class TextFormatter(logging.Formatter):

@@ -76,6 +76,7 @@ class HostFile:
         peer: str | None,
         environ: Mapping[str, str],
         keep_history: bool = True,
+        listen: tuple[str, int] | None = None,
         is_peer: bool = True,
         will_probe: bool = True,
     ) -> None:
@@ -83,6 +84,7 @@ class HostFile:
         self.parse = TreeCache().parse
         self._environ = environ
         self._keep_history = keep_history
+        self._listen = listen
         self._will_probe = will_probe
         self._loader = Loader(
             path, peer=peer, environ=environ, is_peer=is_peer, parse=self.parse, inspect=_unusable_channels
@@ -120,6 +122,9 @@ class HostFile:
     def load(self, text: str | None, *, is_in_force: bool = False) -> Settings:
         """Like `validate`, with the data folder of this peer."""
         loaded = located(self.validate(text, is_in_force=is_in_force), self.path)
+        if self._listen:
+            host, port = self._listen
+            loaded = replace(loaded, http=replace(loaded.http, listen_host=host, listen_port=port))
         return loaded if self._keep_history else replace(loaded, history=HistorySettings(is_on=False))
 
     def reload(self, text: str | None, running: Settings) -> Settings:

@@ -50,7 +50,7 @@ def test_peers_on_one_machine_get_ports_of_their_own(tmp_path: Path) -> None:
     assert urls == ["http://127.0.0.1:8080", "http://127.0.0.1:8081", "http://127.0.0.1:8082"]
     second = load(written.config, peer="b", environ={"HTTP_PORT": "8081"})
     assert second.http.listen_port == 8081
-    assert f"HTTP_PORT=8082 watchtower run --config {written.config} --peer c" in explain(
+    assert f"watchtower run --all --config {written.config}" in explain(
         written, None, as_json=False, test_skipped=True
     )
 
