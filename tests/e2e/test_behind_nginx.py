@@ -88,7 +88,7 @@ def test_a_plain_proxy_pass_is_enough(tmp_path: Path) -> None:
                 http = replace(made.snap.settings.http, public_url=base)
                 made.turn(settings=replace(made.snap.settings, http=http))
                 server.reload(made.snap.settings)
-                assert await acknowledge(tab, made, base) == ["by link", "ops-lead"]
+                assert await acknowledge(tab, made, base) == ["somebody (by link)", "ops-lead"]
                 assert tab.complaints == []
 
     asyncio.run(main())

@@ -16,11 +16,12 @@ import click
 from watchtower.cli.client import Client, author_option, client_options
 from watchtower.cli.command_groups import Listing
 from watchtower.cli.in_force import InForce
-from watchtower.cli.options import limit_option, timestamp
+from watchtower.cli.options import limit_option, number_or_name, timestamp
 from watchtower.cli.output import (
     Row,
     empty_text,
     fail,
+    note_hint,
     period_text,
     print_details,
     print_json,
@@ -50,14 +51,8 @@ _MUTED: Final = {
 """Text for each value of `withheld.why` in the API."""
 
 
-def _number_or_name(context: click.Context, argument: click.Parameter, text: str | None) -> int | str | None:
-    if text is None or re.search(r"[^#\d\s+-]", text):
-        return text
-    return click.IntRange(1)(text.removeprefix("#"), argument, context)
-
-
 @click.command(cls=Listing)
-@click.argument("which", metavar="[NUMBER|SERVICE]", required=False, callback=_number_or_name)
+@click.argument("which", metavar="[NUMBER|SERVICE]", required=False, callback=number_or_name)
 @click.option("--open", "only_open", is_flag=True, help="Only open incidents.")
 @click.option("--service", default="", help="Only incidents of this service (name or title).")
 @click.option(
@@ -105,12 +100,13 @@ def incidents(
         click.echo(empty_text("incidents", doc))
     else:
         _print_list(doc)
+        note_hint(doc)
         if doc.get("next"):
             click.echo(f"There are more: add --cursor {clean(str(doc['next']))}", err=True)
 
 
 @click.command
-@click.argument("which", metavar="NUMBER|SERVICE", callback=_number_or_name)
+@click.argument("which", metavar="NUMBER|SERVICE", callback=number_or_name)
 @click.option("--note", default="", help="Comment, e.g. 'restarting the database'.")
 @author_option
 @click.option("--undo", "--withdraw", "withdraw", is_flag=True, help="Remove the acknowledgement.")
@@ -133,7 +129,7 @@ def ack(*, which: int | str, note: str, author: str, withdraw: bool, client: Cli
 
 
 @click.command
-@click.argument("which", metavar="NUMBER|SERVICE", callback=_number_or_name)
+@click.argument("which", metavar="NUMBER|SERVICE", callback=number_or_name)
 @click.argument("text")
 @author_option
 @client_options
@@ -156,7 +152,9 @@ def _number(which: int | str, client: Client, state: str = "") -> int:
     if isinstance(which, int):
         return which
     client.reader = client.writer  # a peer without a majority may know only an earlier incident
-    doc = client.read("/api/v1/incidents", service=which, state=state, limit=1)
+    doc = client.read("/api/v1/incidents", service=which, state=state, limit=2)
+    if re.search(r"[*?,!]", which) and len({one["service"] for one in doc["incidents"]}) > 1:
+        fail(clean(f"{which} matches several services: name one, or give the number of an incident"))
     if not doc["incidents"]:
         fail(clean(doc.get("hint") or f"{which} has no {state} incident"))
     return int(doc["incidents"][0]["number"])

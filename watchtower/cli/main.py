@@ -64,7 +64,24 @@ SECTIONS: Final = {
     },
 }
 COMMANDS: Final = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-_SHORT_FOR: Final = {"rollback": "config rollback", "incident": "incidents", "silences": "silence"}
+_SHORT_FOR: Final = {
+    "backup": "cluster backup",
+    "restore": "cluster restore",
+    "members": "cluster members",
+    "peers": "cluster members",
+    "rollback": "config rollback",
+    "pull": "config pull",
+    "pause": "service pause",
+    "resume": "service resume",
+    "services": "service",
+    "incident": "incidents",
+    "alerts": "incidents",
+    "acknowledge": "ack",
+    "silences": "silence",
+    "mute": "silence add",
+    "unmute": "silence end",
+    "validate": "check",
+}
 
 
 class Root(LazyGroup):

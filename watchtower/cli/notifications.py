@@ -19,17 +19,19 @@ from watchtower.cli.client import (
     Client,
     NoAnswerError,
     Peers,
+    RefusedError,
     client_options,
     failure_text,
     user_name,
 )
 from watchtower.cli.command_groups import Listing
-from watchtower.cli.options import Duration, limit_option
+from watchtower.cli.options import Duration, limit_option, number_or_name
 from watchtower.cli.output import (
     Cell,
     Row,
     empty_text,
     fail,
+    note_hint,
     print_details,
     print_json,
     print_table,
@@ -49,8 +51,14 @@ _FINISHED: Final = (*_OUTCOMES, "superseded", "digested")
 
 
 @click.command(cls=Listing)
-@click.argument("id_", metavar="[ID]", required=False)
-@click.option("--incident", type=click.IntRange(1), help="Only notifications of this incident.")
+@click.argument("id_", metavar="[ID|SERVICE]", required=False)
+@click.option(
+    "--incident",
+    metavar="NUMBER|SERVICE",
+    callback=number_or_name,
+    help="Only notifications of this incident.",
+)
+@click.option("--service", default="", help="Only notifications about this service.")
 @click.option("--channel", default="", help="Only notifications to this channel.")
 @click.option("--stage", default="", help=f"Only this stage: {_STAGES}.")
 @limit_option
@@ -58,7 +66,8 @@ _FINISHED: Final = (*_OUTCOMES, "superseded", "digested")
 def notifications(
     *,
     id_: str | None,
-    incident: int | None,
+    incident: int | str | None,
+    service: str,
     channel: str,
     stage: str,
     limit: int,
@@ -66,15 +75,18 @@ def notifications(
     as_json: bool,
 ) -> None:
     """List notifications, newest first. With ID, show the details of one."""
-    if id_:
-        item = client.read(f"/api/v1/notifications/{quote(id_, safe='')}", f"notification {clean(id_)}")
+    if id_ and (item := _with_id(client, id_)):
         if as_json:
             print_json(item)
         else:
             _print_notification(item)
         return
+    if service := id_ or service:
+        _require_service_filter(client, service, is_guess=bool(id_))
     stage = stage_called(stage)  # peers of earlier releases know only one name
-    doc = client.read("/api/v1/notifications", limit=limit, incident=incident, channel=channel, stage=stage)
+    doc = client.read(
+        "/api/v1/notifications", limit=limit, incident=incident, service=service, channel=channel, stage=stage
+    )
     if as_json:
         print_json(doc)
     elif not doc["notifications"]:
@@ -82,6 +94,27 @@ def notifications(
     else:
         columns = ("id", "notification", "channel", "stage", "time", "response")
         print_table("Notifications", columns, map(_row, doc["notifications"]))
+        note_hint(doc)
+
+
+def _with_id(client: Client, id_: str) -> Any:
+    """The notification with this id, or None."""
+    try:
+        return client.reader.get(f"/api/v1/notifications/{quote(id_, safe='')}")
+    except NoAnswerError as error:
+        return None if isinstance(error, RefusedError) and error.status == 404 else fail(failure_text(error))
+
+
+def _require_service_filter(client: Client, service: str, *, is_guess: bool) -> None:
+    """Refuse an argument that is no service either, and a peer that would list everything instead."""
+    # Only a release that knows this filter objects to a name that nothing can have.
+    is_known = "hint" in client.read("/api/v1/notifications", service="-", limit=1)
+    if is_guess and (
+        not is_known or "hint" in client.read("/api/v1/notifications", service=service, limit=1)
+    ):
+        raise click.UsageError(f"notification {clean(service)} not found")
+    if not is_known:
+        fail("this peer runs an earlier release, which cannot select by service: use --incident")
 
 
 def _row(item: dict[str, Any]) -> Row:

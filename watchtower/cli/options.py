@@ -20,6 +20,7 @@ from click.core import ParameterSource
 
 from watchtower import installed
 from watchtower.core.keys import InvalidValue
+from watchtower.core.rules.matching import with_names_joined
 from watchtower.core.settings import DnsSettings, Settings
 from watchtower.core.values import parse_duration, read_root_server, read_timezone, read_trust_anchor
 from watchtower.errors import ConfigError
@@ -120,11 +121,16 @@ def read_settings(path: Path, peer: str | None = None, *, revision: str | None =
 
 def matchers_of(words: Sequence[str]) -> list[str]:
     """Convert arguments to API matchers. Plain words are service names, any one of which may match."""
-    matchers = [word for word in words if "=" in word or "!~" in word]
-    names = ",".join(word for word in words if word not in matchers)
     if not all(word.strip() for word in words):  # an unset shell variable must not widen the match
         raise click.UsageError("an empty argument is neither a service nor a matcher")
-    return [f"service={names}"] * bool(names) + matchers
+    return with_names_joined(words)
+
+
+def number_or_name(context: click.Context, argument: click.Parameter, text: str | None) -> int | str | None:
+    """The number of an incident, or the name of a service."""
+    if text is None or re.search(r"[^#\d\s+-]", text):
+        return text
+    return click.IntRange(1)(text.removeprefix("#"), argument, context)
 
 
 def confirm(question: str, explanation: str, *, yes: bool) -> None:

@@ -93,6 +93,12 @@ def service_text(name: Any, title: Any) -> str:
     return f"{name} ({title})"
 
 
+def note_hint(doc: dict[str, Any]) -> None:
+    """Pass on what the peer says about a filter, beside a list that is not empty."""
+    if doc.get("hint"):
+        note(str(doc["hint"]))
+
+
 def empty_text(what: str, doc: dict[str, Any]) -> str:
     """The line for an empty list, with the peer's hint when a filter names nothing that exists."""
     return f"No {what}: {clean(str(doc['hint']))}" if doc.get("hint") else f"No {what}."

@@ -10,23 +10,33 @@ import os
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 from msgspec.structs import replace
 
-from watchtower.cli.options import Duration, dns_options, json_option
-from watchtower.cli.output import Health, Measure, NagiosCommand, nagios_line, print_json
+from watchtower.cli.options import (
+    CONFIG_VARIABLE,
+    DEFAULT_CONFIG,
+    Duration,
+    dns_options,
+    json_option,
+    or_installed,
+)
+from watchtower.cli.output import Health, Measure, NagiosCommand, nagios_line, note, print_json
 from watchtower.config.conditions import parse_condition
 from watchtower.config.loader import service_from_url
 from watchtower.config.sources import expanded
-from watchtower.core.formatting import span
+from watchtower.core.formatting import span, suggestion
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Opinion, Result
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.probing.health import components_of, ignored_health_warning, shown_facts
 from watchtower.core.settings import DnsSettings, Service
-from watchtower.core.targets import Trusting
+from watchtower.core.targets import HeartbeatTarget, Trusting
+from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 from watchtower.probes import kinds
 from watchtower.probes.once import probe_once
@@ -42,6 +52,9 @@ _PHASE_NAMES: Final = {"first_byte": "first byte"}
 _WITHOUT_SCHEME: Final = re.compile(
     r"(?:\[[0-9A-Fa-f:.%]+\]|[^/:?#@\[\]]+)(?::[0-9]+)?(?:[/?#].*)?", re.DOTALL
 )
+_WORD: Final = re.compile(r"[\w-]+")
+"""A name with a dot is a host, unless `--config` is given."""
+_OPTIONS_OF_A_URL: Final = ("options", "expect", "warn", "timeout", "no_verify", "dns_root")
 _KEYS_WITH_OWN_OPTION: Final = frozenset({"expect", "warn", "timeout"})
 
 
@@ -55,7 +68,7 @@ class ProbeCommand(NagiosCommand):
 
 
 @click.command(cls=ProbeCommand)
-@click.argument("url")
+@click.argument("url", metavar="URL|SERVICE")
 @click.option(
     "--set",
     "options",
@@ -75,6 +88,16 @@ class ProbeCommand(NagiosCommand):
 )
 @click.option("--timeout", type=Duration(0.1, 300), default=10.0, help="How long to wait.  [default: 10s]")
 @click.option("--no-verify", is_flag=True, help="Do not verify the certificate.")
+@click.option(
+    "--config",
+    "config_path",
+    type=click.Path(path_type=Path, readable=False),  # a URL needs no file
+    default=DEFAULT_CONFIG,
+    envvar=CONFIG_VARIABLE,
+    show_default=True,
+    show_envvar=True,
+    help="Configuration file, for a SERVICE.",
+)
 @dns_options
 @json_option
 def probe(
@@ -85,21 +108,26 @@ def probe(
     warn: tuple[str, ...],
     timeout: float,
     no_verify: bool,
+    config_path: Path,
     dns: DnsSettings,
     as_json: bool,
 ) -> None:
     """Probe URL once and show the result.
 
+    The name of a service in the configuration probes that service, from this machine.
+
     Exits with 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
     """
     try:
-        service = build_service(
-            url, options=options, expect=expect, warn=warn, timeout_s=timeout, verify=not no_verify
+        service = _configured(url, config_path) or dns.applied_to(
+            build_service(
+                url, options=options, expect=expect, warn=warn, timeout_s=timeout, verify=not no_verify
+            )
         )
     except ConfigError as error:
         click.echo(nagios_line("PROBE", Health.UNKNOWN, str(error)))
         raise click.exceptions.Exit(Health.UNKNOWN.value) from None
-    result = asyncio.run(probe_once(dns.applied_to(service)))
+    result = asyncio.run(probe_once(service))
     health = _HEALTH_OF[result.opinion]
     if as_json:
         print_json(_document(service, result, health))
@@ -108,6 +136,41 @@ def probe(
         for text in _details(service, result):
             click.echo(text)
     raise click.exceptions.Exit(health.value)
+
+
+def _configured(name: str, path: Path) -> Service | None:
+    """The service of this name, or None if a host is meant. Raises ConfigError."""
+    context = click.get_current_context()
+    source = context.get_parameter_source
+    has_file = source("config_path") is ParameterSource.COMMANDLINE
+    if not (NAME.fullmatch(name) if has_file else _WORD.fullmatch(name)):
+        return None
+    option = next(one for one in context.command.params if one.name == "config_path")
+    path = or_installed(context, option, path) or path
+    if not has_file and not os.access(path, os.R_OK):
+        return None
+    from watchtower.cli.revisions_stored import running_settings  # noqa: PLC0415 - slow; a URL needs none
+
+    try:
+        settings = running_settings(path)
+    except ConfigError:
+        if has_file:
+            raise
+        note(f"{path} cannot be loaded, so {name} is taken for a host")
+        return None
+    if (service := settings.service_called(name)) is None:
+        if has_file:
+            raise ConfigError(
+                f"{path} has no such service; {suggestion(name, (one.name for one in settings.watched))}"
+            )
+        return None
+    if any(source(one) is ParameterSource.COMMANDLINE for one in _OPTIONS_OF_A_URL):
+        note(f"these options describe a URL, so {name} is taken for a host, not for the service")
+        return None
+    if isinstance(service.target, HeartbeatTarget):
+        raise ConfigError(f"{name} cannot be probed from here: see `watchtower status {name}`")
+    note(f"probing the service {service.name} from this machine")
+    return service
 
 
 def build_service(

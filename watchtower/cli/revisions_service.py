@@ -20,7 +20,7 @@ from watchtower.cli.client import (
 )
 from watchtower.cli.command_groups import Group
 from watchtower.cli.options import Duration, combine
-from watchtower.cli.output import fail, print_json
+from watchtower.cli.output import fail, print_json, print_table, service_text
 from watchtower.cli.revisions import (
     CONFIG,
     TIMEOUT_S,
@@ -36,6 +36,7 @@ from watchtower.core.formatting import duration
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.core.revisions.service_keys import DOCUMENTS, SWITCHES
+from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.values import read_name
 from watchtower.revisions.service_edits import as_yaml
 
@@ -49,9 +50,9 @@ _BUSY: Final = ("too busy", "not ready")
 _KEY: Final = re.compile(r"[\w-]+(?:\.[^.\s]+){0,5}")
 
 
-def _checked_name(_context: click.Context, _argument: click.Parameter, name: str) -> str:
+def _checked_name(_context: click.Context, _argument: click.Parameter, name: str | None) -> str | None:
     try:
-        return read_name(name)
+        return None if name is None else read_name(name)
     except InvalidValue as error:
         raise click.BadParameter(error.fix) from None
 
@@ -99,7 +100,7 @@ _change_options = combine(
 )
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, default="list")
 def service() -> None:
     """Add, change, pause or remove one service.
 
@@ -181,11 +182,39 @@ def remove(**options: Any) -> None:
     _change("DELETE", None, **options)
 
 
+@service.command("list")
+@click.argument("name", required=False, callback=_checked_name)
+@client_options
+def list_services(*, name: str | None, client: Client, as_json: bool) -> None:
+    """List the services, including paused ones. With NAME, this is `service show`."""
+    if name:
+        _show(client, name, as_json=as_json)
+        return
+    status = client.read("/api/v1/status")
+    services = [one for one in status["services"] if not one["name"].startswith(PEER_PREFIX)]
+    paused = status.get("paused", [])
+    if as_json:
+        print_json({"services": services, "paused": paused, "quorum": status["quorum"]})
+    elif services or paused:
+        rows = [
+            (service_text(one["name"], one["title"]), one["kind"], one["group"], one["instance"])
+            for one in services
+        ]
+        rows += [(name, "paused", "", "") for name in paused]
+        print_table("Services", ("service", "kind", "group", "target"), rows)
+    else:
+        click.echo("No services. Add one: watchtower service add NAME URL")
+
+
 @service.command
 @_name_argument
 @client_options
 def show(*, client: Client, name: str, as_json: bool) -> None:
     """Print the keys of a service, with placeholders for secrets, and its ETag."""
+    _show(client, name, as_json=as_json)
+
+
+def _show(client: Client, name: str, *, as_json: bool) -> None:
     with admin_peers(client) as peers:
         doc = peers.get(f"{SERVICES}/{name}", timeout_s=TIMEOUT_S)
     if as_json:

@@ -6,17 +6,18 @@ The peers parse and evaluate the matchers.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import click
 
-from watchtower.cli.client import Client, author_option, client_options
+from watchtower.cli.client import Client, NoAnswerError, author_option, client_options
 from watchtower.cli.command_groups import Group
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import combine, matchers_of, timestamp
-from watchtower.cli.output import Cell, Row, period_text, print_json, print_table, time_text
+from watchtower.cli.output import Cell, Row, note, period_text, print_json, print_table, time_text
 from watchtower.core.formatting import clean, listed, local_time, plural
 
 NAMES_SHOWN_MAX: Final = 12
@@ -81,10 +82,10 @@ def list_silences(*, with_ended: bool, client: Client, as_json: bool) -> None:
 
 
 @silence.command("end")
-@click.argument("id_", metavar="ID")
+@click.argument("id_", metavar="ID|SERVICE")
 @client_options
 def end_silence(**options: Any) -> None:
-    """End silence ID now. Needs a token of scope write."""
+    """End a silence now, by its id or its service. Needs a token of scope write."""
     _end("silences", **options)
 
 
@@ -117,10 +118,10 @@ def list_maintenance(*, with_ended: bool, client: Client, as_json: bool) -> None
 
 
 @maintenance.command("end")
-@click.argument("id_", metavar="ID")
+@click.argument("id_", metavar="ID|SERVICE")
 @client_options
 def end_maintenance(**options: Any) -> None:
-    """End maintenance ID now. Needs a token of scope write."""
+    """End maintenance now, by its id or its service. Needs a token of scope write."""
     _end("maintenance", **options)
 
 
@@ -169,6 +170,20 @@ def _end(resource: str, *, id_: str, client: Client, as_json: bool) -> None:
         click.echo(
             f"Ended: {clean(str(doc['text']))}. Alerts for problems that are still open are being sent."
         )
+    if doc["id"] != id_:
+        _note_others(client, id_)
+
+
+def _note_others(client: Client, service: str) -> None:
+    """Whoever names a service expects that it is no longer muted."""
+    for resource in ("silences", "maintenance"):
+        with suppress(NoAnswerError):
+            doc = client.writer.get(
+                f"/api/v1/{resource}?{urlencode({'service': service, 'state': 'active'})}"
+            )
+            for one in (*doc[resource], *doc.get("windows", ())):
+                what = f"{one['kind']} {one['id']}" if "id" in one else "a maintenance window"
+                note(clean(f"{service} is still muted by {what}: {one['text']}"))
 
 
 def _print_matches(doc: dict[str, Any]) -> None:

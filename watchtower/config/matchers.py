@@ -1,8 +1,10 @@
-"""`match`, `source` and `target`: a mapping of globs, or a list of Alertmanager's matchers."""
+"""`match`, `source` and `target`: names of services, globs by label, or Alertmanager's matchers."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from watchtower.core.keys import Fault, InvalidValue, JsonSchema, KeyPath, ListOf, MapOf, Type, Value
 from watchtower.core.model import MATCHERS_MAX, Matcher
@@ -11,9 +13,11 @@ from watchtower.core.schema import label_matchers
 from watchtower.core.schema.label_matchers import LIST_MAX, NoMatcher
 from watchtower.core.values import line
 
+_NAME: Final = re.compile(r"[\w*?][\w*?./-]*")
+
 
 class Match(Type):
-    """Accepts either form, with at least `least` entries. `matchers_of` takes its value."""
+    """Accepts each form, with at least `least` entries. `matchers_of` takes its value."""
 
     def __init__(self, least: int = 0) -> None:
         values = ListOf(line(), matching.PATTERNS_MAX, least=1)
@@ -23,6 +27,7 @@ class Match(Type):
 
     def parse(self, content: object, path: KeyPath, faults: list[Fault]) -> object:
         """The globs by label, or the texts of the matchers."""
+        content = with_names_as_mapping(content)
         return (self._list if isinstance(content, list) else self._mapping).read(content, path, faults)
 
     def is_public(self, path: Sequence[str]) -> bool:
@@ -30,8 +35,15 @@ class Match(Type):
         return len(path) <= 1
 
     def json_schema(self) -> JsonSchema:
-        """An object or an array."""
-        return {"anyOf": [self._mapping.json_schema(), self._list.json_schema()]}
+        """An object, an array or a name."""
+        return {"anyOf": [self._mapping.json_schema(), self._list.json_schema(), {"type": "string"}]}
+
+
+def with_names_as_mapping(content: object) -> object:
+    """`shop` or `[shop, db]` as `{service: [shop, db]}`; any other content as it is."""
+    items = content if isinstance(content, list) else [content]
+    are_names = all(isinstance(one, str) and _NAME.fullmatch(one) for one in items)
+    return {"service": items} if items and are_names else content
 
 
 def _checked(text: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
+from watchtower.config.matchers import with_names_as_mapping
 from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX
 from watchtower.config.sources import Faults
 from watchtower.config.values import NEED_FORMS, read_local_time
@@ -212,6 +213,7 @@ def _known_labels(content: Mapping[str, Any]) -> dict[str, set[str]]:
 
 def _check_match(match: object, path: KeyPath, known: Known, faults: Faults) -> None:
     """Every key of a `match:` can match something. In a list, any label may be that of an alert."""
+    match = with_names_as_mapping(match)
     if isinstance(match, list) and matching.ANY not in known.get("alertname", ()):
         for here, text in _members(match, path):
             with suppress(NoMatcher):  # reported with the keys

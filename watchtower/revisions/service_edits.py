@@ -128,7 +128,9 @@ def _long_form(entry: Any) -> dict[str, Any]:
 
 def _tree(text: str, parse: Parse) -> Table:
     tree, problems = parse(text, 0)
-    if problems or not isinstance(tree, Table):
+    if problems:
+        raise ConfigError(f"the result would not be valid: {problems[0].what}; {problems[0].fix}")
+    if not isinstance(tree, Table):
         raise ConfigError(_REFUSAL)
     return tree
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import resource
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -16,6 +17,7 @@ from functools import partial
 from itertools import count
 from typing import Any, Final, cast
 
+import msgspec
 from aiohttp import web
 from msgspec import Struct
 
@@ -56,6 +58,7 @@ from watchtower.web.api.status import StatusApi, StatusCache
 from watchtower.web.api.statuspage import PostsApi
 from watchtower.web.api.uptime import HistoryExchange, UptimeApi
 from watchtower.web.auth import CALLER, PERSON, Access, Denied, Scope
+from watchtower.web.filtering import ignored
 from watchtower.web.metrics.scrape import Metrics
 from watchtower.web.pages.chaos import ExperimentsPage
 from watchtower.web.pages.cluster import ClusterPage
@@ -119,8 +122,13 @@ _HINTS: Final = {
     408: f"the body did not arrive within {BODY_S:.0f} s",
     404: "no such path; docs/reference/http.md lists them",
     405: "this path does not support the method; see the Allow header",
-    413: f"the body is over the limit of {BODY_BYTES_MAX} bytes (10 MiB for a configuration, 4 for alerts)",
 }
+_PLAIN_PATH: Final = re.compile(r"(?:/[\w.%~-]+)+", re.ASCII)
+"""A browser takes `//host` and `/\\host` for another site."""
+_API_PATHS: Final = ("/api/", "/-/", "/metrics")
+_HINT: Final = web.RequestKey("hint", str)
+"""Names the parameters that the route does not read."""
+_BYTES_MAX: Final = web.RequestKey("bytes_max", int)
 
 
 class WebServer:
@@ -163,7 +171,7 @@ class WebServer:
             Route53Checks(snapshot),
             self._heartbeats,
             StatusApi(status),
-            HealthApi(snapshot, status),
+            HealthApi(snapshot),
             ServicesApi(snapshot, control, history),
             BuiltinApi(snapshot, control),
             RiskApi(snapshot, control),
@@ -283,9 +291,12 @@ class WebServer:
         return app
 
     async def _dispatch(self, route: Route, request: web.Request) -> web.StreamResponse:
+        request[_BYTES_MAX] = route.bytes_max
         if self._access.cors_origins and cors.is_shared(route):
             request[cors.SHARED_WITH] = self._access.listed_origin(request)
         await self._admit(route, request)
+        if request.query and route.path.startswith(_API_PATHS) and not _gives_hints(route):
+            request[_HINT] = ignored(request.query, route.query)
         if route.is_priority:
             return await self._call(route, request)
         if route.bytes_max != BODY_BYTES_MAX:
@@ -318,7 +329,10 @@ class WebServer:
             if route.answer == HTML and not self._is_public(request):  # every such page shows the status
                 await self._status.prepare()
             answer = await route.handler(request)
-        return json_response(answer, status=route.status) if isinstance(answer, Struct) else answer
+        response = json_response(answer, status=route.status) if isinstance(answer, Struct) else answer
+        if request.get(_HINT) and isinstance(response, web.Response) and _fields_of(route):
+            _add_hint(response, request[_HINT])
+        return response
 
     @web.middleware
     async def _handle_errors(
@@ -337,6 +351,12 @@ class WebServer:
                 raise
             allow = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
             detail = _HINTS.get(error.status, "the request cannot be answered")
+            if error.status == 404 and self._is_public(request):
+                detail = "no such path; the address of a status page ends in /status/NAME"
+            if error.status == 413:
+                detail = f"the body is over the limit of {request[_BYTES_MAX]} bytes for this path"
+            if error.status == 404 and (meant := self._meant_path(request)):
+                return web.Response(status=307, headers={"Location": meant})
             return error_response(error.status, error.reason.lower(), detail, allow)
         except Exception:  # the task root of a request: the client always gets a response
             self._counters.failed_total += 1
@@ -344,6 +364,21 @@ class WebServer:
             return self._error(
                 request, HttpError(500, "internal error", "internal error; see the log of this peer")
             )
+
+    def _meant_path(self, request: web.Request) -> str:
+        """Where a browser is sent that has added a slash or left out a part of the path; "" if nowhere."""
+        url, base = request.rel_url, self._base_path
+        if request.method not in ("GET", "HEAD") or request.match_info.http_exception is None:
+            return ""
+        path = url.raw_path.rstrip("/")
+        if path in ("", base):
+            path = f"{base}/"
+        elif url.raw_path == f"{base}/status" and self._access.allows(request, Scope.READ):
+            pages = list(self._snapshot().settings.status_pages)  # customers must not learn of the others
+            path = f"{base}/status/{pages[0]}" if len(pages) == 1 else f"{base}/status-pages"
+        elif not _PLAIN_PATH.fullmatch(path) or not path.startswith(f"{base}/") or self._is_public(request):
+            return ""
+        return "" if path == url.raw_path else f"{path}?{url.raw_query_string}".removesuffix("?")
 
     def _error(self, request: web.Request, error: HttpError) -> web.Response:
         if is_text_error(request.method, request.path.removeprefix(self._base_path), error.status):
@@ -377,6 +412,8 @@ class WebServer:
             return
         if response.status == 404:  # the client's configuration may have a different base path
             response.headers["X-Watchtower-Base-Path"] = self._base_path or "/"
+        if hint := request.get(_HINT):
+            response.headers["X-Watchtower-Hint"] = hint.encode("ascii", "replace").decode()
         snap = self._snapshot()
         response.headers[PEER_HEADER] = snap.settings.me
         response.headers["X-Watchtower-Leader"] = snap.cluster.leader
@@ -411,6 +448,21 @@ class WebServer:
         if changes:
             self._ring.publish(snap.cluster.applied_index, changes)
         return snap.cluster, now
+
+
+def _fields_of(route: Route) -> tuple[str, ...]:
+    return getattr(route.answer, "__struct_fields__", ())
+
+
+def _gives_hints(route: Route) -> bool:
+    """True for the lists, which know more parameters than they declare, and for a route that refuses."""
+    return "hint" in _fields_of(route) or route.path == HEALTH_PATH
+
+
+def _add_hint(response: web.Response, hint: str) -> None:
+    """Add a field to an encoded JSON object."""
+    if isinstance(response.body, bytes) and response.body.startswith(b'{"'):
+        response.body = b'%b,"hint":%b}' % (response.body[:-1], msgspec.json.encode(hint))
 
 
 class Listener:

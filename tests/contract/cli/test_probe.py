@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.cli.commands import in_process, watchtower
+from support.cli.commands import in_process, refusing_address, watchtower
 from support.ports import free_port
 from support.servers.daemons import nginx
 from support.servers.redis import redis
@@ -229,3 +229,20 @@ def test_unknown_key_is_reported_as_in_a_file() -> None:
     done = in_process("probe", "ssh://127.0.0.1", "--set", "starttls=true")
     assert done.returncode == 3
     assert "`starttls` belongs to tls, smtp, imap services, but this one is ssh" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "says"),
+    [
+        ("db", 2, "TCP CRITICAL - connection refused"),
+        ("job", 3, "watchtower status job"),
+        ("dbb --config watchtower.yaml", 3, "did you mean `db`?"),
+    ],
+)
+def test_a_name_means_the_service(tmp_path: Path, arguments: str, code: int, says: str) -> None:
+    (tmp_path / "watchtower.yaml").write_text(
+        "http: {ping_key: ping-me-0123456789abcdef}\n"
+        f"services: {{db: 'tcp://{refusing_address()}', job: {{heartbeat: 1d}}}}\n"
+    )
+    done = in_process("probe", *arguments.split(), cwd=tmp_path)
+    assert (done.returncode, says in done.stdout) == (code, True), done

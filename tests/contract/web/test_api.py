@@ -112,10 +112,10 @@ def test_match_narrows_by_labels() -> None:
         ("services?match=taem=web", [], "nothing has a label `taem`; did you mean `team`?"),
         ("services?match=team=Web", [], "nothing has the team `Web`; did you mean `web`?"),
         ("status?match=team=Web", [], "did you mean `web`?"),
-        ("services?team=web", ["db", "shop"], "write match=team=..."),
+        ("services?team=web", ["shop"], ""),
         ("incidents?service=Web shop", ["shop"], ""),
         ("incidents?service=Shop", ["shop"], ""),
-        ("incidents?service=shp", [], "no service is called `shp`; did you mean `shop`?"),
+        ("incidents?service=shp", [], "nothing has the service `shp`; did you mean `shop`?"),
         ("notifications?channel=chta", [], "no channel is called `chta`; did you mean `chat`?"),
     ],
 )

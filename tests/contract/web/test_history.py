@@ -173,3 +173,15 @@ def test_trouble_of_history_is_in_its_answers_and_in_the_metrics(tmp_path: Path)
     assert uptime[1]["trouble"] == "disk is full"
     for line in ("trouble 1", "dropped_total 7", "samples_total 9"):
         assert f"\nwatchtower_history_{line}\n" in metrics[1]
+
+
+def test_results_are_filtered_before_they_are_paged(tmp_path: Path) -> None:
+    made, path = world(), "/api/v1/services/shop"
+    history = seen(tmp_path, made).history
+    ((_, first), (_, changes)) = ask(
+        made, history, f"{path}/results?status=up&limit=40", f"{path}/transitions?status=down"
+    )
+    ((_, rest),) = ask(made, history, f"{path}/results?status=up&cursor={first['next']}")
+    assert [one["opinion"] for one in first["results"] + rest["results"]] == ["up"] * (LOOKS // 2)
+    assert (len(first["results"]), rest["next"]) == (40, None)
+    assert [one["after"] for one in changes["transitions"]] == ["down"]

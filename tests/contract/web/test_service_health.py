@@ -52,13 +52,13 @@ def _doc(made: World, path: str) -> Any:
     [
         ((200, 200), ["service=shop", "service=store", "service=shop, eu", "group=web", "service=shop,blog"]),
         ((200, 200), ["match=group!=data", "match=service=*,!db", "group=web&match=service!=test-*"]),
-        ((200, 200), ["service=Shop, EU&service=blog"]),
+        ((200, 200), ["service=Shop, EU&service=blog", "match=shop"]),
         ((503, 503), ["", "service=db,blog", "service=db,shp", "service=shop&service=db", "service=peer/*"]),
         ((503, 200), ["service=blog", "match=team=press"]),
         ((404, 404), ["service=shp", "service=shop,dbb", "service=shop,dbb-*", "service=", "service=blog,x"]),
         ((404, 404), ["group=web&match=taem!=x", "group=web&service=db", "group=web&match=level=down"]),
-        ((404, 404), ["group=web" + "".join(f"&match=service!={n}*" for n in range(50))]),
-        ((400, 400), ["servce=shop", "match=shop", "service=shop&unknown=ok"]),
+        ((400, 400), ["group=web" + "".join(f"&match=service!={n}*" for n in range(50))]),
+        ((400, 400), ["servce=shop", "match=team", "service=shop&unknown=ok"]),
     ],
 )
 def test_filters(codes: tuple[int, int], queries: list[str]) -> None:

@@ -122,7 +122,14 @@ def active_now(state: State, settings: Settings, now_wall: float) -> list[float]
 
 def maintenance_rules(state: State, settings: Settings, now_wall: float) -> tuple[tuple[Matcher, ...], ...]:
     """The matchers of each maintenance that is active, planned or ad hoc."""
-    return tuple(rule.matchers for rule in _active_rules(state, settings, SilenceKind.MAINTENANCE, now_wall))
+    return active_matchers(state, settings, now_wall, SilenceKind.MAINTENANCE)
+
+
+def active_matchers(
+    state: State, settings: Settings, now_wall: float, kind: SilenceKind
+) -> tuple[tuple[Matcher, ...], ...]:
+    """The matchers of each active silence or maintenance of this kind."""
+    return tuple(rule.matchers for rule in _active_rules(state, settings, kind, now_wall))
 
 
 def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) -> list[str]:

@@ -16,10 +16,11 @@ from watchtower.core.status import Snapshot
 _RECENT_S: Final = 60.0
 
 
-class RunList(Struct, frozen=True):
+class RunList(Struct, frozen=True, omit_defaults=True):
     """The runs that the ledger keeps, oldest first."""
 
     runs: tuple[Run, ...]
+    hint: str = ""
 
 
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ from bisect import bisect_right
 from collections import Counter, OrderedDict
 from collections.abc import Collection, Iterable, Iterator
 from operator import attrgetter, itemgetter
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 import msgspec
 from msgspec import UNSET, Struct
@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from watchtower.core.changes import written
 from watchtower.core.commands import AddNote, ForArchive
 from watchtower.core.history.spans import DAY_S, PAGE_SPANS, Cursor
-from watchtower.core.model import NOTES_MAX, Incident, MuteReason, Notification, Severity, Stage, State
+from watchtower.core.model import NOTES_MAX, Incident, Level, MuteReason, Notification, Severity, Stage, State
 from watchtower.core.records.prometheus import ALERT_PREFIX, is_posted
 
 INCIDENTS_MAX: Final = 30_000
@@ -57,14 +57,39 @@ class Tombstone(Struct, frozen=True, order=True, gc=False, tag="tombstone"):
 Change = Record | Tombstone
 
 
-class _Row(Struct, frozen=True, kw_only=True, gc=False):
-    """The searchable fields and the encoded record. Decoded records would slow every garbage collection."""
+class Summary(Struct, frozen=True, kw_only=True, gc=False):
+    """The fields by which an incident is searched."""
 
     number: int
     service: str
     severity: Severity
+    level: Level
     since_wall: float
     closed_wall: float
+    why_muted: MuteReason | None
+    is_acknowledged: bool
+    is_flapping: bool
+
+    @classmethod
+    def of(cls, incident: Incident, **more: object) -> Self:
+        """The summary of an incident. `more` has the fields of a subclass."""
+        return cls(
+            number=incident.number,
+            service=incident.service,
+            severity=incident.severity,
+            level=incident.level,
+            since_wall=incident.since_wall,
+            closed_wall=incident.closed_wall,
+            why_muted=incident.muted.why if incident.muted else None,
+            is_acknowledged=incident.ack is not None,
+            is_flapping=incident.is_flapping,
+            **more,
+        )
+
+
+class _Row(Summary, frozen=True, kw_only=True, gc=False):
+    """The summary and the encoded record. Decoded records would slow every garbage collection."""
+
     root: int
     notes: int
     is_minor: bool
@@ -92,10 +117,9 @@ _decoder: Final = msgspec.msgpack.Decoder(Record)
 
 
 class Selection(Struct, frozen=True, kw_only=True):
-    """Incidents of any of these services and severities that were open at some time of a period."""
+    """Incidents of any of these services that were open at some time of a period."""
 
     services: Collection[str] = ()
-    severities: Collection[Severity] = ()
     since_wall: float = -math.inf
     until_wall: float = math.inf
 
@@ -103,7 +127,6 @@ class Selection(Struct, frozen=True, kw_only=True):
         """True if the incident is selected. An empty criterion matches everything."""
         return (
             (not self.services or one.service in self.services)
-            and (not self.severities or one.severity in self.severities)
             and one.since_wall <= self.until_wall
             and (one.closed_wall or math.inf) >= self.since_wall
         )
@@ -163,9 +186,9 @@ class Archive:
         """The numbers of the incidents that were grouped under `root` when they ended."""
         return list(self._by_root.get(root, ()))
 
-    def subjects(self) -> Iterator[str]:
-        """The subject of each archived incident."""
-        return (row.service for row in self._rows.values())
+    def summaries(self) -> Iterable[Summary]:
+        """The summary of each archived incident."""
+        return self._rows.values()
 
     def page(self, cursor: Cursor) -> tuple[list[Change], Cursor]:
         """About PAGE_BYTES of the changes that the reader may be missing, and its next cursor."""
@@ -255,12 +278,8 @@ class Archive:
     def _put(self, record: Record) -> None:
         incident, muted = record.incident, record.incident.muted
         self.version += 1
-        self._rows[incident.number] = row = _Row(
-            number=incident.number,
-            service=incident.service,
-            severity=incident.severity,
-            since_wall=incident.since_wall,
-            closed_wall=incident.closed_wall,
+        self._rows[incident.number] = row = _Row.of(
+            incident,
             root=muted.root if muted else 0,
             notes=len(incident.notes or ()),
             is_minor=incident.severity is Severity.INFO or bool(muted and muted.why is MuteReason.UNROUTED),

@@ -42,6 +42,13 @@ class Filter(Struct, frozen=True, kw_only=True):
     names: tuple[str, ...]
     hint: str
     is_for_alerts: bool
+    is_too_large: bool = False
+    unknown: tuple[tuple[Matcher, str], ...] = ()
+    """Each value that no service has, with its part of `hint`."""
+
+    def fits(self, facts: matching.Facts) -> bool:
+        """True if it selects a subject that is not among the services."""
+        return not self.is_too_large and matching.fits(self.matchers, facts)
 
     @property
     def names_peers(self) -> bool:
@@ -56,7 +63,7 @@ class Filters:
     """Reads filters for one configuration. With its index, a filter costs only as much as it selects."""
 
     def __init__(self, settings: Settings) -> None:
-        self.settings = settings
+        self._key = label_key(settings)
         services = settings.services | settings.paused_services
         self._names = tuple(services)
         self._positions: dict[str, dict[str, list[int]]] = {
@@ -75,23 +82,48 @@ class Filters:
         self._of_alerts: dict[str, set[str]] = {}
         if settings.prometheus:
             matching.add_alert_labels(self._of_alerts, matching.alert_labels(settings))
+        self.labels = {*self._positions, *self._of_alerts}
         self.read = lru_cache(KEPT_MAX)(self._read)
+
+    def check(self, text: str) -> None:
+        """Raises NoMatcher unless `text` is a matcher, or the name of a service."""
+        if not self._is_name(text):
+            tuple(self._matchers(text))
+
+    def service_name(self, text: str) -> str:
+        """The name of the service that has `text` as its name, title or former name; else `text`."""
+        return self._aliases.resolve(text) or text
+
+    def _is_name(self, text: str) -> bool:
+        patterns = self._split("service", text) if matching.is_name(text) else ()
+        return any(matching.is_glob(one) or self._aliases.resolve(one) for one in patterns)
 
     def _read(self, texts: tuple[str, ...]) -> Filter:
         """The filter in which all of `texts` must match. Raises NoMatcher for one without a label."""
-        matchers = [one for text in dict.fromkeys(texts) for one in self._matchers(text)]
+        for text in filter(matching.is_name, texts):
+            self.check(text)
+        matchers = [
+            one for text in matching.with_names_joined(dict.fromkeys(texts)) for one in self._matchers(text)
+        ]
         wildcards = sum(matching.is_glob(pattern) for one in matchers for pattern in one.patterns)
         if max(len(matchers), wildcards) > SCANS_MAX:
             hint = f"a filter has at most {SCANS_MAX} matchers and {SCANS_MAX} wildcards"
-            return Filter(matchers=(), levels=frozenset(), names=(), hint=hint, is_for_alerts=False)
+            return Filter(
+                matchers=(), levels=frozenset(), names=(), hint=hint, is_for_alerts=False, is_too_large=True
+            )
         of_level = [one for one in matchers if one.label == "level"]
         others = tuple(one for one in matchers if one.label != "level")
         unknown = [(one.label, pattern) for one in matchers for pattern in self._unknown(one)]
+        hints = {
+            Matcher(label=label, patterns=(value,)): self._hint(label, value)
+            for label, value in unknown[:HINTS_MAX]
+        }
         return Filter(
             matchers=others,
+            unknown=tuple(hints.items()),
             levels=frozenset(one for one in Level if matching.fits(of_level, {"level": one.value})),
             names=tuple(self._names[at] for at in self._selected(others)),
-            hint="; ".join(dict.fromkeys(self._hint(*one) for one in unknown[:HINTS_MAX])),
+            hint="; ".join(dict.fromkeys(hints.values())),
             is_for_alerts=all(
                 label in self._of_alerts and not self._positions.get(label) for label, _ in unknown
             ),
@@ -99,11 +131,11 @@ class Filters:
 
     def _matchers(self, text: str) -> Iterator[Matcher]:
         if label_matchers.is_alertmanager_syntax(text):
-            yield from label_matchers.parse_typed(text, label_key(self.settings))
+            yield from label_matchers.parse_typed(text, self._key)
             return
         key, equals, value = unicodedata.normalize("NFC", text).partition("=")
         if not key or not equals:
-            raise NoMatcher("match is label=value, as in ?match=team=shop")
+            raise NoMatcher("match is the name of a service, or label=value as in ?match=team=shop")
         label = key.removesuffix("!").strip()
         patterns: dict[bool, list[str]] = {}
         for one in self._split(label, value):
@@ -121,7 +153,7 @@ class Filters:
 
     def _canonical(self, label: str, value: str) -> str:
         """The value itself, or the name of the service that has it as its title or former name."""
-        return (self._aliases.resolve(value) or value) if label == "service" else value
+        return self.service_name(value) if label == "service" else value
 
     def _values(self, label: str, pattern: str) -> Iterator[str]:
         return matching.values_like(pattern, self._positions.get(label, {}))

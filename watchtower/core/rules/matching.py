@@ -322,6 +322,17 @@ def read(
     return tuple(matcher for matcher in made if matcher.patterns)
 
 
+def is_name(text: str) -> bool:
+    """True if a text compares nothing, and so stands for a service."""
+    return bool(text.strip()) and not re.search("[={]|!~", text)
+
+
+def with_names_joined(texts: Collection[str]) -> list[str]:
+    """The texts with one matcher in place of all names of services, since nothing has two names."""
+    names = ",".join(filter(is_name, texts))
+    return [f"service={names}"] * bool(names) + [text for text in texts if not is_name(text)]
+
+
 def read_text(text: str, known: Known | None = None, key: bytes = b"") -> tuple[Matcher, ...]:
     """The matchers of `label=value`, `label!=one,another` or `label=~regex`. Raises NoMatcher."""
     if label_matchers.is_alertmanager_syntax(text):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from typing import Final
@@ -14,12 +15,13 @@ from watchtower.core.chaos import builtin, proposals, restores
 from watchtower.core.chaos.snapshot import ClusterSnapshot, RunList, snapshot_of
 from watchtower.core.commands import AbortRun, Command
 from watchtower.core.ledger import chaos as runs
-from watchtower.core.records.chaos import Restored, Run, RunUpdate, StepHashes, in_version
+from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate, StepHashes, in_version
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.status import Snapshot
 from watchtower.core.versions import CHAOS_SINCE
 from watchtower.web.auth import Scope, author
+from watchtower.web.filtering import Field, Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
     HttpError,
@@ -66,6 +68,14 @@ def _start_refusal(run: Run, snap: Snapshot) -> str:
     return runs.start_refusal(snap.state, run) or own
 
 
+_RUNS: Final = Listing[Run](
+    statuses={**one_of(RunOutcome, lambda _, one: one.outcome), "active": lambda _, one: one.is_active},
+    is_about=lambda query, one: any(map(query.selects, (*one.services, *one.broken))),
+    period=lambda one: (one.started_wall, one.ended_wall or math.inf),
+    fields={"experiment": Field(lambda one: one.experiment)},
+)
+
+
 class ChaosApi(Resource):
     """Handlers for runs. Every write may be repeated at any peer, because the runner's peer may be frozen."""
 
@@ -75,10 +85,12 @@ class ChaosApi(Resource):
         found = snapshot_of(self._snapshot())
         return replace(found, runs=tuple(_for_client(run, request) for run in found.runs))
 
-    @route("GET", RUNS, Scope.READ)
+    @route("GET", RUNS, Scope.READ, query=_RUNS.params)
     async def list_runs(self, request: web.Request) -> RunList:
         """The runs of experiments, oldest first."""
-        return RunList(tuple(_for_client(run, request) for run in self._snapshot().state.runs or ()))
+        query = Query(_RUNS, self._snapshot(), request.query)
+        runs = query.select(query.snap.state.runs or ())
+        return RunList(tuple(_for_client(run, request) for run in runs), query.hint)
 
     @route("GET", RUNS + "/{id}", Scope.READ)
     async def get_run(self, request: web.Request) -> Run:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from datetime import datetime
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -17,12 +18,15 @@ from watchtower.core.formatting import to_datetime
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import COMMAND_VERSION, State
 from watchtower.core.rules import placement
+from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, ineligible
 from watchtower.errors import HistoryError
 from watchtower.outbound.uplinks import read_uplinks
+from watchtower.web.api.statuses import service_statuses
 from watchtower.web.auth import Scope
+from watchtower.web.filtering import Field, Listing, Query
 from watchtower.web.routes import (
     PROPOSE_S,
     BadQuery,
@@ -81,10 +85,11 @@ class PeerDetail(PeerDoc, frozen=True, kw_only=True):
     lease: LeaseDoc | None
 
 
-class PeerList(Struct, frozen=True):
+class PeerList(Struct, frozen=True, omit_defaults=True):
     """Peers, in the order of the configuration."""
 
     peers: list[PeerDetail]
+    hint: str = ""
 
 
 class CheckpointDoc(Struct, frozen=True, kw_only=True):
@@ -190,13 +195,28 @@ class DrainDoc(Struct, frozen=True):
     until: datetime | msgspec.UnsetType | None = msgspec.UNSET
 
 
+_PEERS: Final = Listing[PeerDetail](
+    statuses={
+        **service_statuses(lambda one: PEER_PREFIX + one.name),
+        "eligible": lambda _, one: one.eligible,
+        "leader": lambda _, one: one.role == "leader",
+        "alerter": lambda _, one: one.is_alerter,
+    },
+    fields={
+        "name": Field(lambda one: one.name, lambda snap: snap.settings.cluster.peer_names),
+        "zone": Field(lambda one: one.zone),
+    },
+)
+
+
 class ClusterApi(Resource):
     """Handlers for the cluster. An operation is carried out by the peer that receives the request."""
 
-    @route("GET", "/api/v1/peers", Scope.READ)
-    async def peers(self, _request: web.Request) -> PeerList:
+    @route("GET", "/api/v1/peers", Scope.READ, query=_PEERS.params)
+    async def peers(self, request: web.Request) -> PeerList:
         """All peers with clock, reports and lease."""
-        return PeerList(peer_details(self._snapshot()))
+        query = Query(_PEERS, self._snapshot(), request.query)
+        return PeerList(query.select(peer_details(query.snap)), query.hint)
 
     @route("GET", "/api/v1/cluster", Scope.READ)
     async def cluster(self, _request: web.Request) -> ClusterDoc:

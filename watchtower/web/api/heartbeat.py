@@ -60,10 +60,36 @@ class Heartbeats:
         self._waiting = 0
         self.refused = RefusedPings(submit)
 
-    @route("GET", _PATH, None, "text/plain", is_priority=True, query=_QUERY)
-    @route("POST", _PATH, None, "text/plain", is_priority=True, query=_QUERY, body="text/plain")
-    @route("GET", _PATH + "/{signal}", None, "text/plain", is_priority=True, query=_QUERY)
-    @route("POST", _PATH + "/{signal}", None, "text/plain", is_priority=True, query=_QUERY, body="text/plain")
+    @route("GET", _PATH, None, "text/plain", is_priority=True, query=_QUERY, bytes_max=PING_BYTES_MAX)
+    @route(
+        "POST",
+        _PATH,
+        None,
+        "text/plain",
+        is_priority=True,
+        query=_QUERY,
+        bytes_max=PING_BYTES_MAX,
+        body="text/plain",
+    )
+    @route(
+        "GET",
+        _PATH + "/{signal}",
+        None,
+        "text/plain",
+        is_priority=True,
+        query=_QUERY,
+        bytes_max=PING_BYTES_MAX,
+    )
+    @route(
+        "POST",
+        _PATH + "/{signal}",
+        None,
+        "text/plain",
+        is_priority=True,
+        query=_QUERY,
+        bytes_max=PING_BYTES_MAX,
+        body="text/plain",
+    )
     async def ping(self, request: web.Request) -> web.Response:
         """200 `OK` once the ping is in the log, or 503 if that is uncertain. After a 503, retry on any peer.
 

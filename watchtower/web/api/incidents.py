@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from datetime import datetime
 from operator import attrgetter
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from aiohttp import web
 from msgspec import Meta, Struct
@@ -22,8 +21,7 @@ from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.commands import Acknowledge, AddNote
 from watchtower.core.dependencies.causes import AffectedServices, impact
 from watchtower.core.formatting import clean, to_datetime
-from watchtower.core.history.archive import Selection
-from watchtower.core.keys import InvalidValue
+from watchtower.core.history.archive import Summary
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, SEEN_UP_ALONE, note_refusal
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -36,11 +34,11 @@ from watchtower.core.model import (
     Severity,
     State,
 )
-from watchtower.core.records.prometheus import Alert
+from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.rules import urgency
 from watchtower.core.schema.prometheus import alert_links, shown_annotations, shown_labels
 from watchtower.core.status import Snapshot
-from watchtower.core.values import parse_duration
+from watchtower.web.api.names import incident_number
 from watchtower.web.api.notifications import (
     EvidenceDoc,
     NotificationDoc,
@@ -48,9 +46,10 @@ from watchtower.web.api.notifications import (
     notification_docs,
     title_of,
 )
-from watchtower.web.api.services import service_named
+from watchtower.web.api.statuses import INCIDENT_STATUSES
 from watchtower.web.auth import Scope, author
 from watchtower.web.caching import DocumentList
+from watchtower.web.filtering import Field, Listing, Query
 from watchtower.web.routes import (
     CURSOR,
     LIMIT,
@@ -70,21 +69,18 @@ from watchtower.web.routes import (
 
 _REPEAT_S: Final = 60.0
 """An identical note within this time is treated as a double click or a retry on another peer."""
-_TIME_CHARS_MAX: Final = 64
+ARCHIVED_ALERTS_MAX: Final = 2_000
+"""The most archived alerts whose labels one page compares. Each has to be decoded."""
 ARCHIVED_DEPENDENTS_MAX: Final = 200
 """The most archived dependents in an incident's details. `folded` still lists all their numbers."""
-FILTERS: Final = (
-    Param("state", "Only incidents in this state.", Literal["open", "closed"]),
-    Param("service", "Only incidents of the service with this name or title."),
-    Param(
-        "severity", "Only incidents with these severities, separated by commas.", example="critical,warning"
-    ),
-    Param(
-        "since",
-        "Only incidents that were open at or after this time (RFC 3339, or a duration ago).",
-        example="7d",
-    ),
-    Param("until", "Only incidents that had begun by this time (RFC 3339, or a duration ago).", example="1h"),
+INCIDENTS: Final = Listing[Summary](
+    statuses=INCIDENT_STATUSES,
+    is_about=lambda query, one: is_incident_selected(query, one),  # noqa: PLW0108 - defined below
+    period=lambda one: (one.since_wall, one.closed_wall or math.inf),
+    fields={"severity": Field(lambda one: one.severity, lambda _: Severity)},
+    own=(CURSOR, LIMIT),
+    described=(Param("state", "Only incidents in this state.", Literal["open", "closed", "resolved"]),),
+    strict=("state", "severity", "since", "until"),
 )
 
 
@@ -214,7 +210,7 @@ class NoteBody(Struct, frozen=True, forbid_unknown_fields=True):
 class IncidentsApi(Resource):
     """Handlers for incidents. Forms and action links also use `acknowledge`."""
 
-    @route("GET", "/api/v1/incidents", Scope.READ, query=(*FILTERS, CURSOR, LIMIT))
+    @route("GET", "/api/v1/incidents", Scope.READ, query=INCIDENTS.params)
     async def incidents(self, request: web.Request) -> IncidentList:
         """Incidents: open ones first, then the newest."""
         return incident_list(self._snapshot(), request.query)
@@ -222,7 +218,7 @@ class IncidentsApi(Resource):
     @route("GET", "/api/v1/incidents/{number}", Scope.READ)
     async def incident(self, request: web.Request) -> IncidentDetail:
         """One incident with its timeline, notifications, cause and impact."""
-        detail = incident_detail(self._snapshot(), _number(request))
+        detail = incident_detail(self._snapshot(), self._number(request))
         if detail is None:
             raise NotFound("this peer has no incident with that number")
         return detail
@@ -236,14 +232,14 @@ class IncidentsApi(Resource):
         """
         body = await json_body(request, AckBody)
         by, withdraw = author(request, body.by), request.method == "DELETE"
-        incident = await self.acknowledge(_number(request), by, body.note, withdraw=withdraw)
+        incident = await self.acknowledge(self._number(request), by, body.note, withdraw=withdraw)
         return incident_docs(self._snapshot(), [incident])[0]
 
     @route("POST", "/api/v1/incidents/{number}/notes", Scope.WRITE, status=201, body=NoteBody, errors=(409,))
     async def note(self, request: web.Request) -> NoteDoc:
         """Add a note to an open or resolved incident: `{"text": "rolled back", "by": "Jane"}`."""
         body = await json_body(request, NoteBody)
-        return _note_doc(await self.add_note(_number(request), author(request, body.by), body.text))
+        return _note_doc(await self.add_note(self._number(request), author(request, body.by), body.text))
 
     async def add_note(self, number: int, by: str, text: str) -> Note:
         """Add a note, and return it as stored. Raises HttpError."""
@@ -280,6 +276,9 @@ class IncidentsApi(Resource):
         await self._propose(command, "not withdrawn" if withdraw else "not acknowledged")
         return self._snapshot().state.incidents.get(number, incident)
 
+    def _number(self, request: web.Request) -> int:
+        return incident_number(self._snapshot(), request.match_info["number"])
+
     def _open_incident(self, number: int) -> Incident:
         snap = self._snapshot()
         incident = snap.archive.incident(snap.state, number)
@@ -302,97 +301,75 @@ def open_incidents(state: State) -> list[Incident]:
 
 
 def incident_list(
-    snap: Snapshot, query: Mapping[str, str], ranks: Mapping[int, int] | None = None
+    snap: Snapshot, params: Mapping[str, str], ranks: Mapping[int, int] | None = None
 ) -> IncidentList:
-    """The page that a query with FILTERS, cursor and limit asks for. Raises BadQuery."""
-    services, hint = service_names(snap, query.get("service", ""))
-    selection = Selection(
-        services=services,
-        severities=_severities(query.get("severity", "")),
-        since_wall=_parse_wall(query, "since", snap.now.wall) if query.get("since") else -math.inf,
-        until_wall=_parse_wall(query, "until", snap.now.wall) if query.get("until") else math.inf,
-    )
-    if selection.since_wall > selection.until_wall:
-        return IncidentList([], None, "since is later than until")
-    page, following = incident_page(
-        snap,
-        selection,
-        wanted=query.get("state", ""),
-        cursor=query.get("cursor", ""),
-        limit=page_size(query.get("limit", "")),
-        ranks=ranks,
-    )
+    """The page that the parameters of INCIDENTS ask for. Raises BadQuery."""
+    page, following, hint = incident_page(snap, params, ranks)
     return IncidentList(incident_docs(snap, page), following, hint)
 
 
-def service_names(snap: Snapshot, text: str) -> tuple[tuple[str, ...], str]:
-    """The present and former names of the service with this name or title, and a hint if there is none."""
-    if not text:
-        return (), ""
-    name, hint = text, ""
-    if text not in snap.settings.services:
-        subjects, lowered = {one.service for one in snap.state.incidents.values()}, text.casefold()
-        subjects.update(one for one in snap.archive.subjects() if one.casefold() == lowered)
-        name, hint = service_named(text, snap.settings, subjects)
-    return (name, *snap.settings.former_names.get(name, ())), hint
-
-
-def _severities(text: str) -> list[Severity]:
-    try:
-        return [Severity(word.strip()) for word in dict.fromkeys(text.lower().split(",")) if word]
-    except ValueError:
-        raise BadQuery("severity must be critical, warning or info, or several separated by commas") from None
-
-
-def _parse_wall(query: Mapping[str, str], key: str, now_wall: float) -> float:
-    text = query[key] if len(query[key]) <= _TIME_CHARS_MAX else ""
-    with suppress(InvalidValue):
-        return now_wall - parse_duration(text)
-    with suppress(ValueError):
-        if (at := datetime.fromisoformat(text)).tzinfo:
-            return at.timestamp()
-    raise BadQuery(
-        f"{key} must be a duration like 7d, or a time with its zone like 2026-01-31T00:00:00Z; write + as %2B"
-    )
-
-
 def incident_page(
-    snap: Snapshot,
-    selection: Selection,
-    *,
-    wanted: str = "",
-    cursor: str = "",
-    limit: int = 50,
-    ranks: Mapping[int, int] | None = None,
-) -> tuple[list[Incident], str | None]:
-    """One page of incidents and the cursor of the next (None at the end).
+    snap: Snapshot, params: Mapping[str, str], ranks: Mapping[int, int] | None = None
+) -> tuple[list[Incident], str | None, str]:
+    """The incidents of `incident_list`, the cursor of the next page, and the hint.
 
-    `wanted` is "", `open` or `closed`; `cursor` is what an earlier page gave. Raises BadQuery.
     With `ranks`, by number, open incidents are in that order, and their cursor counts those already shown.
     """
-    if wanted not in {"", "open", "closed"}:
-        raise BadQuery("state must be 'open' or 'closed'")
+    query, limit = Query(INCIDENTS, snap, params), page_size(params.get("limit", ""))
+    cursor = params.get("cursor", "")
     skipped = urgency.shown_before(cursor) if ranks is not None else 0
-    (is_past_open, below), ledger = _incident_cursor("" if skipped else cursor), snap.state.incidents
-    matching = list(filter(selection.matches, ledger.values()))
-    numbers: list[int] = []
-    if wanted != "closed" and not is_past_open:
-        numbers += sorted(
-            (incident.number for incident in matching if incident.is_open and incident.number < below),
-            reverse=True,
-        )
+    is_past_open, below = _incident_cursor("" if skipped else cursor)
+    opened = [] if is_past_open else [one for one in open_incidents(snap.state) if one.number < below]
     if ranks is not None:
-        numbers = sorted(numbers, key=lambda number: ranks.get(number, -1))[skipped:]
-    if wanted != "open" and len(numbers) <= limit:
-        closed = [number for number in snap.archive.select(selection) if number not in ledger]
-        closed += [incident.number for incident in matching if not incident.is_open]
-        numbers += sorted((number for number in closed if number < below or not is_past_open), reverse=True)
-    page = _incidents(snap, numbers[:limit])
-    if len(numbers) <= limit:
-        return page, None
-    if ranks is not None and page[-1].is_open:
-        return page, urgency.cursor_after(skipped + limit)
-    return page, f"{'o' if page[-1].is_open else 'c'}{page[-1].number}"
+        opened.sort(key=lambda one: ranks.get(one.number, -1))
+    found = query.select(map(Summary.of, opened))[skipped:]
+    last = None
+    if len(found) <= limit and not query.requires("open"):
+        resolved, last = _search_resolved(query, below if is_past_open else math.inf, limit + 1 - len(found))
+        found += resolved
+    if len(found) > limit:
+        last = found[limit - 1]
+    following = f"{'c' if last.closed_wall else 'o'}{last.number}" if last else None
+    if last and not last.closed_wall and ranks is not None:
+        following = urgency.cursor_after(skipped + limit)
+    return _incidents(snap, (one.number for one in found[:limit])), following, query.hint
+
+
+def _search_resolved(query: Query[Summary], below: float, count: int) -> tuple[list[Summary], Summary | None]:
+    """The newest `count` that match, and the last one examined if the search had to stop before that."""
+    ledger = query.snap.state.incidents
+    resolved = [one for one in query.snap.archive.summaries() if one.number not in ledger]
+    resolved += [Summary.of(one) for one in ledger.values() if not one.is_open]
+    found, decoded = list[Summary](), query.once(_archived_alerts)
+    for one in sorted(resolved, key=attrgetter("number"), reverse=True):
+        if one.number < below and query.accepts(one):
+            found.append(one)
+        if len(found) == count:
+            break
+        if len(decoded) >= ARCHIVED_ALERTS_MAX:
+            query.add_hint("older incidents were not searched yet: continue with the next page")
+            return found, one
+    return found, None
+
+
+def is_incident_selected(query: Query[Any], one: Summary) -> bool:
+    """Whether an incident is about a service or an alert that the query selects."""
+    return query.selects(one.service, one.severity, lambda: _alert_of(query, one))
+
+
+def _alert_of(query: Query[Any], one: Summary) -> Alert | None:
+    if incident := query.snap.state.incidents.get(one.number):
+        return incident.alert or None
+    decoded = query.once(_archived_alerts)
+    if is_posted(one.service) and (record := query.snap.archive.get(one.number)):
+        decoded.add(one.number)
+        return record.incident.alert or None
+    return None
+
+
+def _archived_alerts(_query: Query[Any]) -> set[int]:
+    """The numbers of the archived alerts that a query has decoded."""
+    return set()
 
 
 def _incidents(snap: Snapshot, numbers: Iterable[int]) -> list[Incident]:
@@ -449,10 +426,6 @@ def _alert_doc(alert: Alert) -> AlertDoc:
 
 def _note_doc(note: Note) -> NoteDoc:
     return NoteDoc(at=to_datetime(note.at_wall), by=note.by, text=note.text)
-
-
-def _number(request: web.Request) -> int:
-    return parse_number(request.match_info["number"], "the number of an incident")
 
 
 def _timeline_text(reason: str) -> str:

@@ -6,11 +6,12 @@ shown.
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any, Final
 
 from aiohttp import web
 from msgspec import Meta, Struct
@@ -21,7 +22,7 @@ from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.delivery import ChannelState, next_attempt
 from watchtower.core.commands import StartDrill, TryChannels
-from watchtower.core.formatting import plural, shown_key, stage_called, stage_word, suggestion, to_datetime
+from watchtower.core.formatting import plural, stage_word, suggestion, to_datetime
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.outbox import TESTS_MAX
@@ -39,7 +40,6 @@ from watchtower.core.model import (
     Outcome,
     Severity,
     Stage,
-    State,
 )
 from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.rules import oncall
@@ -48,11 +48,12 @@ from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, Channel
 from watchtower.core.status import BreakerView, Snapshot
 from watchtower.core.verdicts import selfcheck
+from watchtower.web.api.names import incident_number
 from watchtower.web.auth import Scope, author
+from watchtower.web.filtering import Field, Listing, Query, one_of
 from watchtower.web.routes import (
     CURSOR,
     LIMIT,
-    BadQuery,
     HttpError,
     NotFound,
     Param,
@@ -168,10 +169,11 @@ class ChannelDoc(Struct, frozen=True, kw_only=True):
     paths: dict[str, str]
 
 
-class ChannelList(Struct, frozen=True):
+class ChannelList(Struct, frozen=True, omit_defaults=True):
     """Channels, in the order of the configuration."""
 
     channels: list[ChannelDoc]
+    hint: str = ""
 
 
 class BreakerDoc(Struct, frozen=True, kw_only=True):
@@ -190,12 +192,13 @@ class BreakerDoc(Struct, frozen=True, kw_only=True):
     totals: Mapping[str, int]
 
 
-class BreakerList(Struct, frozen=True):
+class BreakerList(Struct, frozen=True, omit_defaults=True):
     """One peer's breakers. `reported` lists, for every peer, the channels whose breaker is not closed."""
 
     peer: str
     breakers: list[BreakerDoc]
     reported: dict[str, dict[str, str]]
+    hint: str = ""
 
 
 class TestBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -244,55 +247,85 @@ class DrillDoc(Struct, frozen=True, kw_only=True):
     incident: int | None
 
 
+def _is_about(query: Query[Any], item: Notification) -> bool:
+    """A digest is about the services of its members."""
+    state = query.snap.state
+    if item.members:
+        return any(
+            _is_about(query, state.notifications[one]) for one in item.members if one in state.notifications
+        )
+    incident = state.incidents.get(item.incident)
+    return query.selects(item.service, item.notice.severity, lambda: (incident and incident.alert) or None)
+
+
+def _channel_names(snap: Snapshot) -> set[str]:
+    return {*snap.settings.channels, *(item.channel for item in snap.state.notifications.values())}
+
+
+NOTIFICATIONS: Final = Listing[Notification](
+    statuses={
+        **one_of(map(stage_word, Stage), lambda _, one: stage_word(one.stage)),
+        **one_of(Level, lambda _, one: one.notice.level),
+    },
+    is_about=_is_about,
+    period=lambda one: (one.created_wall, one.settled_wall or math.inf),
+    fields={
+        "channel": Field(lambda one: one.channel, _channel_names),
+        "kind": Field(lambda one: one.kind, lambda _: NoticeKind),
+        "severity": Field(lambda one: one.notice.severity, lambda _: Severity),
+    },
+    own=(Param("incident", "Only notifications of this incident.", int), CURSOR, LIMIT),
+    described=(Param("stage", "Only notifications in this stage.", Stage),),
+    strict=("stage",),
+)
+_CHANNELS: Final = Listing[ChannelDoc](
+    statuses={
+        "up": lambda _, one: not (one.trouble or one.incident or one.paths),
+        "down": lambda _, one: bool(one.trouble or one.incident),
+        "failing": lambda _, one: bool(one.trouble or one.incident or one.paths),
+    },
+    fields=dict.fromkeys(
+        ("name", "channel"), Field(lambda one: one.name, lambda snap: snap.settings.channels)
+    ),
+)
+_BREAKERS: Final = Listing[BreakerView](
+    statuses=one_of(("closed", "open", "half-open"), lambda _, one: one.state),
+    fields={"name": Field(lambda one: one.name), "purpose": Field(lambda one: one.purpose)},
+)
+
+
 class NotificationsApi(Resource):
     """Handlers for notifications, channels, breakers and drills."""
 
-    @route(
-        "GET",
-        "/api/v1/notifications",
-        Scope.READ,
-        query=(
-            Param("stage", "Only notifications in this stage.", Stage),
-            Param("channel", "Only notifications for this channel."),
-            Param("incident", "Only notifications of this incident.", int),
-            CURSOR,
-            LIMIT,
-        ),
-    )
+    @route("GET", "/api/v1/notifications", Scope.READ, query=NOTIFICATIONS.params)
     async def notifications(self, request: web.Request) -> NotificationList:
         """Notifications, newest first."""
-        snap, query = self._snapshot(), request.query
-        used = {item.channel for item in snap.state.notifications.values()}
-        channel, hint = _channel_named(query.get("channel", ""), used | snap.settings.channels.keys())
-        page, following = notification_page(
-            snap.state,
-            stage=query.get("stage", ""),
-            channel=channel,
-            incident=parse_number(query["incident"], "incident") if query.get("incident") else None,
-            cursor=query.get("cursor", ""),
-            limit=page_size(query.get("limit", "")),
-        )
-        return NotificationList(notification_docs(snap, page), following, hint)
+        return notification_list(self._snapshot(), request.query)
 
     @route("GET", "/api/v1/notifications/{id}", Scope.READ)
     async def notification(self, request: web.Request) -> NotificationDetail:
         """One notification."""
         detail = notification_detail(self._snapshot(), request.match_info["id"])
         if detail is None:
-            raise NotFound("this peer has no notification with that id")
+            raise NotFound(
+                "this peer has no notification with that id; for those of a service, use ?service="
+            )
         return detail
 
-    @route("GET", "/api/v1/channels", Scope.READ)
-    async def channels(self, _request: web.Request) -> ChannelList:
+    @route("GET", "/api/v1/channels", Scope.READ, query=_CHANNELS.params)
+    async def channels(self, request: web.Request) -> ChannelList:
         """The health and queue of each channel."""
-        return ChannelList(channel_docs(self._snapshot()))
+        query = Query(_CHANNELS, self._snapshot(), request.query)
+        return ChannelList(query.select(channel_docs(query.snap)), query.hint)
 
-    @route("GET", "/api/v1/breakers", Scope.READ)
-    async def breakers(self, _request: web.Request) -> BreakerList:
+    @route("GET", "/api/v1/breakers", Scope.READ, query=_BREAKERS.params)
+    async def breakers(self, request: web.Request) -> BreakerList:
         """This peer's circuit breakers, and what the peers report of theirs."""
         snap = self._snapshot()
         reported = {name: row.paths for name, row in sorted(snap.state.peers.items()) if row.paths}
-        return BreakerList(snap.settings.me, [_breaker_doc(one) for one in snap.delivery.breakers], reported)
+        query = Query(_BREAKERS, snap, request.query)
+        docs = [_breaker_doc(one) for one in query.select(snap.delivery.breakers)]
+        return BreakerList(snap.settings.me, docs, reported, query.hint)
 
     @route("POST", "/api/v1/channels/test", Scope.WRITE, status=202, body=TestBody, errors=(404, 409))
     async def test_channels(self, request: web.Request) -> TestStarted:
@@ -357,33 +390,17 @@ def _check_names(names: Iterable[str], known: Collection[str], noun: str) -> Non
 # Notifications
 
 
-def notification_page(
-    state: State,
-    *,
-    incident: int | None = None,
-    stage: str = "",
-    channel: str = "",
-    cursor: str = "",
-    limit: int = 50,
-) -> tuple[list[Notification], str | None]:
-    """One page of notifications, newest first, and the cursor of the next. Raises BadQuery."""
-    stage = stage_called(stage)
-    if stage and stage not in Stage.__members__.values():
-        raise BadQuery(f"unknown stage: {suggestion(stage, map(stage_word, Stage))}")
-    before = parse_number(cursor, "cursor") if cursor else None
-    matching = sorted(
-        (
-            item
-            for item in state.notifications.values()
-            if (before is None or item.order < before)
-            and incident in {None, item.incident}
-            and stage in {"", item.stage}
-            and channel in {"", item.channel}
-        ),
-        key=lambda item: -item.order,
-    )
-    page = matching[:limit]
-    return page, str(page[-1].order) if len(matching) > limit else None
+def notification_list(snap: Snapshot, params: Mapping[str, str]) -> NotificationList:
+    """The page that the parameters of NOTIFICATIONS ask for, newest first. Raises BadQuery."""
+    query, limit = Query(NOTIFICATIONS, snap, params), page_size(params.get("limit", ""))
+    before = parse_number(params["cursor"], "cursor") if params.get("cursor") else math.inf
+    items = [item for item in snap.state.notifications.values() if item.order < before]
+    if text := params.get("incident"):
+        number = incident_number(snap, text)
+        items = [item for item in items if item.incident == number]
+    found = sorted(query.select(items), key=lambda item: -item.order)
+    following = str(found[limit - 1].order) if len(found) > limit else None
+    return NotificationList(notification_docs(snap, found[:limit]), following, query.hint)
 
 
 def notification_docs(snap: Snapshot, items: Iterable[Notification]) -> list[NotificationDoc]:
@@ -520,15 +537,6 @@ def _attempt_doc(attempt: Attempt) -> AttemptDoc:
 def channel_docs(snap: Snapshot) -> list[ChannelDoc]:
     """All configured channels, in the order of the file."""
     return [_channel_doc(snap, channel) for channel in snap.settings.channels.values()]
-
-
-def _channel_named(text: str, known: Iterable[str]) -> tuple[str, str]:
-    """Resolve a channel's name, ignoring case. Returns the name, and a hint if it is unknown."""
-    names = set(known)
-    meant = next((name for name in names if name.casefold() == text.casefold()), text)
-    if not text or meant in names:
-        return meant, ""
-    return text, f"no channel is called `{shown_key(text)}`; {suggestion(text, sorted(names))}"
 
 
 def _channel_doc(snap: Snapshot, channel: Channel) -> ChannelDoc:

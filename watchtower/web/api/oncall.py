@@ -21,6 +21,7 @@ from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.values import parse_duration
 from watchtower.web.auth import Scope, author
+from watchtower.web.filtering import Field, Listing, Query
 from watchtower.web.routes import (
     BadBody,
     BadQuery,
@@ -82,22 +83,35 @@ class RotationDoc(Struct, frozen=True, kw_only=True):
     swaps: list[SwapDoc]
 
 
-class OnCallDoc(Struct, frozen=True):
+class OnCallDoc(Struct, frozen=True, omit_defaults=True):
     """All rotations at one time."""
 
     at: datetime | None
     rotations: list[RotationDoc]
+    hint: str = ""
+
+
+_ROTATIONS: Final = Listing[RotationDoc](
+    fields=dict.fromkeys(
+        ("name", "rotation"), Field(lambda one: one.name, lambda snap: snap.settings.rotations)
+    ),
+    own=(_AT,),
+)
 
 
 class OnCallApi(Resource):
     """Handlers for rotations. The page uses them too."""
 
-    @route("GET", "/api/v1/oncall", Scope.READ, query=(_AT,))
+    @route("GET", "/api/v1/oncall", Scope.READ, query=_ROTATIONS.params)
     async def on_call(self, request: web.Request) -> OnCallDoc:
         """Who is on call in each rotation, who is next, and the swaps."""
         snap = self._snapshot()
         at_wall = _read_time(request.query["at"]) if "at" in request.query else snap.now.wall
-        return on_call_doc(snap.settings, snap.state.swaps, at_wall)
+        query, doc = (
+            Query(_ROTATIONS, snap, request.query),
+            on_call_doc(snap.settings, snap.state.swaps, at_wall),
+        )
+        return OnCallDoc(doc.at, query.select(doc.rotations), query.hint)
 
     @route("POST", "/api/v1/oncall/{rotation}/swaps", Scope.WRITE, status=201, body=SwapBody, errors=(409,))
     async def add_swap(self, request: web.Request) -> SwapDoc:

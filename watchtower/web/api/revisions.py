@@ -17,6 +17,7 @@ from watchtower.core.revisions.editing import ChangeBody, Comparison, Difference
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.web.auth import Scope, author
+from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
     HttpError,
@@ -72,12 +73,18 @@ class RevisionDoc(Struct, frozen=True, kw_only=True):
     unnotified: tuple[str, ...]
 
 
-class RevisionList(Struct, frozen=True):
+class RevisionList(Struct, frozen=True, omit_defaults=True):
     """The history, newest first. `running` is the revision of this peer; 0 stands for local files."""
 
     in_force: int
     running: int
     revisions: tuple[RevisionDoc, ...]
+    hint: str = ""
+
+
+_HISTORY: Final = Listing[Revision](
+    statuses=one_of(RevisionStage, lambda _, one: one.stage), period=lambda one: (one.at_wall, one.at_wall)
+)
 
 
 class ConfigApi(Resource):
@@ -121,13 +128,14 @@ class ConfigApi(Resource):
         with self.editor() as editor:
             return await editor.compare(body.text)
 
-    @route("GET", REVISIONS, Scope.READ)
-    async def list_revisions(self, _request: web.Request) -> RevisionList:
+    @route("GET", REVISIONS, Scope.READ, query=_HISTORY.params)
+    async def list_revisions(self, request: web.Request) -> RevisionList:
         """Who changed what, and when."""
         snap = self._snapshot()
         current = in_force(snap.state.revisions)
-        docs = tuple(revision_doc(snap, one) for one in reversed(snap.state.revisions or ()))
-        return RevisionList(current.number if current else 0, snap.revision.number, docs)
+        query = Query(_HISTORY, snap, request.query)
+        docs = tuple(revision_doc(snap, one) for one in query.select(reversed(snap.state.revisions or ())))
+        return RevisionList(current.number if current else 0, snap.revision.number, docs, query.hint)
 
     @route(
         "POST",

@@ -38,6 +38,7 @@ from watchtower.web.routes import (
     Control,
     HttpError,
     NotFound,
+    Param,
     Resource,
     ShortText,
     json_body,
@@ -55,6 +56,7 @@ OUTCOME_WITHIN_S: Final = 100.0
 _POLL_S: Final = 0.05
 _DEPTH_MAX: Final = 8
 _TOO_DEEP: Final = f"the keys are nested more than {_DEPTH_MAX} levels deep"
+_DRY_RUN: Final = Param("dry_run", "The same as in the body.", bool)
 _ERRORS: Final = (409, 412)
 _OVERRIDES_FILES: Final = (
     "a revision overrides the local files, so editing them has no effect. "
@@ -115,6 +117,7 @@ class ServiceConfigApi(Resource):
         body=ServiceBody,
         also=(201,),
         errors=_ERRORS,
+        query=(_DRY_RUN,),
         bytes_max=SERVICE_BYTES_MAX,
     )
     async def put_entry(self, request: web.Request) -> web.Response:
@@ -129,6 +132,7 @@ class ServiceConfigApi(Resource):
         ServiceOutcome,
         body=ServiceBody,
         errors=_ERRORS,
+        query=(_DRY_RUN,),
         bytes_max=SERVICE_BYTES_MAX,
     )
     async def patch_entry(self, request: web.Request) -> web.Response:
@@ -136,13 +140,18 @@ class ServiceConfigApi(Resource):
         body = await _body(request)
         return await self._change(request, body, lambda old: merging(_existing(request, old).keys, body.keys))
 
-    @route("DELETE", SERVICE, Scope.ADMIN, ServiceOutcome, body=RemovalBody, errors=_ERRORS)
+    @route(
+        "DELETE", SERVICE, Scope.ADMIN, ServiceOutcome, body=RemovalBody, errors=_ERRORS, query=(_DRY_RUN,)
+    )
     async def delete_entry(self, request: web.Request) -> web.Response:
         """Remove a service, if it exists. Takes `If-Match`."""
         return await self._change(request, await json_body(request, RemovalBody), lambda _: None)
 
     async def _change(self, request: web.Request, body: RemovalBody, edit: _Edit) -> web.Response:
         _name(request)
+        # Whoever guesses this parameter must not get a real change.
+        if request.query.get(_DRY_RUN.name, "false").lower() not in ("false", "0", "no"):
+            body = replace(body, dry_run=True)
         await self._require_writable()
         with self._config.editor() as editor:
             attempt = partial(self._attempt, request, body, edit, editor)

@@ -12,11 +12,13 @@ from msgspec import Struct
 from watchtower.core.alerting.service_health import ServiceHealth
 from watchtower.core.formatting import listed, plural, shown_key, suggestion
 from watchtower.core.model import Level, MuteReason
-from watchtower.core.rules.filters import Filter
+from watchtower.core.rules.filters import Filter, Filters
+from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.status import Snapshot
-from watchtower.web.api.status import MATCH, REBUILD_S, StatusCache
+from watchtower.web.api.status import REBUILD_S
 from watchtower.web.auth import Scope
+from watchtower.web.filtering import MATCH
 from watchtower.web.routes import BadQuery, NotFound, Param, error_response, json_response, route
 
 HEALTH_PATH: Final = "/api/v1/health"
@@ -57,9 +59,8 @@ class HealthDoc(Struct, frozen=True, kw_only=True):
 class HealthApi:
     """Answers from the snapshot, without building the status document."""
 
-    def __init__(self, snapshot: Callable[[], Snapshot], cache: StatusCache) -> None:
+    def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot
-        self._cache = cache
         self._recent: dict[Filter, HealthDoc] = {}
         self._recent_boot = float("-inf")
 
@@ -73,7 +74,12 @@ class HealthApi:
         404 if the filter names something that no service has, or matches nothing.
         """
         snap = self._snapshot()
-        wanted = self._cache.filter(_matchers(request), snap.settings)
+        try:
+            wanted = snap.settings.cached(Filters).read(tuple(_matchers(request)))
+        except NoMatcher as error:
+            raise BadQuery(str(error)) from None
+        if wanted.is_too_large:
+            raise BadQuery(wanted.hint)
         if len(wanted.names) < REUSE_FROM:
             return _response(request, _health_doc(snap, wanted))
         if snap.now.boot - self._recent_boot >= REBUILD_S:

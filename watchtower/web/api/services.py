@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
+from functools import partial
 from itertools import repeat
 from operator import attrgetter
 from typing import Final
@@ -19,15 +20,14 @@ from msgspec.structs import asdict
 from watchtower.core.alerting import routing
 from watchtower.core.dependencies import causes, risk
 from watchtower.core.dependencies.causes import Causes
-from watchtower.core.formatting import shown_key, suggestion, to_datetime
+from watchtower.core.formatting import to_datetime
 from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
 from watchtower.core.probing import health
 from watchtower.core.rules import placement
-from watchtower.core.rules.aliases import Aliases
 from watchtower.core.rules.schedules import first_due
 from watchtower.core.schema.graph import Graph
-from watchtower.core.settings import Service, Settings
-from watchtower.core.status import Figures, HistoryReader, Snapshot
+from watchtower.core.settings import Service
+from watchtower.core.status import Figures, HistoryReader, ResultChange, Sample, Snapshot
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.evaluate import vote_of
 from watchtower.core.verdicts.other_configs import with_unknown_config
@@ -37,8 +37,10 @@ from watchtower.core.verdicts.route53 import reading_of
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import HistoryError
 from watchtower.web.api.cluster import ineligibility
+from watchtower.web.api.names import find_service
 from watchtower.web.auth import Scope
 from watchtower.web.caching import DocumentList
+from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     CURSOR,
     JSON,
@@ -69,6 +71,21 @@ _SHOWN_OF_VERDICT: Final = attrgetter("level", "since_boot", "verdict")
 _UNITS_S: Final = {"h": 3_600, "d": 86_400}
 _DAYS_MAX: Final = 731
 _PATH: Final = "/api/v1/services/" + NAME
+SEARCHED_MAX: Final = 10_000
+"""The most results or transitions that a filter examines for one response."""
+_RESULTS: Final = Listing[Sample](
+    statuses={
+        **one_of(Opinion, lambda _, one: one.opinion),
+        "failing": lambda _, one: one.opinion in (Opinion.DOWN, Opinion.DEGRADED),
+    },
+    period=lambda one: (one.at_wall, one.at_wall),
+    own=(CURSOR, Param("limit", f"By default 100; at most {SAMPLES_MAX} are returned.", Positive)),
+)
+_TRANSITIONS: Final = Listing[ResultChange](
+    statuses=one_of(Opinion, lambda _, one: one.after),
+    period=lambda one: (one.at_wall, one.at_wall),
+    own=(LIMIT,),
+)
 _UNKNOWN: Final = "this peer's configuration has no service with that name"
 
 
@@ -223,17 +240,19 @@ class _History(Struct, frozen=True):
     trouble: str
 
 
-class SampleList(_History, frozen=True):
+class SampleList(_History, frozen=True, omit_defaults=True):
     """A page of one peer's probe results."""
 
     results: list[SampleDoc]
     next: str | None
+    hint: str = ""
 
 
-class TransitionList(_History, frozen=True):
+class TransitionList(_History, frozen=True, omit_defaults=True):
     """The transitions that one peer recorded."""
 
     transitions: list[TransitionDoc]
+    hint: str = ""
 
 
 class UptimeList(_History, frozen=True):
@@ -294,7 +313,7 @@ class ServicesApi(Resource):
     @route("GET", _PATH, Scope.READ)
     async def service(self, request: web.Request) -> ServiceDetail:
         """One service."""
-        detail = service_detail(self._snapshot(), request.match_info["name"])
+        detail = service_detail(self._snapshot(), self._name(request))
         if detail is None:
             raise NotFound(_UNKNOWN)
         return detail
@@ -305,7 +324,7 @@ class ServicesApi(Resource):
 
         Such probes may exceed `probe.concurrency` by a quarter.
         """
-        snap, name = self._snapshot(), request.match_info["name"]
+        snap, name = self._snapshot(), self._name(request)
         settings = snap.settings
         if (service := settings.services.get(name)) is None:
             raise NotFound(_UNKNOWN)
@@ -316,36 +335,44 @@ class ServicesApi(Resource):
         self._control.probe_now((name,))
         return ProbeStarted(name, settings.me)
 
-    @route(
-        "GET",
-        _PATH + "/results",
-        Scope.READ,
-        query=(CURSOR, Param("limit", f"By default 100; at most {SAMPLES_MAX} are returned.", Positive)),
-    )
+    @route("GET", _PATH + "/results", Scope.READ, query=_RESULTS.params)
     async def results(self, request: web.Request) -> SampleList:
         """This peer's probe results, newest first."""
         with self._reading_history(request) as about:
             limit = limit_of(request.query.get("limit", "100"), SAMPLES_MAX)
             before = parse_number(cursor, "cursor") if (cursor := request.query.get("cursor")) else None
-            page = await self._history.results(about.service, before=before, limit=limit)
+            query = Query(_RESULTS, self._snapshot(), request.query)
+            read = partial(self._history.results, about.service, before=before)
+            page = await read(limit=SEARCHED_MAX if query.is_set else limit)
+            places = [at for at, one in enumerate(page.samples) if query.accepts(one)]
+            if len(places) > limit:  # only the store knows the cursor of a result
+                page = await read(limit=places[limit - 1] + 1)
+            elif len(places) < limit and page.following is not None and query.is_set:
+                query.add_hint("older results were not searched yet: continue with the next page")
         docs = [
             SampleDoc(to_datetime(one.at_wall), one.opinion, one.kind, round(one.latency_ms, 3))
-            for one in page.samples
+            for one in query.select(page.samples)
         ]
         following = None if page.following is None else str(page.following)
-        return SampleList(**asdict(about), results=docs, next=following)
+        return SampleList(**asdict(about), results=docs, next=following, hint=query.hint)
 
-    @route("GET", _PATH + "/transitions", Scope.READ, query=(LIMIT,))
+    @route("GET", _PATH + "/transitions", Scope.READ, query=_TRANSITIONS.params)
     async def transitions(self, request: web.Request) -> TransitionList:
         """The probe results that differ from the one before, newest first."""
         with self._reading_history(request) as about:
             limit = page_size(request.query.get("limit", ""))
-            found = await self._history.transitions(about.service, limit=limit)
+            query = Query(_TRANSITIONS, self._snapshot(), request.query)
+            searched = await self._history.transitions(
+                about.service, limit=SEARCHED_MAX if query.is_set else limit
+            )
+        found = query.select(searched)[:limit]
+        if len(searched) == SEARCHED_MAX and len(found) < limit:
+            query.add_hint(f"only the latest {SEARCHED_MAX:,} transitions were searched")
         docs = [
             TransitionDoc(to_datetime(one.at_wall), one.before or None, one.after, one.kind, one.text)
             for one in found
         ]
-        return TransitionList(**asdict(about), transitions=docs)
+        return TransitionList(**asdict(about), transitions=docs, hint=query.hint)
 
     @route(
         "GET",
@@ -365,10 +392,18 @@ class ServicesApi(Resource):
         """The graph of dependencies, with failing services and their causes."""
         return large_response(msgspec.json.encode(map_doc(self._snapshot())), JSON)
 
+    def _name(self, request: web.Request) -> str:
+        """The name of the service in the path. Raises NotFound if that is paused."""
+        settings, text = self._snapshot().settings, request.match_info["name"]
+        service = find_service(settings, text)
+        if service and service.name not in settings.services:
+            raise NotFound(f"{service.name} is paused")
+        return service.name if service else text
+
     @contextmanager
     def _reading_history(self, request: web.Request) -> Iterator[_History]:
         """Raises 404 for an unknown service or a peer without history, and 503 if the read fails."""
-        snap, name = self._snapshot(), request.match_info["name"]
+        snap, name = self._snapshot(), self._name(request)
         if name not in snap.settings.services:
             raise NotFound(_UNKNOWN)
         if snap.history.off:
@@ -448,21 +483,6 @@ def _reading_doc(reading: Reading) -> ReadingDoc:
         health_at=to_datetime(reading.health_wall),
         error=reading.error,
     )
-
-
-def service_named(text: str, settings: Settings, also: Iterable[str] = ()) -> tuple[str, str]:
-    """Resolve a name or title, ignoring case. Returns the name, and a hint if it is unknown.
-
-    `also` are valid names that are not, or no longer, in the configuration.
-    """
-    services = settings.services | settings.paused_services
-    names = {**dict.fromkeys(also, ""), **{name: one.title for name, one in services.items()}}
-    if not text or text in names:
-        return text, ""
-    if found := Aliases({name: (title,) for name, title in names.items()}).resolve(text):
-        return found, ""
-    candidates = sorted({*names, *(title for title in names.values() if title)})
-    return text, f"no service is called `{shown_key(text)}`; {suggestion(text, candidates)}"
 
 
 def _next_due_wall(target: Target, heartbeat: Heartbeat | None) -> float:

@@ -10,7 +10,7 @@ import re
 import secrets
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -19,21 +19,34 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
 from watchtower.core.commands import EndSilence, SetSilence
-from watchtower.core.formatting import clean, redact, shown_key, suggestion, to_datetime
+from watchtower.core.formatting import clean, listed, redact, shown_key, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
-from watchtower.core.model import AUTHOR_MAX, MATCHERS_MAX, REASON_MAX, Matcher, Silence, SilenceKind, Syntax
+from watchtower.core.model import (
+    AUTHOR_MAX,
+    MATCHERS_MAX,
+    REASON_MAX,
+    Level,
+    Matcher,
+    Severity,
+    Silence,
+    SilenceKind,
+    Syntax,
+)
 from watchtower.core.rules import matching, schedules
 from watchtower.core.rules.action_links import label_key
+from watchtower.core.rules.filters import Filters
+from watchtower.core.schema import label_matchers
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.schema.prometheus import shown_labels
-from watchtower.core.settings import Window
+from watchtower.core.settings import Settings, Window
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.web.api.incidents import IncidentDoc, incident_docs
+from watchtower.web.api.names import find_service
 from watchtower.web.auth import Scope, author
+from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
-    BadQuery,
     HttpError,
     LongText,
     NotFound,
@@ -51,7 +64,8 @@ SILENCE_BYTES_MAX: Final = 24_576
 _WORD: Final = re.compile(r'\{.*\}|(?:"(?:\\.|[^"\\])*"|\S)+')
 """A space separates the matchers of a form, but not within quotes or braces."""
 _STATES: Final = ("active", "waits", "over")
-_STATE: Final = Param("state", "Only entries in this state.", Literal[_STATES])
+_PHASES: Final = ("active", "pending", "ended")
+"""What filters and commands call the _STATES."""
 _Matchers = Annotated[list[LongText], Meta(max_length=MATCHERS_MAX, examples=[["service=shop"]])]
 
 
@@ -112,17 +126,19 @@ class PreviewDoc(Struct, frozen=True, kw_only=True):
     count: int
 
 
-class SilenceList(Struct, frozen=True):
+class SilenceList(Struct, frozen=True, omit_defaults=True):
     """Silences, active ones first."""
 
     silences: list[SilenceDoc]
+    hint: str = ""
 
 
-class MaintenanceList(Struct, frozen=True):
+class MaintenanceList(Struct, frozen=True, omit_defaults=True):
     """Manual and scheduled maintenance."""
 
     maintenance: list[SilenceDoc]
     windows: list[WindowDoc]
+    hint: str = ""
 
 
 class SilenceSet(Struct, frozen=True):
@@ -150,14 +166,65 @@ class PreviewBody(Struct, frozen=True, forbid_unknown_fields=True):
     matchers: _Matchers
 
 
+def _phase(entry: SilenceDoc | WindowDoc) -> str:
+    if isinstance(entry, SilenceDoc):
+        return _PHASES[_STATES.index(entry.state)]
+    return "active" if entry.active else "pending" if entry.starts_at else "ended"
+
+
+def _texts_about(query: Query[Any]) -> set[str]:
+    """The silences and windows, by their text, that can mute a selected service or name a selected label."""
+    settings = query.snap.settings
+    rows = [
+        *(one.matchers for one in query.snap.state.silences.values()),
+        *(one.match for one in settings.maintenance),
+    ]
+    index = matching.Index(
+        matching.after_renames(tuple(one for one in row if one.label not in ("level", "severity")), settings)
+        for row in rows
+    )
+    found: set[int] = set()
+    for name in query.services:
+        if len(found) < len(rows):
+            found.update(index.fitting(matching.facts(name, Level.DOWN, Severity.CRITICAL, settings)))
+    wanted = [matcher for one in query.filters for matcher in one.matchers]
+    found.update(
+        at for at, row in enumerate(rows) if wanted and all(_is_named_in(row, one) for one in wanted)
+    )
+    return {matching.shown(rows[at]) for at in found}
+
+
+def _is_named_in(row: tuple[Matcher, ...], wanted: Matcher) -> bool:
+    """Whether a silence tests this label, for a value that is wanted. This finds those for alerts."""
+
+    def accepts(one: Matcher, other: Matcher) -> bool:
+        values = () if other.is_not else label_matchers.examples(other)
+        return any(matching.fits((one,), {one.label: value}) for value in values)
+
+    return any(
+        one == wanted or accepts(one, wanted) or accepts(wanted, one)
+        for one in row
+        if one.label == wanted.label
+    )
+
+
+_ENTRIES: Final = Listing[SilenceDoc | WindowDoc](
+    statuses=one_of(_PHASES, lambda _, one: _phase(one)),
+    is_about=lambda query, one: one.text in query.once(_texts_about),
+    described=(Param("state", "Only entries in this state.", Literal[(*_STATES, *_PHASES[1:])]),),
+    strict=("state",),
+)
+
+
 class SilencesApi(Resource):
     """Handlers for silences and maintenance. Forms and action links also use `save` and `end`."""
 
-    @route("GET", "/api/v1/silences", Scope.READ, query=(_STATE,))
+    @route("GET", "/api/v1/silences", Scope.READ, query=_ENTRIES.params)
     async def list_silences(self, request: web.Request) -> SilenceList:
-        """Silences; filter with `?state=active`, `waits` (not started) or `over` (ended)."""
-        wanted = request.query.get("state", "")
-        return SilenceList(silence_docs(self._snapshot(), SilenceKind.SILENCE, wanted=wanted))
+        """Silences: active ones first, then pending and ended ones."""
+        query = Query(_ENTRIES, self._snapshot(), request.query)
+        found = [one for one in silence_docs(query.snap, SilenceKind.SILENCE) if query.accepts(one)]
+        return SilenceList(found, query.hint)
 
     @route("POST", "/api/v1/silences", Scope.WRITE, SilenceSet, body=SilenceBody, also=(201,), errors=(409,))
     async def set_silence(self, request: web.Request) -> web.Response:
@@ -180,11 +247,13 @@ class SilencesApi(Resource):
         body, snap = await json_body(request, PreviewBody), self._snapshot()
         return preview_doc(snap, _parse_matchers(body.matchers, snap))
 
-    @route("GET", "/api/v1/maintenance", Scope.READ, query=(_STATE,))
+    @route("GET", "/api/v1/maintenance", Scope.READ, query=_ENTRIES.params)
     async def list_maintenance(self, request: web.Request) -> MaintenanceList:
         """Maintenance that was started by hand, and the windows of the configuration."""
-        snap, wanted = self._snapshot(), request.query.get("state", "")
-        return MaintenanceList(silence_docs(snap, SilenceKind.MAINTENANCE, wanted=wanted), window_docs(snap))
+        query = Query(_ENTRIES, self._snapshot(), request.query)
+        manual = [one for one in silence_docs(query.snap, SilenceKind.MAINTENANCE) if query.accepts(one)]
+        windows = [one for one in window_docs(query.snap) if query.accepts(one)]
+        return MaintenanceList(manual, windows, query.hint)
 
     @route(
         "POST", "/api/v1/maintenance", Scope.WRITE, SilenceSet, body=SilenceBody, also=(201,), errors=(409,)
@@ -216,9 +285,9 @@ class SilencesApi(Resource):
     async def end(self, name: str, kind: SilenceKind, by: str) -> SilenceDoc:
         """End a silence now. Raises HttpError."""
         silence = self._find(name, kind)
-        await self._propose(EndSilence(id=name, by=by, at_wall=self._snapshot().now.wall), "not ended")
+        await self._propose(EndSilence(id=silence.id, by=by, at_wall=self._snapshot().now.wall), "not ended")
         snap = self._snapshot()
-        return silence_doc(snap, snap.state.silences.get(name, silence))
+        return silence_doc(snap, snap.state.silences.get(silence.id, silence))
 
     async def _set(self, request: web.Request, kind: SilenceKind) -> web.Response:
         body, snap = await json_body(request, SilenceBody), self._snapshot()
@@ -235,16 +304,46 @@ class SilencesApi(Resource):
             return silence
         if silence is not None:
             raise NotFound(f"{name} is a {silence.kind}, not a {kind}")
+        if service := find_service(self._snapshot().settings, name):
+            return _only_one_of(service.name, kind, self._snapshot())
         known = [one.id for one in silences.values() if one.kind is kind]
         raise NotFound(f"no {kind} has that id: {suggestion(name, known)}")
 
 
-def silence_docs(snap: Snapshot, kind: SilenceKind, *, wanted: str = "") -> list[SilenceDoc]:
-    """The silences of a kind: active, then future, then ended. Raises BadQuery for an unknown state."""
-    if wanted and wanted not in _STATES:
-        raise BadQuery("state must be 'active', 'waits' or 'over'")
+def _only_one_of(name: str, kind: SilenceKind, snap: Snapshot) -> Silence:
+    """The one silence that is for this service alone, an active one if there is any. Raises NotFound.
+
+    One that also covers other services must be named by its id, because ending it would alert for those too.
+    """
+    query = Query(_ENTRIES, snap, {"service": name, "ended": "false"})
+    entries = [one for one in silence_docs(snap, kind) if query.accepts(one)]
+    own = [one for one in entries if one.state == entries[0].state and _is_only_for(name, one, snap.settings)]
+    if len(own) == 1:
+        return snap.state.silences[own[0].id]
+    if entries:
+        choices = listed([f"{one.id} ({one.text})" for one in entries], 5)
+        raise NotFound(
+            f"there is no single {kind} for {name} alone; give the id of one that covers it: {choices}"
+        )
+    others = (other for other in SilenceKind if any(map(query.accepts, silence_docs(snap, other))))
+    if other := next(others, None):
+        raise NotFound(f"{name} has a {other}, not a {kind}")
+    is_planned = any(one.active and query.accepts(one) for one in window_docs(snap))
+    raise NotFound(
+        f"{name} is in a maintenance window of the configuration" if is_planned else f"{name} has no {kind}"
+    )
+
+
+def _is_only_for(name: str, silence: SilenceDoc, settings: Settings) -> bool:
+    names = {name, *settings.former_names.get(name, ())}
+    return any(
+        one.label == "service" and not one.is_not and set(one.patterns) <= names for one in silence.matchers
+    )
+
+
+def silence_docs(snap: Snapshot, kind: SilenceKind) -> list[SilenceDoc]:
+    """The silences of a kind: active, then future, then ended."""
     docs = [silence_doc(snap, one) for one in snap.state.silences.values() if one.kind is kind]
-    docs = [doc for doc in docs if wanted in {"", doc.state}]
     return sorted(docs, key=lambda doc: (_STATES.index(doc.state), str(doc.ends_at), doc.id))
 
 
@@ -397,14 +496,27 @@ def _parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:
         for label, value in (*alert.labels.items(), *shown_labels(alert).items()):
             known.setdefault(label, set()).add(value)
     found: list[Matcher] = []
-    for text in texts:
+    for text in matching.with_names_joined(texts):
         try:
-            found += matching.read_text(text, known, label_key(snap.settings))
+            found += matching.read_text(
+                _with_titles_resolved(text, known, snap.settings), known, label_key(snap.settings)
+            )
         except NoMatcher as error:
-            raise BadBody(f"matcher {shown_key(redact(text))}: {error}") from None
+            for_label = "" if text in texts else " (for a label, write it like team=payments)"
+            raise BadBody(f"matcher {shown_key(redact(text))}: {error}{for_label}") from None
     if not 1 <= len(found) <= MATCHERS_MAX:
         raise BadBody(f"1 to {MATCHERS_MAX} matchers are needed, as in team=shop or service=shop-*")
     return tuple(found)
+
+
+def _with_titles_resolved(text: str, known: matching.Known, settings: Settings) -> str:
+    """`service=My Blog` as `service=my-blog`. A value that something has keeps its meaning."""
+    label, _, value = text.partition("=")
+    if label != "service" or label_matchers.is_alertmanager_syntax(text):
+        return text
+    name_of = settings.cached(Filters).service_name
+    words = map(str.strip, value.split(","))
+    return "service=" + ",".join(word if word in known[label] else name_of(word) for word in words)
 
 
 def _form_time(text: str, key: str) -> datetime:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from copy import copy
 from datetime import UTC, datetime
 from functools import cached_property
@@ -19,33 +19,37 @@ from msgspec.structs import asdict, replace
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.delivery import Waiting
 from watchtower.core.dependencies.causes import Causes
-from watchtower.core.formatting import duration, listed, plural, shown_key, utc
+from watchtower.core.formatting import duration, listed, plural, utc
+from watchtower.core.history import archive
 from watchtower.core.model import Level, MuteReason
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.rules import matching
-from watchtower.core.rules.filters import Filter, Filters
 from watchtower.core.rules.urgency import FAILING, Problem, by_urgency, symptom
 from watchtower.core.schema.graph import Graph
-from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.quorum import NO_QUORUM
 from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.web.api.cluster import PeerDoc, alerter_of, peer_docs
-from watchtower.web.api.incidents import IncidentDoc, open_incident_docs
+from watchtower.web.api.incidents import IncidentDoc, is_incident_selected, open_incident_docs
 from watchtower.web.api.notifications import title_of
 from watchtower.web.api.services import NO_VERDICT, ServiceDoc, service_docs
+from watchtower.web.api.statuses import INCIDENT_STATUSES, service_statuses
 from watchtower.web.auth import Scope
 from watchtower.web.caching import DocumentList, PolledBody, is_large
-from watchtower.web.routes import JSON, BadQuery, Param, large_response, route
+from watchtower.web.filtering import Listing, Query
+from watchtower.web.routes import JSON, large_response, route
 
 REBUILD_S: Final = 0.25
 STALE_S: Final = 1.0
 LARGE_REBUILD_S: Final = 2.0
 """Replaces REBUILD_S if the configuration `is_large`."""
 SHOWN_MAX: Final = 5
-MATCH: Final = Param("match", "Only services that match all of these.", list[str], ["level!=up"])
+_SERVICES: Final = Listing[ServiceDoc](
+    statuses=service_statuses(lambda one: one.name, lambda one: one.verdict),
+    is_about=lambda query, one: one.name in query.services,
+    strict=("match",),
+)
 
 
 class Alarm(Struct, frozen=True, kw_only=True):
@@ -156,30 +160,33 @@ class StatusApi:
     def __init__(self, cache: StatusCache) -> None:
         self._cache = cache
 
-    @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=(MATCH,), also=(304,))
+    @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=_SERVICES.params, also=(304,))
     async def status(self, request: web.Request) -> web.Response:
         """The cluster, its peers, services and open incidents, with `at`, `index` and `knowledge_age_s`."""
         await self._cache.prepare()
-        if texts := request.query.getall(MATCH.name, []):
-            snap = self._cache.refresh()
-            wanted = self._cache.filter(texts, snap.settings)
-            doc = _narrowed(self._cache.doc, wanted, snap)
-            answer = StatusAnswer(**asdict(freshness(snap)), **asdict(doc), hint=_hint(request, wanted, doc))
-            return large_response(msgspec.json.encode(answer), JSON)
+        query = Query(_SERVICES, self._cache.refresh(), request.query) if request.query else None
+        if query and query.is_set:
+            return large_response(self._answer(query), JSON)
         body = self._cache.body()
         headers = {"ETag": self._cache.etag, "Cache-Control": "no-cache"}
         if _not_modified(request, self._cache.etag):
             return web.Response(status=304, headers=headers)
+        if query and query.hint:
+            return large_response(self._answer(query), JSON, headers)
         return body.response(request, JSON, headers)
 
-    @route("GET", "/api/v1/services", Scope.READ, query=(MATCH,))
+    def _answer(self, query: Query[ServiceDoc]) -> bytes:
+        doc = _narrowed(self._cache.doc, query)
+        return msgspec.json.encode(
+            StatusAnswer(**asdict(freshness(query.snap)), **asdict(doc), hint=query.hint)
+        )
+
+    @route("GET", "/api/v1/services", Scope.READ, query=_SERVICES.params)
     async def services(self, request: web.Request) -> ServiceList:
         """All services, as in the status."""
         await self._cache.prepare()
-        snap = self._cache.refresh()
-        wanted = self._cache.filter(request.query.getall(MATCH.name, []), snap.settings)
-        doc = _narrowed(self._cache.doc, wanted, snap) if request.query else self._cache.doc
-        return ServiceList(doc.services, doc.quorum, _hint(request, wanted, doc))
+        query = Query(_SERVICES, self._cache.refresh(), request.query)
+        return ServiceList(query.select(self._cache.doc.services), self._cache.doc.quorum, query.hint)
 
 
 class StatusCache:
@@ -193,7 +200,6 @@ class StatusCache:
         self._services = DocumentList[str, ServiceDoc]()
         self._incidents = DocumentList[int, IncidentDoc]()
         self._body: PolledBody | None = None
-        self._filters: Filters | None = None
         self._preparing = asyncio.Lock()
         self._prepared_boot = float("-inf")
         self.etag = ""
@@ -220,15 +226,6 @@ class StatusCache:
         snap = self._snapshot()
         self._update(snap)
         return snap
-
-    def filter(self, texts: Iterable[str], settings: Settings) -> Filter:
-        """What these matchers select. Raises BadQuery."""
-        if self._filters is None or self._filters.settings is not settings:
-            self._filters = Filters(settings)
-        try:
-            return self._filters.read(tuple(texts))
-        except NoMatcher as error:
-            raise BadQuery(str(error)) from None
 
     def _update(self, snap: Snapshot) -> None:
         age_s = snap.now.boot - self._built_boot
@@ -377,28 +374,31 @@ def _not_modified(request: web.Request, etag: str) -> bool:
 # Filters
 
 
-def _narrowed(doc: StatusDoc, wanted: Filter, snap: Snapshot) -> StatusDoc:
+def _narrowed(doc: StatusDoc, query: Query[ServiceDoc]) -> StatusDoc:
     """The part of the status that a filter selects.
 
-    The summary counts every status, so `level` does not narrow it. `watchtower status` of earlier releases
+    The summary counts every status, so a filter on the status does not narrow it. `watchtower status`
     requests `level!=up`, and would mistake an empty summary for a cluster that monitors nothing.
     """
-    names = frozenset(wanted.names)
-    services = [one for one in doc.services if one.name in names]
-    shown = {one.name: one for one in services if one.verdict in wanted.levels}
+    if not query.is_set:
+        return doc
+    services = list(filter(query.covers, doc.services))
+    shown = {one.name: one for one in services if query.has_status(one, _SERVICES.statuses)}
     counted, incidents = [], []
     for one in doc.incidents:
-        stays = _is_about_monitoring(one.service, snap.settings)
-        if stays or one.service in names or _is_wanted_alert(one, wanted, snap):
+        incident = query.snap.state.incidents.get(one.number)
+        summary = incident and archive.Summary.of(incident)
+        stays = _is_about_monitoring(one.service, query.snap.settings)
+        if stays or (summary and is_incident_selected(query, summary)):
             counted.append(one)
-            if stays or one.service in shown or one.level in wanted.levels:
+            if stays or one.service in shown or (summary and query.has_status(summary, INCIDENT_STATUSES)):
                 incidents.append(one)
     return replace(
         doc,
         summary=_summary(services, counted),
         services=list(shown.values()),
         causes={name: roots for name, roots in doc.causes.items() if name in shown},
-        paused=[name for name in doc.paused if name in names],
+        paused=[name for name in doc.paused if query.selects(name)],
         incidents=incidents,
     )
 
@@ -407,22 +407,6 @@ def _is_about_monitoring(subject: str, settings: Settings) -> bool:
     if is_posted(subject):
         return False
     return subject.startswith(PEER_PREFIX) or settings.service_called(subject) is None
-
-
-def _is_wanted_alert(doc: IncidentDoc, wanted: Filter, snap: Snapshot) -> bool:
-    incident = snap.state.incidents.get(doc.number)
-    if incident is None or not incident.alert:
-        return False
-    facts = matching.facts(doc.service, doc.level, doc.severity, snap.settings, incident.alert)
-    return matching.fits(wanted.matchers, facts)
-
-
-def _hint(request: web.Request, wanted: Filter, doc: StatusDoc) -> str:
-    """A hint about likely typos. An empty list alone would suggest that nothing is wrong."""
-    key = next((shown_key(key) for key in request.query if key != MATCH.name), "")
-    stray = key and f"`{key}` is not a valid parameter; write match={key}=..."
-    finds_only_alerts = not wanted.names and any(is_posted(one.service) for one in doc.incidents)
-    return "; ".join(filter(None, ("" if wanted.is_for_alerts or finds_only_alerts else wanted.hint, stray)))
 
 
 # Alarms

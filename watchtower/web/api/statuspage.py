@@ -29,6 +29,7 @@ from watchtower.core.statuspage.post_text import clean_line
 from watchtower.core.statuspage.recording import record_of
 from watchtower.core.statuspage.rows import Row, affected_rows, by_key, rows_of
 from watchtower.web.auth import Scope, author
+from watchtower.web.filtering import Field, Listing, Query, one_of
 from watchtower.web.routes import BadBody, HttpError, NotFound, Resource, ShortText, json_body, route
 
 NEW: Final = "new"
@@ -109,19 +110,27 @@ class StatusPageDoc(Struct, frozen=True, kw_only=True):
     rows: list[RowDoc]
 
 
-class StatusPageList(Struct, frozen=True):
+class StatusPageList(Struct, frozen=True, omit_defaults=True):
     """The status pages, and the posts of all of them, newest first."""
 
     pages: list[StatusPageDoc]
     posts: list[PostDoc]
+    hint: str = ""
+
+
+_POSTS: Final = Listing[Post](
+    statuses=one_of(PostStatus, lambda _, one: one.status),
+    period=lambda one: (one.at_wall, one.at_wall),
+    fields={"page": Field(lambda one: one.page, lambda snap: snap.settings.status_pages)},
+)
 
 
 class PostsApi(Resource):
     """Handlers for posts. The forms use them too."""
 
-    @route("GET", "/api/v1/status-pages", Scope.READ)
-    async def list_status_pages(self, _request: web.Request) -> StatusPageList:
-        """The status pages, and their posts with the authors."""
+    @route("GET", "/api/v1/status-pages", Scope.READ, query=_POSTS.params)
+    async def list_status_pages(self, request: web.Request) -> StatusPageList:
+        """The status pages, and their posts with the authors. Filters narrow the posts."""
         snap = self._snapshot()
         rows = {name: page_rows(snap, name) for name in snap.settings.status_pages}
         known = {name: by_key(some) for name, some in rows.items()}
@@ -135,9 +144,9 @@ class PostsApi(Resource):
             )
             for name, page in snap.settings.status_pages.items()
         ]
-        return StatusPageList(
-            pages, [_doc(post, known.get(post.page, {})) for post in reversed(snap.state.posts or ())]
-        )
+        query = Query(_POSTS, snap, request.query)
+        posts = query.select(reversed(snap.state.posts or ()))
+        return StatusPageList(pages, [_doc(post, known.get(post.page, {})) for post in posts], query.hint)
 
     @route("POST", "/api/v1/status-pages/{page}/posts", Scope.WRITE, status=201, body=PostBody, errors=(409,))
     async def add_post(self, request: web.Request) -> Posted:

@@ -19,14 +19,16 @@ from watchtower.core.history.uptime import DAYS_MAX, Budget, Period, Status, Upt
 from watchtower.core.settings import Service
 from watchtower.core.status import EXCHANGE_PATH, Figures, Snapshot
 from watchtower.errors import HistoryError
-from watchtower.web.api.services import parse_window, parse_windows, rounded_ms, service_named
+from watchtower.web.api.names import service_named
+from watchtower.web.api.services import parse_window, parse_windows, rounded_ms
+from watchtower.web.api.statuses import service_statuses
 from watchtower.web.auth import Scope
+from watchtower.web.filtering import Listing, Query
 from watchtower.web.routes import (
     JSON,
     NAME,
     BadQuery,
     HttpError,
-    NotFound,
     Param,
     Resource,
     large_response,
@@ -41,6 +43,11 @@ _AT: Final = Param("at", "The end of the windows, to query the past or to compar
 _PAGING: Final = (
     Param("limit", "The number of services per page, sorted by name: at most 200, by default all.", int),
     Param("cursor", "`next` of the previous page. Pass its `as_of` as `at` for figures of the same moment."),
+)
+_SERVICES: Final = Listing[Service](
+    statuses=service_statuses(lambda one: one.name),
+    is_about=lambda query, one: one.name in query.services,
+    own=(_WINDOWS, _AT, *_PAGING),
 )
 
 
@@ -92,13 +99,14 @@ class ServiceUptime(Struct, frozen=True, kw_only=True):
     slo: BudgetDoc | None
 
 
-class ClusterUptime(Struct, frozen=True, kw_only=True):
+class ClusterUptime(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The uptime of all services up to `as_of`. The history before `sample_until` was made up for a demo."""
 
     as_of: datetime | None
     sample_until: datetime | None
     services: list[ServiceUptime]
     next: str | None
+    hint: str = ""
 
 
 class UptimeDetail(ServiceUptime, frozen=True, kw_only=True):
@@ -143,7 +151,7 @@ class LatencyDoc(Struct, frozen=True, kw_only=True):
 class UptimeApi(Resource):
     """Handlers for the history of the whole cluster."""
 
-    @route("GET", "/api/v1/uptime", Scope.READ, ClusterUptime, query=(_WINDOWS, _AT, *_PAGING), errors=(404,))
+    @route("GET", "/api/v1/uptime", Scope.READ, ClusterUptime, query=_SERVICES.params, errors=(404,))
     async def all(self, request: web.Request) -> web.Response:
         """The uptime and error budget of all services, by the cluster's statuses.
 
@@ -152,7 +160,8 @@ class UptimeApi(Resource):
         snap = _with_history(self._snapshot())
         uptime, windows = _until(snap, request), dict(parse_windows(request, DAYS_MAX))
         docs: list[ServiceUptime] = []
-        services, cursor = _page(snap.settings.watched, request.query)
+        query = Query(_SERVICES, snap, request.query)
+        services, cursor = _page(query.select(snap.settings.watched), request.query)
         for service in services:
             docs.append(_service_uptime(uptime, service, windows))
             if len(docs) % _SERVICES_PER_TURN == 0:
@@ -162,6 +171,7 @@ class UptimeApi(Resource):
             sample_until=to_datetime(uptime.sample_until_wall),
             services=docs,
             next=cursor,
+            hint=query.hint,
         )
         return large_response(msgspec.json.encode(doc), JSON)
 
@@ -259,12 +269,7 @@ def _page(services: list[Service], query: Mapping[str, str]) -> tuple[list[Servi
 
 
 def _service(snap: Snapshot, request: web.Request) -> Service:
-    if known := snap.settings.service_called(request.match_info["name"]):
-        return known
-    name, hint = service_named(request.match_info["name"], snap.settings)
-    if hint:
-        raise NotFound(hint)
-    return snap.settings.services[name]
+    return service_named(snap.settings, request.match_info["name"])
 
 
 def _until(snap: Snapshot, request: web.Request) -> Uptime:

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from watchtower.core.alerting import routing
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import to_datetime
-from watchtower.core.history.archive import Selection
 from watchtower.core.records.chaos import deciding_runs
 from watchtower.core.rules import heartbeat
 from watchtower.core.rules.response_status import unchecked_status_warning
@@ -22,7 +21,7 @@ from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.evaluate import ping_deadline_wall
-from watchtower.web.api.incidents import incident_docs, incident_page, service_names
+from watchtower.web.api.incidents import incident_docs, incident_page
 from watchtower.web.api.services import result_doc, service_detail
 from watchtower.web.auth import Scope
 from watchtower.web.pages import trends
@@ -56,7 +55,7 @@ class ServicePage:
         if detail is None:
             return self._templates.not_found(request, "Service not found in the configuration of this peer.")
         name, configured = detail.name, snap.settings.services[detail.name]
-        page, older = incident_page(snap, Selection(services=service_names(snap, name)[0]), limit=20)
+        page, older, _ = incident_page(snap, {"service": name, "limit": "20"})
         chosen = WINDOWS.get(request.query.get("window", ""))
         bar_window = chosen or trends.fitting_window(snap.uptime, [name])
         window = chosen or min(bar_window, WINDOWS["24h"], key=lambda one: one.length_s)

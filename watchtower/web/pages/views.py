@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
@@ -22,6 +23,7 @@ from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
+    clean,
     duration,
     lifetime,
     listed,
@@ -39,17 +41,16 @@ from watchtower.core.rules import action_links, urgency
 from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.status import Snapshot
 from watchtower.web.api.incidents import (
-    FILTERS,
     IncidentsApi,
     incident_detail,
     incident_docs,
     incident_list,
 )
+from watchtower.web.api.names import incident_number
 from watchtower.web.api.notifications import (
     channel_docs,
     notification_detail,
-    notification_docs,
-    notification_page,
+    notification_list,
 )
 from watchtower.web.api.silences import (
     PreviewDoc,
@@ -146,11 +147,12 @@ class Pages:
         """Incidents, the most urgent first, with the filters of `/api/v1/incidents`."""
         snap, status = self._templates.cache.refresh(), self._templates.cache.doc
         ranks = {one.number: at for at, one in enumerate(urgency.flattened(status.problems))}
+        wanted = _filled_in(request)
         try:
-            found = incident_list(snap, request.query, ranks)
+            found = incident_list(snap, wanted, ranks)
         except BadQuery as error:
             return self._templates.not_found(request, f"That page cannot be shown: {error}.")
-        wanted = {one.name: text for one in FILTERS if (text := request.query.get(one.name))}
+        wanted.pop("cursor", "")
         opened = {one.number: one for one in found.incidents if one.open}
         problems = urgency.by_urgency((), opened.values(), status.causes)
         return self._templates.page(
@@ -162,8 +164,9 @@ class Pages:
         self, request: web.Request, *, status: int = 200, error: str = "", draft: str = ""
     ) -> web.Response:
         """One incident: its timeline with notifications and notes, probe results, and why it is muted."""
-        number, snap = whole_number(request.match_info["number"]), self._snapshot()
-        detail = None if number is None else incident_detail(snap, number)
+        snap, detail = self._snapshot(), None
+        with suppress(HttpError):
+            detail = incident_detail(snap, incident_number(snap, request.match_info["number"]))
         if detail is None:
             return self._templates.not_found(request, "Incident not found.")
         context = Context(snap.state, snap.settings, snap.view, snap.now, {detail.service})
@@ -181,7 +184,7 @@ class Pages:
             escalation=announce.next_step(context, snap.state.incidents[detail.number])
             if detail.open
             else None,
-            path=f"{self._templates.base}/incidents/{number}",
+            path=f"{self._templates.base}/incidents/{detail.number}",
         )
 
     @route("POST", "/incidents/{number}/ack", Scope.WRITE, REDIRECT)
@@ -212,21 +215,22 @@ class Pages:
 
     @route("GET", "/notifications", Scope.READ, HTML)
     async def notifications(self, request: web.Request) -> web.Response:
-        """Notifications, filtered by `?stage=` and `?channel=`, and the health of each channel."""
-        snap, query = self._snapshot(), request.query
-        stage, channel, cursor = (query.get(key, "") for key in ("stage", "channel", "cursor"))
+        """Notifications, with the filters of `/api/v1/notifications`, and the health of each channel."""
+        snap, wanted = self._snapshot(), _filled_in(request)
         try:
-            page, following = notification_page(snap.state, stage=stage, channel=channel, cursor=cursor)
+            found = notification_list(snap, wanted)
         except BadQuery as error:
             return self._templates.not_found(request, f"That page cannot be shown: {error}.")
         return self._templates.page(
             "notifications.html",
             request,
-            items=notification_docs(snap, page),
+            items=found.notifications,
             channels=channel_docs(snap),
-            following=following,
-            stage=stage_called(stage),
-            channel=channel,
+            following=found.next,
+            hint=found.hint,
+            wanted={key: text for key, text in wanted.items() if key != "cursor"},
+            stage=stage_called(wanted.get("stage", "")),
+            channel=wanted.get("channel", ""),
         )
 
     @route("GET", "/notifications/{id}", Scope.READ, HTML)
@@ -295,7 +299,6 @@ class Pages:
         if key in self._fragments:
             return self._fragments[key]
         fresh = freshness(snap)
-        page, _ = notification_page(snap.state, limit=LATEST)
         view = overview(doc, fresh.knowledge_age_s, wanted)
         fitting = trends.fitting_window(snap.uptime, snap.settings.services)
         window = WINDOWS.get(wanted.window, fitting)
@@ -315,7 +318,7 @@ class Pages:
             fitting=fitting,
             trends={name: trends.trend(snap, name, window) for name in view.names},
             has_sample=snap.uptime.sample_until_wall > 0,
-            latest=notification_docs(snap, page),
+            latest=notification_list(snap, {"limit": str(LATEST)}).notifications,
         )
         if len(self._fragments) < FRAGMENTS_MAX:
             self._fragments[key] = text
@@ -467,7 +470,7 @@ class ActionLinks:
 
     async def _act_on_form(self, request: web.Request, incident: Incident) -> web.Response:
         form = await form_fields(request)
-        by = author(request, form.get("by", ""), BY_LINK)
+        by = _link_author(request, form.get("by", ""))
         if form.get("act") == "silence":
             await self._silence(incident, by, silence_from_form({**form, "matchers": "", "starts": ""}))
         else:
@@ -476,7 +479,7 @@ class ActionLinks:
 
     async def _act_on_json(self, request: web.Request, incident: Incident) -> web.Response:
         body = await json_body(request, LinkBody)
-        by = author(request, body.by, BY_LINK)
+        by = _link_author(request, body.by)
         if body.act == "silence":
             await self._silence(incident, by, SilenceBody(matchers=[], for_=body.for_, reason=body.note))
         elif body.act == "acknowledge":
@@ -626,6 +629,17 @@ async def form_fields(request: web.Request) -> dict[str, str]:
 
 def _silence_kind(form: Mapping[str, str]) -> SilenceKind:
     return SilenceKind.MAINTENANCE if form.get("kind") == "maintenance" else SilenceKind.SILENCE
+
+
+def _link_author(request: web.Request, given: str) -> str:
+    """Who has used a link, in a form that can follow "silenced by"."""
+    return author(request, clean(given) or "somebody", BY_LINK)
+
+
+def _filled_in(request: web.Request) -> dict[str, str]:
+    """The query without the menus of a form that were left empty."""
+    menus = ("service", "state", "severity", "since", "until", "stage", "channel")
+    return {key: request.query[key] for key in request.query if request.query[key] or key not in menus}
 
 
 def _own_path(wanted: object) -> str:

@@ -12,16 +12,15 @@ from msgspec.structs import replace
 from support.history.incidents import ended
 from support.web.world import NOW, http_service, world
 
-from watchtower.core.history.archive import Archive, Selection
+from watchtower.core.history.archive import Archive
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.model import Incident, Level, Muted, MuteReason, Severity, State
 from watchtower.core.status import Snapshot
 from watchtower.web.api.incidents import incident_detail, incident_list, incident_page
-from watchtower.web.api.notifications import notification_page
+from watchtower.web.api.notifications import notification_list
 from watchtower.web.routes import BadQuery, page_size
 
 SNAP = world().snap
-ALL = Selection()
 
 
 def _snap(opened: set[int], closed: set[int]) -> Snapshot:
@@ -55,7 +54,7 @@ def test_pages_together_are_everything_once_open_first_newest_first(
     seen: list[int] = []
     cursor: str | None = ""
     while cursor is not None:
-        page, cursor = incident_page(snap, ALL, cursor=cursor, limit=limit)
+        page, cursor, _ = incident_page(snap, {"cursor": cursor, "limit": str(limit)})
         assert len(page) <= limit
         seen += [incident.number for incident in page]
     assert seen == sorted(opened, reverse=True) + sorted(closed, reverse=True)
@@ -67,26 +66,24 @@ def test_an_incident_that_closes_between_two_pages_is_not_skipped(
 ) -> None:
     """It may be seen twice, which does no harm."""
     closing = data.draw(st.sampled_from(sorted(opened)))
-    page, cursor = incident_page(_snap(opened, set()), ALL, limit=1)
+    page, cursor, _ = incident_page(_snap(opened, set()), {"limit": "1"})
     seen = {page[0].number}
     snap = _snap(opened - {closing}, {closing})
     while cursor is not None:
-        page, cursor = incident_page(snap, ALL, cursor=cursor, limit=1)
+        page, cursor, _ = incident_page(snap, {"cursor": cursor, "limit": "1"})
         seen.add(page[0].number)
     assert seen == opened
 
 
 def test_filters_and_bad_queries() -> None:
     snap = _snap({3, 4}, {1, 2})
-    assert [found.number for found in incident_page(snap, ALL, wanted="open")[0]] == [4, 3]
-    assert [
-        found.number for found in incident_page(snap, Selection(services=["shop"]), wanted="closed")[0]
-    ] == [1]
+    assert [found.number for found in incident_page(snap, {"state": "open"})[0]] == [4, 3]
+    assert [found.number for found in incident_page(snap, {"service": "shop", "state": "closed"})[0]] == [1]
     with pytest.raises(BadQuery):
-        incident_page(snap, ALL, wanted="opne")
+        incident_page(snap, {"state": "opne"})
     for cursor in ("x1", "o", "o-1", "c٣"):
         with pytest.raises(BadQuery):
-            incident_page(snap, ALL, cursor=cursor)
+            incident_page(snap, {"cursor": cursor})
     assert page_size("") == 50
     assert page_size("9999") == 200
     for text in ("0", "-1", "many", "1e3"):
@@ -100,12 +97,15 @@ def test_notifications_are_paged_newest_first_and_by_incident() -> None:
     made.open("orders-db", 2)
     for number in (1, 2, 1, 2, 1):
         made.notify(number)
-    first, cursor = notification_page(made.snap.state, limit=2)
-    assert [item.order for item in first] == [5, 4]
-    rest, end = notification_page(made.snap.state, cursor=cursor or "", limit=10)
-    assert [item.order for item in rest] == [3, 2, 1]
-    assert end is None
-    assert [item.order for item in notification_page(made.snap.state, incident=2)[0]] == [4, 2]
+
+    def page(**params: str) -> tuple[list[int], str | None]:
+        found = notification_list(made.snap, params)
+        return [made.snap.state.notifications[one.id].order for one in found.notifications], found.next
+
+    first, cursor = page(limit="2")
+    assert first == [5, 4]
+    assert page(cursor=cursor, limit="10") == ([3, 2, 1], None)
+    assert page(incident="2") == page(incident="orders-db") == ([4, 2], None)
 
 
 @pytest.mark.parametrize(
