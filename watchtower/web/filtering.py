@@ -14,6 +14,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import cached_property, partial
+from itertools import filterfalse
 from typing import Any, Final, Generic, TypeVar
 
 from watchtower.core.formatting import shown_key, suggestion
@@ -172,23 +174,29 @@ class Query(Generic[_T]):
 
     def select(self, items: Iterable[_T]) -> list[_T]:
         """The items that pass every filter."""
-        return [one for one in items if self.accepts(one)] if self.is_set else list(items)
+        return list(self.with_status(self.covered(items), self._listing.statuses))
 
     def accepts(self, item: _T) -> bool:
         """Whether an item passes every filter."""
-        return self.covers(item) and self.has_status(item, self._listing.statuses)
+        return bool(self.select((item,)))
 
-    def covers(self, item: _T) -> bool:
-        """Whether an item passes all filters but those on its status."""
-        is_about = self._listing.is_about if self._named or self._matched else None
-        return (is_about is None or is_about(self, item)) and all(test(item) for test in self._tests)
+    # These chain `filter`, because a list may have tens of thousands of items.
 
-    def has_status(self, item: _Found, statuses: Mapping[str, Test[_Found]]) -> bool:
-        """Whether an item, of this list or another, passes the filters on the status."""
-        return all(
-            any(word in statuses and statuses[word](self, item) for word in words) is is_wanted
-            for words, is_wanted in self._conditions
-        )
+    def covered(self, items: Iterable[_T]) -> Iterable[_T]:
+        """The items that pass all filters but those on their status."""
+        if self._listing.is_about and self.filters:
+            items = filter(partial(self._listing.is_about, self), items)
+        for test in self._tests:
+            items = filter(test, items)
+        return items
+
+    def with_status(self, items: Iterable[_Found], statuses: Mapping[str, Test[_Found]]) -> Iterable[_Found]:
+        """The items, of this list or another, that pass the filters on the status."""
+        for words, is_wanted in self._conditions:
+            tests = [partial(statuses[word], self) for word in words if word in statuses]
+            has_one = tests[0] if len(tests) == 1 else partial(_passes_any, tests)
+            items = filter(has_one, items) if is_wanted else filterfalse(has_one, items)
+        return items
 
     def requires(self, word: str) -> bool:
         """Whether only items with this status are wanted, so that the others need not be read."""
@@ -201,10 +209,10 @@ class Query(Generic[_T]):
         found: _Found = self._computed[compute]
         return found
 
-    @property
+    @cached_property
     def services(self) -> frozenset[str]:
         """The selected services of the configuration."""
-        return self.once(_selected_services)
+        return frozenset.intersection(*(frozenset(one.names) for one in self.filters))
 
     def selects(
         self,
@@ -216,14 +224,16 @@ class Query(Generic[_T]):
 
         `service=` compares only the subject. Matchers also see the labels of an alert, as in a silence.
         """
+        if not (self._named or self._matched):
+            return True
+        if subject in self.snap.settings.services:
+            return subject in self.services
         if (subject, severity) not in self._selected:
             self._selected[subject, severity] = self._selects(subject, severity, alert)
         return self._selected[subject, severity]
 
     def _selects(self, subject: str, severity: Severity, alert: Callable[[], Alert | None]) -> bool:
         settings, named, matched = self.snap.settings, self._named, self._matched
-        if not (named or matched):
-            return True
         if service := settings.service_called(subject):
             return service.name in self.services
         is_spelled = subject.casefold() in map(str.casefold, self._names[:SCANS_MAX])
@@ -312,7 +322,10 @@ class Query(Generic[_T]):
         if self._matched is None or len(self._matched.levels) == len(Level):
             return
         if Level.DOWN in self._listing.statuses:
-            self._conditions.append((set(self._matched.levels), True))
+            others = set[str](Level) - self._matched.levels
+            self._conditions.append(
+                (others, False) if len(others) == 1 else (set(self._matched.levels), True)
+            )
         else:
             self._hints.append("this list has no `level`, so that matcher was ignored")
         if not self._matched.matchers and not self._matched.hint:
@@ -422,8 +435,8 @@ def _labels(query: Query[Any]) -> set[str]:
     return query.snap.settings.cached(Filters).labels.union(*(alert.labels for alert in alerts))
 
 
-def _selected_services(query: Query[Any]) -> frozenset[str]:
-    return frozenset.intersection(*(frozenset(one.names) for one in query.filters))
+def _passes_any(tests: Sequence[Callable[[_T], bool]], item: _T) -> bool:
+    return any(test(item) for test in tests)
 
 
 def _parse_wall(text: str, now_wall: float) -> float | None:

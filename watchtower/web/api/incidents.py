@@ -7,8 +7,10 @@ changes between two pages may appear twice but is never skipped.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
+from functools import partial
+from itertools import islice
 from operator import attrgetter
 from typing import Annotated, Any, Final, Literal
 
@@ -73,15 +75,6 @@ ARCHIVED_ALERTS_MAX: Final = 2_000
 """The most archived alerts whose labels one page compares. Each has to be decoded."""
 ARCHIVED_DEPENDENTS_MAX: Final = 200
 """The most archived dependents in an incident's details. `folded` still lists all their numbers."""
-INCIDENTS: Final = Listing[Summary](
-    statuses=INCIDENT_STATUSES,
-    is_about=lambda query, one: is_incident_selected(query, one),  # noqa: PLW0108 - defined below
-    period=lambda one: (one.since_wall, one.closed_wall or math.inf),
-    fields={"severity": Field(lambda one: one.severity, lambda _: Severity)},
-    own=(CURSOR, LIMIT),
-    described=(Param("state", "Only incidents in this state.", Literal["open", "closed", "resolved"]),),
-    strict=("state", "severity", "since", "until"),
-)
 
 
 class StepDoc(Struct, frozen=True, kw_only=True):
@@ -205,6 +198,37 @@ class NoteBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     text: Annotated[str, Meta(min_length=1, max_length=NOTE_CHARS_MAX)]
     by: ShortText = ""
+
+
+def is_incident_selected(query: Query[Any], one: Summary) -> bool:
+    """Whether an incident is about a service or an alert that the query selects."""
+    return query.selects(one.service, one.severity, partial(_alert_of, query, one))
+
+
+def _alert_of(query: Query[Any], one: Summary) -> Alert | None:
+    if incident := query.snap.state.incidents.get(one.number):
+        return incident.alert or None
+    decoded = query.once(_archived_alerts)
+    if is_posted(one.service) and (record := query.snap.archive.get(one.number)):
+        decoded.add(one.number)
+        return record.incident.alert or None
+    return None
+
+
+def _archived_alerts(_query: Query[Any]) -> set[int]:
+    """The numbers of the archived alerts that a query has decoded."""
+    return set()
+
+
+INCIDENTS: Final = Listing[Summary](
+    statuses=INCIDENT_STATUSES,
+    is_about=is_incident_selected,
+    period=lambda one: (one.since_wall, one.closed_wall or math.inf),
+    fields={"severity": Field(lambda one: one.severity, lambda _: Severity)},
+    own=(CURSOR, LIMIT),
+    described=(Param("state", "Only incidents in this state.", Literal["open", "closed", "resolved"]),),
+    strict=("state", "severity", "since", "until"),
+)
 
 
 class IncidentsApi(Resource):
@@ -340,36 +364,21 @@ def _search_resolved(query: Query[Summary], below: float, count: int) -> tuple[l
     ledger = query.snap.state.incidents
     resolved = [one for one in query.snap.archive.summaries() if one.number not in ledger]
     resolved += [Summary.of(one) for one in ledger.values() if not one.is_open]
-    found, decoded = list[Summary](), query.once(_archived_alerts)
-    for one in sorted(resolved, key=attrgetter("number"), reverse=True):
-        if one.number < below and query.accepts(one):
-            found.append(one)
-        if len(found) == count:
-            break
-        if len(decoded) >= ARCHIVED_ALERTS_MAX:
-            query.add_hint("older incidents were not searched yet: continue with the next page")
-            return found, one
-    return found, None
+    resolved.sort(key=attrgetter("number"), reverse=True)
+    decoded, stopped_at = query.once(_archived_alerts), None
 
+    def examined() -> Iterator[Summary]:
+        nonlocal stopped_at
+        for one in resolved:
+            if one.number < below:
+                yield one
+            if len(decoded) >= ARCHIVED_ALERTS_MAX:
+                query.add_hint("older incidents were not searched yet: continue with the next page")
+                stopped_at = one
+                return
 
-def is_incident_selected(query: Query[Any], one: Summary) -> bool:
-    """Whether an incident is about a service or an alert that the query selects."""
-    return query.selects(one.service, one.severity, lambda: _alert_of(query, one))
-
-
-def _alert_of(query: Query[Any], one: Summary) -> Alert | None:
-    if incident := query.snap.state.incidents.get(one.number):
-        return incident.alert or None
-    decoded = query.once(_archived_alerts)
-    if is_posted(one.service) and (record := query.snap.archive.get(one.number)):
-        decoded.add(one.number)
-        return record.incident.alert or None
-    return None
-
-
-def _archived_alerts(_query: Query[Any]) -> set[int]:
-    """The numbers of the archived alerts that a query has decoded."""
-    return set()
+    found = list(islice(query.with_status(query.covered(examined()), INCIDENT_STATUSES), count))
+    return found, stopped_at
 
 
 def _incidents(snap: Snapshot, numbers: Iterable[int]) -> list[Incident]:

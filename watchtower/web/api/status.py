@@ -382,8 +382,8 @@ def _narrowed(doc: StatusDoc, query: Query[ServiceDoc]) -> StatusDoc:
     """
     if not query.is_set:
         return doc
-    services = list(filter(query.covers, doc.services))
-    shown = {one.name: one for one in services if query.has_status(one, _SERVICES.statuses)}
+    services = list(query.covered(doc.services))
+    shown = {one.name: one for one in query.with_status(services, _SERVICES.statuses)}
     counted, incidents = [], []
     for one in doc.incidents:
         incident = query.snap.state.incidents.get(one.number)
@@ -391,7 +391,11 @@ def _narrowed(doc: StatusDoc, query: Query[ServiceDoc]) -> StatusDoc:
         stays = _is_about_monitoring(one.service, query.snap.settings)
         if stays or (summary and is_incident_selected(query, summary)):
             counted.append(one)
-            if stays or one.service in shown or (summary and query.has_status(summary, INCIDENT_STATUSES)):
+            if (
+                stays
+                or one.service in shown
+                or (summary and any(query.with_status([summary], INCIDENT_STATUSES)))
+            ):
                 incidents.append(one)
     return replace(
         doc,
