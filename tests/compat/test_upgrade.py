@@ -15,7 +15,8 @@ from click.testing import CliRunner
 from compat import stored
 from compat.mixed import Mixed
 from compat.release import RELEASES, Release
-from support.cluster.processes import Cluster, Target
+from support.cluster.busy_day import on_terminal
+from support.cluster.processes import Cluster, Target, wait_for
 from support.ports import free_port
 from support.sinks.http import HttpSink
 
@@ -63,7 +64,11 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
         with Build.of_release(release.name, tmp_path).running(cluster):
             cluster.wait_verdict("gone", "down")
             cluster.wait_verdict("up", "up")
-            result = CliRunner().invoke(main, ["status", "--url", f"127.0.0.1:{cluster.http['a']}"])
+            wait_for(lambda: cluster.status("a")["incidents"], 30, "the incident")
+            url = f"127.0.0.1:{cluster.http['a']}"
+            result = CliRunner().invoke(main, ["status", "--url", url])
+            for command in ("status", "incidents"):
+                assert "#1, critical" in on_terminal(80, command, "--url", url)
     assert result.exit_code == 2
     assert "1 of 2 services not up: gone down" in result.output
 

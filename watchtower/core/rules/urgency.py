@@ -112,7 +112,7 @@ class _Incident(Protocol):
     def ack(self) -> object: ...
 
 
-class Problem(Struct, frozen=True, kw_only=True):
+class Problem(Struct, frozen=True, kw_only=True, gc=False):
     """A subject in trouble, and the `dependents` that it explains. `number` is 0 without an incident."""
 
     subject: str

@@ -215,6 +215,13 @@ class StatusCache:
                 self._use(await asyncio.to_thread(status_doc, snap, *lists), snap)
                 (self._services, self._incidents), self._prepared_boot = lists, self._snapshot().now.boot
 
+    async def prepare_for_page(self) -> None:
+        """Like `prepare`, and sort the problems too, which takes long if thousands of services fail."""
+        await self.prepare()
+        async with self._preparing:
+            if self._is_prepared(self._snapshot(), LARGE_REBUILD_S):
+                await asyncio.to_thread(lambda: self.doc.problems)
+
     def _is_prepared(self, snap: Snapshot, within_s: float) -> bool:
         return 0 <= snap.now.boot - self._prepared_boot < within_s and snap.settings is self._inputs[0]
 
