@@ -184,9 +184,8 @@ def _most_urgent(read: Callable[..., Any], client: Client, cursor: str, limit: i
     has_several = sum(one["open"] for one in found.values()) > 1
     causes = client.read("/api/v1/status", match="level!=up").get("causes", {}) if has_several else {}
     report = Report({"incidents": list(found.values()), "causes": causes})
-    numbers = [one.number for one in urgency.flattened(report.problems)] + [
-        one.number for one in report.ended
-    ]
+    numbers = [one.number for one in urgency.flattened(report.problems)]
+    numbers += [one.number for one in report.ended]
     page, following = [found[number] for number in numbers[skipped : skipped + limit]], None
     if page and (doc["next"] or len(numbers) > skipped + limit):
         following = urgency.cursor_after(skipped + limit) if page[-1]["open"] else f"c{page[-1]['number']}"

@@ -19,8 +19,8 @@ from watchtower.process import collect_garbage_rarely
 
 SECTIONS: Final = {
     "Daily work": {
-        "status": ("status", "Show the status of services and peers, failing ones first."),
-        "incidents": ("incidents", "List incidents, open ones first."),
+        "status": ("status", "Show the status of services, peers and alerts, the most urgent first."),
+        "incidents": ("incidents", "List incidents, the most urgent first."),
         "ack": ("incidents", "Acknowledge an incident, by its number or its service."),
         "note": ("incidents", "Add TEXT to the timeline of an incident."),
         "silence": ("silences", "Mute alerts by service or label, for a limited time."),
