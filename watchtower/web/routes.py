@@ -37,7 +37,8 @@ BODY_BYTES_MAX: Final = 32_768
 """This fits the longest post. A character takes up to 12 bytes in a form, or escaped in JSON."""
 BODY_S: Final = 30.0
 PROPOSE_S: Final = 5.0
-VERSION_S: Final = 2.0
+VERSION_S: Final = 8.0
+FOUNDING_S: Final = 30.0
 VERSION_STEP_S: Final = 0.05
 PAGE_MAX: Final = 200
 
@@ -168,6 +169,26 @@ class Control:
     host_token: Callable[[], Awaitable[HostToken | None]] | None = None
 
 
+async def await_command_version(snapshot: Callable[[], Snapshot]) -> None:
+    """Wait while the command version is about to be raised.
+
+    A new cluster is ready a moment before that, even before its last member has joined. A write would be
+    refused as if a peer ran an older release, and Prometheus does not try again.
+    """
+    for _ in range(round(VERSION_S / VERSION_STEP_S)):
+        snap = snapshot()
+        state, links = snap.state, snap.cluster.links
+        is_joining = (
+            state.gate == 1
+            and not version_of_all(state)
+            and abs(snap.now.wall - state.founded_wall) < FOUNDING_S
+            and all(links.values())
+        )
+        if not snap.cluster.can_write or not (is_joining or state.gate < version_of_all(state)):
+            return
+        await asyncio.sleep(VERSION_STEP_S)  # noqa: TID251 - a snapshot has no event
+
+
 class Resource:
     """Base of the handler classes that can change something."""
 
@@ -185,13 +206,6 @@ class Resource:
             off_s = abs(clock_error_s(snap.view.me, snap.view))
             detail = f"the clock of this peer is off by {off_s:.0f} s: send it to another peer"
             raise HttpError(503, "clock is off", detail)
-        # A new cluster is ready a moment before its alerter has raised the command version. A write would
-        # be refused as if a peer ran an older release, and Prometheus does not try again.
-        for _ in range(round(VERSION_S / VERSION_STEP_S)):
-            state = self._snapshot().state
-            if state.gate >= version_of_all(state):
-                return
-            await asyncio.sleep(VERSION_STEP_S)  # noqa: TID251 - a snapshot has no event
 
     async def _propose(self, command: Command, error: str) -> Answer:
         """Propose a command once. Raises HttpError if it is refused or its outcome is unknown."""

@@ -75,6 +75,7 @@ from watchtower.web.routes import (
     Counters,
     HttpError,
     Route,
+    await_command_version,
     error_response,
     is_text_error,
     json_response,
@@ -303,7 +304,9 @@ class WebServer:
             request = request.clone(client_max_size=route.bytes_max)
         # A request counts only once it is complete, so that slow senders cannot use up the limit.
         await receive_body(request)
-        if request.body_exists:  # the token may have been revoked while it was sent
+        if is_write := route.method != "GET" and not route.path.startswith(("/peer/", "/-/")):
+            await await_command_version(self._snapshot)
+        if is_write or request.body_exists:  # the token may have been revoked meanwhile
             await self._admit(route, request)
         if self._requests >= self._requests_max:
             self._counters.refused_total += 1

@@ -119,6 +119,22 @@ def test_a_write_waits_for_the_command_version_of_a_new_cluster(version_of_b: in
     assert len(made.submitted) == (status == 200)
 
 
+@pytest.mark.parametrize("joined", ["abc", "ab"])
+def test_a_handler_that_checks_the_version_itself_waits_too(joined: str) -> None:
+    made = shop_down()
+    rows = {name: replace(made.snap.state.peers[name], command_version=COMMAND_VERSION) for name in joined}
+    state = replace(made.snap.state, peers=rows, founded_wall=NOW)
+    made.turn(state=state, cluster=replace(made.snap.cluster, links={"b": True, "c": True}))
+
+    async def main() -> None:
+        async with serving(made) as (_, http):
+            asyncio.get_running_loop().call_later(0.3, made.apply, replace(state, gate=COMMAND_VERSION))
+            await http.post("/api/v1/incidents/17/notes", json={"text": "x"}, headers=bearer(WRITE))
+
+    asyncio.run(main())
+    assert len(made.submitted) == 1
+
+
 @pytest.mark.parametrize(("method", "path", "body"), ACTS)
 def test_each_reason_for_a_failed_write_has_its_own_error(
     method: str, path: str, body: dict[str, Any]
