@@ -21,7 +21,7 @@ import click
 from msgspec import Struct
 
 from watchtower.cli.check import send_test_messages
-from watchtower.cli.files import write_private
+from watchtower.cli.files import NewFile, in_place_of, write_files, write_private
 from watchtower.cli.options import DEFAULT_CONFIG, FILE, json_option, read_settings
 from watchtower.config.loader import service_from_url
 from watchtower.config.urls import parse_channel_url
@@ -232,9 +232,8 @@ def write(answers: Answers, path: Path, *, force: bool) -> Written:
 def _write_all(path: Path, text: str, contents: dict[str, str]) -> None:
     """Write the configuration to `path` and the secrets beside it."""
     path.with_name(SECRETS).mkdir(0o700, parents=True, exist_ok=True)
-    for name, content in contents.items():
-        write_private(path.parent / name, f"{content}\n".encode())
-    path.write_text(text, encoding="utf-8")
+    private = (NewFile(path.parent / name, f"{one}\n".encode(), 0o600) for name, one in contents.items())
+    write_files([*private, in_place_of(path, text.encode())])
 
 
 def _check_absent(*files: Path) -> None:

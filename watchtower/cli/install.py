@@ -15,6 +15,7 @@ import click
 import watchtower
 from watchtower import installed
 from watchtower.cli.client import POLL_S, NoAnswerError, Peers, RefusedError
+from watchtower.cli.file_errors import error_text
 from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, config_option, json_option, peer_option
 from watchtower.cli.output import fail, note, print_json
@@ -50,8 +51,8 @@ def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
     output = output or Path(f"{settings.cluster.name}.bundle")
     try:
         contents = gather(config_path, settings, os.environ)
-        if output.resolve() in {
-            (config_path.parent / one).resolve() for one in (config_path.name, *contents.files)
+        if os.path.realpath(output) in {
+            os.path.realpath(config_path.parent / one) for one in (config_path.name, *contents.files)
         }:
             raise ConfigError(f"{output} is part of the configuration: choose another --output")
         write_private(output, pack(contents.files))
@@ -119,7 +120,7 @@ def install(
 
 def _os_error_text(error: OSError) -> str:
     hint = "; run this with sudo" if error.errno == errno.EACCES and os.geteuid() else ""
-    return f"{error.filename or 'a file cannot be written'}: {error.strerror or error}{hint}"
+    return error_text(error) + hint
 
 
 def _check_startable(plan: Plan, *, is_managed: bool) -> None:

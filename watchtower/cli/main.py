@@ -13,6 +13,7 @@ from typing import Any, Final
 import click
 
 from watchtower import __version__
+from watchtower.cli import file_errors
 from watchtower.cli.command_groups import LazyGroup
 from watchtower.errors import WatchtowerError
 from watchtower.process import collect_garbage_rarely
@@ -82,6 +83,8 @@ _SHORT_FOR: Final = {
     "unmute": "silence end",
     "validate": "check",
 }
+_WORDS: Final = "watchtower.words"
+"""The key of the command and its arguments in the context."""
 
 
 class Root(LazyGroup):
@@ -96,7 +99,8 @@ class Root(LazyGroup):
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         collect_garbage_rarely()
-        return super().main(*args, **kwargs)
+        with file_errors.reported(()):  # --help, --version and usage errors are printed outside `invoke`
+            return super().main(*args, **kwargs)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's signature
         """List the commands by section, in one column."""
@@ -110,12 +114,14 @@ class Root(LazyGroup):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Accept the words that people try first."""
         meant = _SHORT_FOR[args[0]].split() if args[0] in _SHORT_FOR else args[:1]
+        ctx.meta.setdefault(_WORDS, []).extend((*meant, *args[1:]))
         return super().resolve_command(ctx, [*meant, *args[1:]])
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. A WatchtowerError is printed without a traceback, and the exit code is 1."""
         try:
-            return super().invoke(ctx)
+            with file_errors.reported(ctx.meta.setdefault(_WORDS, [])):
+                return super().invoke(ctx)
         except WatchtowerError as error:
             click.echo(str(error), err=True)
             ctx.exit(1)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -18,6 +17,7 @@ from watchtower.cli.client import (
     client_options,
 )
 from watchtower.cli.command_groups import Group
+from watchtower.cli.files import NewFile, write_files
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.core.formatting import clean, duration, listed, plural
 from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX, Impact, PostStatus
@@ -214,8 +214,6 @@ def _write(folder: Path, files: dict[str, bytes], *, is_demo: bool) -> None:
     for name, content in files.items():
         file = folder / name
         file.parent.mkdir(parents=True, exist_ok=True)
-        temporary = file.with_name(f".{file.name}.{os.getpid()}")
-        temporary.write_bytes(content)
-        temporary.replace(file)
+        write_files([NewFile(file, content)])
     for name in set(render.file_names(before) if before else ()) - files.keys():
         (folder / name).unlink(missing_ok=True)
