@@ -189,7 +189,9 @@ def build(
         # A peer that waits to be added gets the history before it knows who may read it.
         return shared.added_to(snap) if kept and follower.has_ledger else without_history(snap)
 
-    control = _control(peer, cluster, scheduler, shared, follower=follower, editor=editor, texts=texts)
+    control = _control(
+        peer, cluster, scheduler, shared, follower=follower, editor=editor, texts=texts, calls=calls
+    )
     peer.attach(
         Parts(
             clock=clock,
@@ -300,6 +302,7 @@ def _control(
     follower: RevisionFollower,
     editor: ConfigEditor,
     texts: RevisionTexts,
+    calls: Calls,
 ) -> Control:
     """The operations that the HTTP API may perform on this peer."""
     return Control(
@@ -315,7 +318,9 @@ def _control(
         undrain=peer.undrain,
         share_history=shared.answer,
         editor=editor,
-        examiner=PeerExaminer(peer.settings(), lambda: replace(peer.snapshot(), revision=follower.running)),
+        examiner=PeerExaminer(
+            peer.settings(), lambda: replace(peer.snapshot(), revision=follower.running), calls
+        ),
         audit=audit_on_request,
         can_mention=is_slack,
     )

@@ -46,10 +46,14 @@ def test_what_is_pulled_survives_the_loss_of_the_data_folder(tmp_path: Path) -> 
             page = "status_pages:\n  all: {title: All, services: {intranet: Intranet}}\n"
             (tmp_path / "other.yaml").write_text(text + page)
             run("apply other.yaml --yes")
+            assert "secrets of notify.hook, services.intranet," in run("cluster backup before")
             assert "Wrote revision 2" in run("config pull")
             assert "hunter" not in file.read_text()
             assert lines < set(file.read_text().splitlines())
             assert "Nothing to change" in run("apply watchtower.yaml")
+            assert "secrets" not in run("cluster backup after")
+        shutil.rmtree(tmp_path / "data")
+        assert "configuration is restored." in run("cluster restore after --yes")
         shutil.rmtree(tmp_path / "data")
         with peer():
             run("notify test")

@@ -6,6 +6,7 @@ Each test applies what it needs, and leaves three peers running.
 from __future__ import annotations
 
 import json
+import re
 import signal
 import stat
 import time
@@ -450,3 +451,45 @@ def test_a_new_member_and_a_restored_peer_run_the_revision(own: Revised) -> None
     own.must("apply", str(draft), "--yes", peer="b")
     own.wait_running(number + 1)
     assert own.verdict("b", "kept") != ""
+
+
+@pytest.fixture
+def separate_folders(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Each peer has its file, and so its secret files, in a folder of its own."""
+    for peer in (*PEERS, "d"):
+        (tmp_path / peer).mkdir()
+    monkeypatch.setattr(Revised, "file", lambda _, peer: tmp_path / peer / "watchtower.yaml")
+
+
+@pytest.mark.usefixtures("separate_folders")
+def test_apply_makes_every_peer_read_its_secret_files(own: Revised) -> None:
+    def write(name: str, value: str, peers: str = "abc") -> None:
+        for peer in peers:
+            own.file(peer).with_name(name).write_text(value)
+
+    def apply(*more: str) -> str:
+        done = own.verb("apply", str(own.file("a")), "--yes", *more)
+        return done.stdout + done.stderr
+
+    write("token", ADMIN_TOKEN)
+    for peer in PEERS:
+        own.file(peer).write_text(
+            re.sub(f"['\"]?{ADMIN_TOKEN}['\"]?", "'${file:token}'", own.file(peer).read_text())
+        )
+    assert "in force on a, b, c" in apply()
+    write("token", new := ADMIN_TOKEN[::-1], "b")
+    write("token", "\n", "c")
+    said = apply("--dry-run")
+    assert "secret file changed on b\n" in said
+    assert "on c: the file is empty" in said
+    assert "one value on a and c, another on b" in said
+    assert re.search(r"on b, .*\(token\) has changed on disk", own.verb("doctor").stdout)
+    assert own.status_with("b", new) == 401
+
+    write("token", new, "a")
+    assert "still expect the old one" in apply()
+    apply("--token", ADMIN_TOKEN)
+    wait_for(lambda: own.status_with("a", new) == own.status_with("b", new) == 200, 30, "the new token")
+    wait_for(lambda: own.runs("c") == 2, 30, "the revision on c")
+    assert own.status_with("c", ADMIN_TOKEN) == 200
+    assert "Nothing to change" in apply()

@@ -163,6 +163,7 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     notifications, posts, silences, swaps and members. Only you can read the file (mode 0600). Needs a token
     of scope admin.
     """
+    from watchtower.cli.revisions_pull import secrets_in_no_file  # noqa: PLC0415 - as below
     from watchtower.cluster.storage import snapshot  # noqa: PLC0415 - slow, and only needed here
 
     if file.exists() and not force:
@@ -170,7 +171,8 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     admin = AdminClient(client.peers("admin"), client.settings)
     try:
         source = admin.latest()
-        raw = admin.at(source["peer"], source).get_bytes(f"{CLUSTER}/backup")
+        peer = admin.at(source["peer"], source)
+        raw = peer.get_bytes(f"{CLUSTER}/backup")
     except NoAnswerError as error:
         fail(f"backup failed: {error}")
     state, gap = snapshot.decode_backup(raw), snapshot.history_in_backup(raw).gap
@@ -179,7 +181,17 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
         click.echo(
             f"Warning: the backup is missing revision {revision.number}: no peer has its text.", err=True
         )
-    facts = {"file": str(file), "bytes": len(raw), "entries": state.entries, "from": source["peer"]}
+    own = client.file if client.settings else None  # with --url, the file may be of another cluster
+    missing, warning = secrets_in_no_file(peer, own, snapshot.revision_in_backup(raw))
+    if missing:
+        click.echo(f"Warning: {warning}", err=True)
+    facts = {
+        "file": str(file),
+        "bytes": len(raw),
+        "entries": state.entries,
+        "from": source["peer"],
+        "missing_secrets": missing,
+    }
     if as_json:
         print_json({**facts, "members": state.members, "quorum": source["quorum"], "history_gap": gap})
         return

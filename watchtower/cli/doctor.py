@@ -25,7 +25,7 @@ from watchtower.errors import ConfigError
 
 WITHIN_S: Final = 13.5
 _ROUND_S: Final = KEPT_S + VISITS_S + 0.5
-_TRANSIENT_CHECKS: Final = ("peers", "port", "majority")
+_TRANSIENT_CHECKS: Final = ("peers", "port", "majority", "cluster")
 """The checks that can fail briefly during a start or an election."""
 _LABELS: Final = {Status.OK: ("ok  ", "green"), Status.WARN: ("WARN", "yellow"), Status.FAIL: ("FAIL", "red")}
 

@@ -48,6 +48,10 @@ REVISIONS: Final = CONFIG + "/revisions"
 TIMEOUT_S: Final = 180.0
 """This covers parsing the largest text, waiting for an unresponsive peer, and notifying the old channels."""
 SWITCH_TIMEOUT_S: Final = 15.0
+_ROTATION_HINT: Final = (
+    "If you have replaced the admin token, the peers still expect the old one. Run `watchtower apply` once "
+    "with the old token in WATCHTOWER_TOKEN, or with one from `watchtower cluster token`."
+)
 _LINE_MAX: Final = 2000
 _COLORS: Final = {"+": "green", "~": "yellow", "-": "red"}
 _NUMBER: Final = click.IntRange(min=1)
@@ -72,7 +76,8 @@ _change_options = combine(
 def apply(*, client: Client, file: Path, **options: Any) -> None:
     """Apply the configuration in FILE to all peers.
 
-    Lists the changes and asks each peer whether it can run them. Needs an admin token.
+    Lists the changes and asks each peer whether it can run them. The peers also read their secret files
+    again. Needs an admin token.
     """
     text = flatten(file, os.environ)
     tree = parsed(text, parse_short_sections)
@@ -263,7 +268,10 @@ def admin_peers(client: Client) -> Iterator[Peers]:
     try:
         yield peers
     except NoAnswerError as error:
-        fail(failure_text(error))
+        tokens = client.settings.http.tokens if client.settings else ()
+        is_refused = isinstance(error, RefusedError) and error.status == 401 and str(error) != NO_LEDGER
+        is_from_file = any(one.token.reveal() == peers.token for one in tokens)
+        fail(failure_text(error) + f"\n{_ROTATION_HINT}" * (is_refused and is_from_file))
 
 
 def _change(

@@ -11,16 +11,19 @@ from typing import Final
 
 import msgspec
 
-from watchtower.cli.client import Peers, RefusedError
+from watchtower.cli.client import BACKUP_TIMEOUT_S, NoAnswerError, Peers, RefusedError
 from watchtower.cli.files import NewFile, in_place_of, write_files
 from watchtower.cli.revisions_stored import stored_text
+from watchtower.config.document import path_text
+from watchtower.config.placeholders import placeholder_paths
 from watchtower.config.sources import Source, normalized
 from watchtower.core.formatting import clean, listed
 from watchtower.core.revisions.editing import Comparison
 from watchtower.errors import ConfigError
+from watchtower.revisions.flatten import read_files
 from watchtower.revisions.pull import Pulled, as_applied, pulled
 
-_EDITS_MAX: Final = 10
+_NAMES_MAX: Final = 10
 
 
 def compare(peers: Peers, files: list[Source], timeout_s: float) -> Comparison:
@@ -36,12 +39,28 @@ def compare(peers: Peers, files: list[Source], timeout_s: float) -> Comparison:
         raise ConfigError("the peer's response has an unexpected format") from None
 
 
+def secrets_in_no_file(peers: Peers, file: Path | None, masked: str) -> tuple[list[str], str]:
+    """The keys of the `masked` text in force whose secrets `file` is not known to have, and a warning."""
+    paths, where = placeholder_paths(masked), "may be in no file"
+    if paths and file:
+        with suppress(ConfigError, NoAnswerError):
+            held = dict.fromkeys(
+                pair[0] for pair in compare(peers, read_files(file, os.environ), BACKUP_TIMEOUT_S).secrets
+            )
+            paths, where = [path for path in paths if path not in held], f"are not in {file} either"
+    keys = list(map(path_text, paths))
+    return keys, (
+        f"the backup lacks the secrets of {listed(keys, _NAMES_MAX)}, which {where}. "
+        "Run `watchtower config pull` on a peer's host, and back up the files that it writes."
+    )
+
+
 def update(files: list[Source], found: Comparison, *, discard_edits: bool, dry_run: bool) -> list[Path]:
     """Write what is in force, and return the files that change. Raises ConfigError and OSError."""
     path = Path(files[0].name)
     if found.edits and not discard_edits:
         raise ConfigError(
-            f"{path} has edits that are not in force: {clean(listed(found.edits, _EDITS_MAX), 1000)}.\n"
+            f"{path} has edits that are not in force: {clean(listed(found.edits, _NAMES_MAX), 1000)}.\n"
             f"Apply them with `watchtower apply {path}`. If its plan undoes other changes, copy the file, "
             "pull with --discard-edits, and repeat the edits.\nNothing was written."
         )

@@ -74,8 +74,10 @@ class Use(Struct, frozen=True):
 class Allowance:
     """What the tree of the `local` file allows. Its invalid parts allow nothing."""
 
-    def __init__(self, local: Table, environ: Mapping[str, str], folders: list[Path]) -> None:
-        expansion = Expansion(environ, folders)
+    def __init__(
+        self, local: Table, environ: Mapping[str, str], folders: list[Path], running: Mapping[str, str] | None
+    ) -> None:
+        expansion = Expansion(environ, folders, running=running)
         self._local = expansion.expand_table(local)
         self._folder = folders[0]
         self._identity = cache(_identity)

@@ -34,12 +34,12 @@ from watchtower.config.document import (
     path_text,
     section_hashes,
 )
-from watchtower.config.masking import InvalidConfig, mask_url
+from watchtower.config.masking import InvalidConfig, mask_url, mask_value
 from watchtower.config.placement import affects_placement, unknown_names
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
 from watchtower.config.services import ServiceReader, ServiceType, build_service, digest
-from watchtower.config.sources import Expansion, Faults, Source, Sources
+from watchtower.config.sources import Expansion, Faults, Source, Sources, is_local
 from watchtower.config.statuspage import read_logo
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
@@ -47,6 +47,7 @@ from watchtower.core.formatting import invisible, shown_key, suggestion
 from watchtower.core.keys import Fault, InvalidValue, KeyPath, Value
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.schema.statuspage import StatusPage
+from watchtower.core.secret import Insertion, Secret
 from watchtower.core.settings import HOST_KEYS, Service, Settings
 from watchtower.core.targets import Keys
 from watchtower.core.values import NAME
@@ -121,14 +122,25 @@ class Loader:
         self._local_uses: tuple[bytes, tuple[Use, ...]] = (b"", ())
 
     def load(
-        self, revision: str | None = None, *, is_in_force: bool = False
+        self,
+        revision: str | None = None,
+        *,
+        is_in_force: bool = False,
+        running: Mapping[str, str] | None = None,
     ) -> tuple[Settings, tuple[Source, ...]]:
-        """Like the function `load`; also returns the texts that were read, without their large trees."""
-        valid, sources = self._unchanged(revision) or self._read(revision, is_in_force=is_in_force)
+        """Like the function `load`; also returns the texts that were read, without their large trees.
+
+        `running` has the values that stand in for empty or unreadable secret files.
+        """
+        valid, sources = self._unchanged(revision, running) or self._read(
+            revision, running, is_in_force=is_in_force
+        )
         files = tuple(replace(one, tree=None) for one in sources.files)
         return _with_logos(valid.settings, sources, self._path.parent), files
 
-    def _unchanged(self, revision: str | None) -> tuple[_Valid, Sources] | None:
+    def _unchanged(
+        self, revision: str | None, running: Mapping[str, str] | None
+    ) -> tuple[_Valid, Sources] | None:
         """The last result if its outlines show that it still holds. One change loads a text four times."""
         if (valid := self._last) is None:
             return None
@@ -140,14 +152,16 @@ class Loader:
         )
         if sources.tree is None or sources.problems:
             return None
-        _, expansion, allowance = expand(sources, self._environ)
+        _, expansion, allowance = expand(sources, self._environ, running)
         if expansion.problems or _inputs(sources, expansion) != valid.inputs:
             return None
         return None if allowance and allowance.faults(valid.uses, self._uses_of) else (valid, sources)
 
-    def _read(self, revision: str | None, *, is_in_force: bool) -> tuple[_Valid, Sources]:
+    def _read(
+        self, revision: str | None, running: Mapping[str, str] | None, *, is_in_force: bool
+    ) -> tuple[_Valid, Sources]:
         sources = Sources(self._path, self._environ, revision, self._parse)
-        tree, expansion, allowance = expand(sources, self._environ)
+        tree, expansion, allowance = expand(sources, self._environ, running)
         inputs, valid = _inputs(sources, expansion), self._last
         if (
             valid is None
@@ -234,7 +248,8 @@ class Loader:
 
 
 def _inputs(sources: Sources, expansion: Expansion) -> bytes:
-    return digest([[(file.name, file.text) for file in sources.files], expansion.values])
+    troubles = [one.trouble for one in expansion.files.values()]
+    return digest([[(file.name, file.text) for file in sources.files], expansion.values, troubles])
 
 
 def _outlines(files: list[Source], paths: list[KeyPath]) -> dict[bytes, Table]:
@@ -251,13 +266,19 @@ def _outlines(files: list[Source], paths: list[KeyPath]) -> dict[bytes, Table]:
     return outlines
 
 
-def expand(sources: Sources, environ: Mapping[str, str]) -> tuple[Table, Expansion, Allowance | None]:
+def expand(
+    sources: Sources, environ: Mapping[str, str], running: Mapping[str, str] | None = None
+) -> tuple[Table, Expansion, Allowance | None]:
     """The tree with the values of `${}`, and for a revision what the host allows. Raises InvalidConfig."""
     if sources.tree is None:
         raise InvalidConfig(sources.files, sources.problems)
     folders = [file.folder for file in sources.files]
-    allowance = Allowance(sources.local, environ, folders) if sources.local and sources.has_revision else None
-    expansion = Expansion(environ, folders, allowance.check_insertion if allowance else None)
+    allowance = (
+        Allowance(sources.local, environ, folders, running)
+        if sources.local and sources.has_revision
+        else None
+    )
+    expansion = Expansion(environ, folders, allowance.check_insertion if allowance else None, running)
     return expansion.expand_table(sources.tree), expansion, allowance
 
 
@@ -279,6 +300,7 @@ def _settings(
         faults.at(fault.path, fault.error, at_key=len(fault.path) == 2, is_tolerated=sources.has_revision)
         chaos.pop(fault.path[1], None)
     secret = settings.cluster.secrets[0].reveal() if settings.cluster.secrets else ""
+    insertions = (*expansion.files.values(), *_secret_variables(tree, expansion))
     with_references = {at[1] for at, _ in expansion.values if at[0] == "services"}
     warnings = [
         *_ineffective_conditions(tree, settings),
@@ -302,7 +324,16 @@ def _settings(
         file_hash=fingerprint(written),
         section_hashes=section_hashes(written, secret, without=HOST_KEYS) if secret else {},
         cautions=_cautions(sources, warnings),
+        insertions=tuple(sorted(insertions, key=lambda one: one.key)),
     )
+
+
+def _secret_variables(tree: Table, expansion: Expansion) -> Iterator[Insertion]:
+    """The variables that stand for secrets. Others, such as a port or a zone, are meant to differ."""
+    for at, value in expansion.variables.values():
+        node = find(tree, at)
+        if isinstance(node, Scalar) and not is_local(at) and value not in mask_value(at, node.text or ""):
+            yield Insertion(path_text(at), "", Secret(value))
 
 
 def service_from_url(url: str, name: str = "probe", options: Mapping[str, Any] | None = None) -> Service:

@@ -11,6 +11,7 @@ import hashlib
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import product
 from typing import Final
 
 from msgspec import Struct
@@ -59,6 +60,12 @@ def masked_values(tree: Table, part: Tree) -> dict[Scalar, str]:
     return {one.scalar: one.value for one in _masked(tree, {scalar for _, scalar in scalars(part)})}
 
 
+def placeholder_paths(masked: str) -> list[KeyPath]:
+    """Where a text has placeholders, apart from local keys. Raises ConfigError."""
+    found = scalars(parsed(masked)) if PLACEHOLDER.search(masked) else ()
+    return [path for path, one in found if PLACEHOLDER.search(one.written or "") and not is_local(path)]
+
+
 def without_cluster_secret(text: str, tree: Table) -> str:
     """`text` with placeholders under `cluster.secret`. A secret that is not valid stays, to be reported."""
     rewriter = Rewriter(text)
@@ -87,10 +94,13 @@ def _is_cluster_secret(paths: list[KeyPath]) -> bool:
 
 
 def _put_back(edited: str, tree: Table, original: str, masked: list[_Masked]) -> tuple[str, list[Problem]]:
-    """`edited` with the secrets in `masked`, and the problems of the placeholders that remain."""
+    """`edited` with the secrets in `masked`, and the problems of the placeholders that remain.
+
+    Values are quoted as in `original`, unless that is "".
+    """
     secrets = {name: secret for one in masked for name, secret in one.secrets.items()}
     before, rewriter = Rewriter(original), Rewriter(edited)
-    spellings = {one.value: before.spelling(one.scalar) for one in masked}
+    spellings = {one.value: before.spelling(one.scalar) for one in masked if original}
     problems: list[Problem] = []
     for scalar, paths in _by_scalar(tree).items():
         value = scalar.written or ""
@@ -134,8 +144,8 @@ def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bo
     tree, known = parsed(masked), _known_secrets(parsed(local))
     by_value = [_named_by_value(one, salt) for one in known if not _is_cluster_secret(one.paths)]
     # Earlier releases kept the cluster's secret in a revision, and named tokens by their keys in a backup.
-    for secrets in (by_value, known + by_value):
-        if is_original(whole := _put_back(masked, tree, local, secrets)[0]):
+    for secrets, spelled in product((by_value, known + by_value), (local, "")):
+        if is_original(whole := _put_back(masked, tree, spelled, secrets)[0]):
             return whole
     # The secrets cannot be verified. At least ensure that a password goes only to the address in the local
     # file, and that an old command does not run with the other keys of a changed experiment.

@@ -31,12 +31,14 @@ from watchtower.config.document import (
     find,
     locate,
     parse,
+    path_text,
     problem_at,
     too_many_entries,
 )
 from watchtower.config.urls import escaped, escaped_login
 from watchtower.core.formatting import shown_key, suggestion
 from watchtower.core.keys import InvalidValue, KeyPath
+from watchtower.core.secret import Insertion, Secret
 from watchtower.core.settings import HOST_KEYS
 from watchtower.errors import ConfigError
 
@@ -274,7 +276,7 @@ class Expansion:
     Inserted text is never parsed as YAML and never appears in `problems`. In the user info of a URL it is
     escaped, or part of a password could be taken for the host and sent to DNS. `folders` are those of the
     source files, where relative paths start. `check` raises InvalidValue for a file or variable that must
-    not be inserted outside LOCAL_KEYS.
+    not be inserted outside LOCAL_KEYS. `running` has the values that stand in for empty or unreadable files.
     """
 
     def __init__(
@@ -282,7 +284,13 @@ class Expansion:
         environ: Mapping[str, str],
         folders: list[Path],
         check: Callable[[Path | str], None] | None = None,
+        running: Mapping[str, str] | None = None,
     ) -> None:
+        self._running = running or {}
+        self.files: dict[Path, Insertion] = {}
+        """Each file is read once, so that all keys get the same value even while it is being replaced."""
+        self.variables: dict[str, tuple[KeyPath, str]] = {}
+        """The first use and the value of each variable."""
         self._check = check
         self.inserted: list[tuple[KeyPath, Path | str]] = []
         """The files and variables that `${}` names."""
@@ -365,7 +373,11 @@ class Expansion:
         if inner.startswith("file:") and "\0" not in inner:
             file = folder / at_home(inner.removeprefix("file:"))
             self._admit(file, path, start, width)
-            return file_text(file, start, width)
+            if file not in self.files:
+                kept = self._running.get(str(file))
+                text, trouble = file_text_or(file, kept) if kept else (file_text(file, start, width), "")
+                self.files[file] = Insertion(path_text(path), str(file), Secret(text), trouble)
+            return self.files[file].value.reveal()
         variable = _VARIABLE.fullmatch(inner)
         if variable is None:
             fix = "write ${VAR}, ${VAR:-default} or ${file:/path}; a literal ${ is $${"
@@ -373,6 +385,7 @@ class Expansion:
         name, default = variable[1], variable[2]
         self._admit(name, path, start, width)
         value = self._environ.get(name)
+        self.variables.setdefault(name, (path, (value or default or "").rstrip("\r\n")))
         if default is not None:
             return value or default
         if value is None:
@@ -409,6 +422,17 @@ def file_text(path: Path, start: int = 0, width: int = 0) -> str:
         raise InvalidValue(
             "the file is not UTF-8 text", "save it as UTF-8", start=start, width=width
         ) from error
+
+
+def file_text_or(path: Path, running: str) -> tuple[str, str]:
+    """The text of a file and "", or the `running` value and why the file cannot replace it."""
+    try:
+        text = file_text(path)
+    except InvalidValue as error:
+        return running, error.what
+    return (
+        (text, "") if text == running or text.removeprefix(_BOM).strip() else (running, "the file is empty")
+    )
 
 
 def _error_span(scalar: Scalar, error: InvalidValue) -> Span:

@@ -33,6 +33,18 @@ class Secret:
         return hash(("Secret", self._value))
 
 
+class Insertion(Struct, frozen=True):
+    """What `${}` has read from a `file`, or from a variable if that is "". `key` is the first to use it.
+
+    With `trouble`, the file was empty or unreadable, and `value` is the one that ran before.
+    """
+
+    key: str
+    file: str
+    value: Secret
+    trouble: str = ""
+
+
 def secrets_in(value: object) -> Iterator[Secret]:
     """Every secret in `value`: in Structs, mappings and sequences, however deep."""
     if isinstance(value, Secret):

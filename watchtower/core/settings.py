@@ -28,7 +28,7 @@ from watchtower.core.schema.prometheus import PrometheusSettings
 from watchtower.core.schema.proxy_groups import GROUPS, SCOPE, ProxyGroups
 from watchtower.core.schema.routes import Inhibition, Mention, Route
 from watchtower.core.schema.statuspage import StatusPage
-from watchtower.core.secret import Secret
+from watchtower.core.secret import Insertion, Secret
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.values import (
     BASE_URL,
@@ -875,11 +875,17 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     history: HistorySettings = HistorySettings()
     file_hash: str = ""
     section_hashes: dict[str, str] = {}
+    insertions: tuple[Insertion, ...] = ()
+    """The secret files, and the variables that stand for secrets, sorted by key."""
     substitutions: dict[str, str] = {}
     """The services that `me` probes in addition to its own, each with the peer whose place it has.
 
     Without a majority it also probes services in which it has no place (""). Only the probes get this field.
     """
+
+    def secret_files(self) -> dict[str, str]:
+        """The content of each secret file, as these settings have it."""
+        return {one.file: one.value.reveal() for one in self.insertions if one.file}
 
     def reported_hash(self, gate: int) -> str:
         """The hash that peers compare in command version `gate`: 0.1.0 knows that of the whole file alone."""

@@ -13,20 +13,28 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from watchtower.core.diagnostics.doctor import Examination, PeerReport, Tried, Visit
-from watchtower.core.formatting import clean, listed
+from watchtower.cluster.net.calls import Calls
+from watchtower.core.diagnostics.doctor import Examination, Kind, PeerReport, Tried, Visit
+from watchtower.core.formatting import clean, endpoint_text, listed
 from watchtower.core.model import COMMAND_VERSION
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
-from watchtower.doctor.trials import TEST_S, Trials, free_bytes, needs_resolver
+from watchtower.core.versions import REVISIONS_SINCE
+from watchtower.doctor.trials import TEST_S, Trials, free_bytes, in_thread, needs_resolver
 from watchtower.doctor.visits import Question, Reply, Visitor, Wanted, seal_of
 from watchtower.outbound.proxies import is_loopback
+from watchtower.revisions.secret_files import SecretsReport, on_disk
+from watchtower.revisions.texts import PartRequest
 
 TRIALS_S: Final = TEST_S + 0.5
 VISITS_S: Final = TRIALS_S + 1.5
 KEPT_S: Final = 1.0
 NAMES_MAX: Final = 100
 """Thousands of lookups at once could make a resolver reject the probes' queries."""
+
+_LISTENS_REQUEST: Final = msgspec.json.encode(PartRequest("listens", 0))
+"""An earlier release takes this for a text that it lacks. It would log any other request as an error."""
+_LISTENS_S: Final = 2.0
 
 _T = TypeVar("_T")
 
@@ -51,7 +59,14 @@ class _Shared(Generic[_T]):
 class PeerExaminer:
     """Answers for one peer. Like its links, it keeps the secrets of the `started` settings."""
 
-    def __init__(self, started: Settings, snapshot: Callable[[], Snapshot]) -> None:
+    def __init__(self, started: Settings, snapshot: Callable[[], Snapshot], calls: Calls) -> None:
+        own, http = started.cluster.peer(started.me), started.http
+        self._listens = {
+            Kind.RAFT.value: endpoint_text(own.raft_host.strip("[]"), own.raft_port),
+            Kind.HTTP.value: endpoint_text(http.listen_host.strip("[]"), http.listen_port),
+        }
+        self._calls = calls
+        calls.handlers[_LISTENS_REQUEST] = self._reply_listens
         self._secrets = started.cluster.secrets
         self._seal = seal_of(started.cluster)
         self._snapshot = snapshot
@@ -91,14 +106,36 @@ class PeerExaminer:
     async def _tests(self, settings: Settings) -> tuple[Tried, ...]:
         cluster = msgspec.structs.replace(settings.cluster, secrets=self._secrets)
         trials = Trials(msgspec.structs.replace(settings, cluster=cluster), settings.me)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(trials.run(_named_services(settings)), TRIALS_S)
-        return tuple(trials.done)
+
+        async def run() -> None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(trials.run(_named_services(settings)), TRIALS_S)
+
+        names = [name for name in cluster.peer_names if name != settings.me]
+        _, replies = await asyncio.gather(run(), asyncio.gather(*map(self._ask_listens, names)))
+        listens = dict(zip(names, replies, strict=True))
+        return tuple(
+            msgspec.structs.replace(one, listens=listens.get(one.subject, {}).get(one.kind, ""))
+            for one in trials.done
+        )
+
+    async def _ask_listens(self, peer: str) -> dict[str, str]:
+        """Ask over the Raft link, since a peer whose HTTP port is wrong cannot be visited."""
+        if self._snapshot().state.gate >= REVISIONS_SINCE:
+            with suppress(ValueError):
+                reply = await self._calls.call(peer, _LISTENS_REQUEST, _LISTENS_S)
+                return msgspec.json.decode(reply, type=dict[str, str])
+        return {}
+
+    async def _reply_listens(self, _peer: str, _request: bytes) -> bytes:
+        return msgspec.json.encode(self._listens)
 
     async def _report(self) -> PeerReport:
         settings, running_s = self._snapshot().settings, time.monotonic() - self._started_s
         folder = f"{settings.storage_path}/{settings.me}"
-        tests, free = await asyncio.gather(self._tests(settings), free_bytes(folder))
+        tests, free, secrets = await asyncio.gather(
+            self._tests(settings), free_bytes(folder), in_thread(lambda: on_disk(settings), SecretsReport())
+        )
         snap = self._snapshot()
         cluster, rows = snap.cluster, snap.state.channels
         # The ledger records only lasting problems, not a momentary lag.
@@ -131,6 +168,11 @@ class PeerExaminer:
                 one: rows[one].trouble for one in settings.channels if one in rows and rows[one].trouble
             },
             tests=tests,
+            listens=self._listens,
+            founded_wall=snap.state.founded_wall,
+            members=snap.state.members,
+            changed_secrets=secrets.changed,
+            unusable_secrets=secrets.unusable,
         )
 
 

@@ -24,7 +24,7 @@ NEARLY_FULL_BYTES: Final = 100 * 2**20
 HANGING_S: Final = 10.0
 STARTING_S: Final = 30.0
 TEXT_MAX: Final = 600
-_BLOCKING_CHECKS: Final = ("peers", "secret", "port", "packets", "namesake", "disk", "resolver")
+_BLOCKING_CHECKS: Final = ("peers", "cluster", "secret", "port", "packets", "namesake", "disk", "resolver")
 """The checks whose failure can cost a link or the majority."""
 
 
@@ -45,6 +45,8 @@ def judge(seen: Evidence) -> list[Finding]:
     found = [
         *network_rules.absent_peers(seen),
         *network_rules.secrets(seen),
+        *network_rules.split_clusters(seen, STARTING_S),
+        *_secret_files(seen),
         *network_rules.ports(seen, _peers_with_finding(resolvers, "resolver")),
         *network_rules.packets(seen),
         *network_rules.duplicate_names(seen),
@@ -76,7 +78,7 @@ def _blocking_failures(found: Sequence[Finding]) -> Iterator[Finding]:
 def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
     """The OK line, which states only what is known about all running peers."""
     count, is_whole = len(seen.running), seen.running == seen.peers
-    if not count or not (is_whole or seen.has_quorum):
+    if not count or not (is_whole or seen.has_quorum) or _peers_with_finding(found, "cluster"):
         return
     parts = [f"{count} of {plural(len(seen.peers), 'peer')}{'' if is_whole else ' have a majority'}"]
     if not seen.examined and not any(one.links for one in seen.reports.values()):
@@ -131,6 +133,25 @@ def _disks(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         else:
             continue
         yield Finding(status, "disk", (name,), f"the disk of {name} {text}", step)
+
+
+def _secret_files(seen: Evidence) -> Iterator[Finding]:
+    changed = grouped((key, name) for name, one in seen.reports.items() for key in one.changed_secrets)
+    alike = grouped(((names, key.startswith("cluster.secret")), key) for key, names in changed.items())
+    for (names, needs_restart), keys in alike.items():
+        text = f"on {joined(names)}, the secret of {listed(keys, 5)} has changed on disk but is not in force"
+        step = (
+            "It takes effect after a restart."
+            if needs_restart
+            else "Run `watchtower apply FILE`, or reload there."
+        )
+        yield Finding(Status.WARN, "configuration", names, text, step)
+    unusable = grouped(
+        (pair, name) for name, one in seen.reports.items() for pair in one.unusable_secrets.items()
+    )
+    for (names, why), keys in grouped(((names, why), key) for (key, why), names in unusable.items()).items():
+        text = f"on {joined(names)}, the secret of {listed(keys, 5)} is only in memory: {why}"
+        yield Finding(Status.WARN, "configuration", names, text, "Restore the file before the next restart.")
 
 
 def _resolvers(seen: Evidence) -> Iterator[Finding]:
@@ -287,6 +308,8 @@ def _names(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
 
 
 def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    if _peers_with_finding(found, "cluster"):  # their members and revisions differ for that reason
+        return
     for text, names in grouped(
         (text, name) for name, one in seen.reports.items() for text in one.warnings
     ).items():

@@ -8,12 +8,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.diagnostics.doctor import Kind, Tried, Why
+from watchtower.core.addresses import is_address
+from watchtower.core.diagnostics.doctor import Kind, PeerReport, Tried, Why
 from watchtower.core.formatting import joined
 from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, with_verb
 
 LISTENING_AFTER_S: Final = 3.0
 """A peer that has just started may have been tried a moment before."""
+_LISTEN_KEYS: Final = {
+    Kind.HTTP.value: "its http.listen",
+    Kind.RAFT.value: "its own raft address in its file",
+}
+_LOOPBACK: Final = ("127.", "[::1]", "localhost")
 _DNS_TROUBLES: Final = (Why.NO_NAME, Why.RESOLVER)
 
 
@@ -53,7 +59,8 @@ def _absence(seen: Evidence, name: str) -> tuple[str, list[str]]:
 def _absence_advice(why: str) -> str:
     if why == Why.REFUSED:
         return (
-            f"Install or start watchtower there; if it exits, see {LOG}. If it is running, allow that port."
+            f"Install or start watchtower there; if it exits, see {LOG}. "
+            "If it is running, check that it listens on that port, and allow it."
         )
     if why == Why.SILENT:
         return f"Check the load and {LOG} there, and restart watchtower."
@@ -143,11 +150,72 @@ def _is_blocked(trouble: str) -> bool:
 
 def _port_advice(seen: Evidence, tests: Sequence[Tried], sources: str) -> str:
     first, report = tests[0], seen.reports.get(tests[0].subject)
+    listens = [(one, one.listens or (report.listens.get(one.kind, "") if report else "")) for one in tests]
+    wrong = [_listen_advice(one, own) for one, own in listens if _listens_elsewhere(seen, one, own)]
+    if wrong:
+        return " ".join(wrong)
     if not _is_blocked(first.trouble):
         return "Check that address in cluster.peers, and in DNS."
-    if first.kind == Kind.HTTP and first.trouble == Why.REFUSED and report and report.listens_on_loopback:
+    allow = f"Allow {'those ports' if tests[1:] else 'that port'} from {sources}."
+    if first.trouble != Why.REFUSED or listens[0][1]:
+        return allow
+    if first.kind == Kind.HTTP and report and report.listens_on_loopback:
         return f"Set http.listen of {first.subject} to that address, and restart it."
-    return f"Allow {'those ports' if tests[1:] else 'that port'} from {sources}."
+    return f"Check that {first.subject} listens there: see {_LISTEN_KEYS[first.kind]}. {allow}"
+
+
+def _listens_elsewhere(seen: Evidence, test: Tried, listens: str) -> bool:
+    """A proxy or NAT may forward the port, so an address that works for another caller is right."""
+    failed = {name for name, one in _failed_ports(seen) if one.address == test.address}
+    works = any(
+        one.address == test.address and name not in failed for name, one in seen.tests(Kind.RAFT, Kind.HTTP)
+    )
+    if not listens or test.trouble in _DNS_TROUBLES or works:
+        return False
+    (host, _, port), (own_host, _, own_port) = test.address.rpartition(":"), listens.rpartition(":")
+    is_one_address = own_host.strip("[]") not in ("", "0.0.0.0", "::")  # noqa: S104 - nothing is bound
+    is_comparable = own_host.startswith(_LOOPBACK) or all(
+        is_address(one.strip("[]")) for one in (host, own_host)
+    )
+    return port != own_port or (is_one_address and is_comparable and host not in (own_host, "localhost"))
+
+
+def _listen_advice(test: Tried, listens: str) -> str:
+    return (
+        f"{test.subject} listens on {listens}: correct {_LISTEN_KEYS[test.kind]} and restart it, "
+        "or correct cluster.peers on the others. If a proxy or NAT forwards that port, check it."
+    )
+
+
+def split_clusters(seen: Evidence, starting_s: float) -> Iterator[Finding]:
+    """Report peers that have different ledgers. One that has just started may still be replacing its own."""
+    reports = [*seen.reports.values(), *(one.report for by, one in seen.visits if by == HERE and one.report)]
+    groups: list[list[PeerReport]] = []
+    for one in reports:
+        if one.members and (
+            one.has_quorum or (one.founded_wall and not seen.is_younger(one.peer, starting_s))
+        ):
+            group = next(
+                (group for group in groups if not any(_are_apart(one, other) for other in group)), []
+            )
+            groups += [] if group else [group]
+            group.append(one)
+    if groups[1:]:
+        names = [sorted({one.peer for one in group}) for group in groups]
+        text = f"the peers belong to {len(groups)} different clusters: {'; '.join(map(joined, names))}"
+        step = (
+            "Each one with a majority sends its own alerts. Keep one. Stop the other peers, move their data "
+            "folders away, start them, and run `watchtower cluster resize`."
+        )
+        yield Finding(Status.FAIL, "cluster", tuple(sorted(seen.reports)), text, step)
+
+
+def _are_apart(one: PeerReport, other: PeerReport) -> bool:
+    if one.founded_wall and other.founded_wall:
+        return one.founded_wall != other.founded_wall
+    # An earlier release shows only its members. A resize changes them by one at a time.
+    is_left_out = one.peer not in other.members or other.peer not in one.members
+    return one.has_quorum and other.has_quorum and is_left_out and len({*one.members} ^ {*other.members}) > 1
 
 
 def packets(seen: Evidence) -> Iterator[Finding]:

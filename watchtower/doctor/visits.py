@@ -91,6 +91,8 @@ class _Member(Struct, frozen=True):
 
 class _Members(Struct, frozen=True):
     peers: list[_Member]
+    peer: str = ""
+    members: tuple[str, ...] = ()
 
 
 class _Response(NamedTuple):
@@ -146,13 +148,12 @@ class Visitor:
             offset_s = self.visit.offset_s if found.report.peer == shown.peer else None
             self._note(peer=found.report.peer, report=found.report, offset_s=offset_s)
             self.others = found.visits
-        elif (response := await self._api("/api/v1/cluster")).status == 200:
-            members = msgspec.json.decode(response.body, type=_Members).peers
-            self._note(
-                report=replace(
-                    shown, links={one.name: one.linked for one in members if one.linked is not None}
-                )
-            )
+        report = self.visit.report or shown
+        # The report of an earlier release has neither addresses nor members.
+        if not report.listens and (response := await self._api("/api/v1/cluster")).status == 200:
+            doc = msgspec.json.decode(response.body, type=_Members)
+            links = report.links or {one.name: one.linked for one in doc.peers if one.linked is not None}
+            self._note(report=replace(report, links=links, members=doc.members * (doc.peer == report.peer)))
 
     async def _readiness(self) -> PeerReport | None:
         began_wall = time.time()

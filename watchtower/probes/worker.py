@@ -334,7 +334,13 @@ def share_of(settings: Settings, services: dict[str, Service], probe: ProbeSetti
     """The part of `settings` that a worker for these services needs."""
     cluster = msgspec.structs.replace(settings.cluster, secrets=())
     return msgspec.structs.replace(
-        settings, cluster=cluster, http=HttpSettings(), channels={}, services=services, probe=probe
+        settings,
+        cluster=cluster,
+        http=HttpSettings(),
+        channels={},
+        services=services,
+        probe=probe,
+        insertions=(),
     )
 
 

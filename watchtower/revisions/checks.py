@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from secrets import token_hex
 from typing import Final
 
 import msgspec
@@ -34,6 +35,7 @@ from watchtower.core.settings import (
 from watchtower.core.versions import LARGE_REVISIONS_SINCE, REVISIONS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.probes.permissions import missing_programs, unreadable_files
+from watchtower.revisions import secret_files
 from watchtower.revisions.host_file import HostFile, in_one_line
 from watchtower.revisions.texts import PartRequest, RevisionTexts
 
@@ -46,6 +48,7 @@ class _DryRunRequest(Struct, frozen=True, tag="check"):
 
     text_hash: str
     service: str
+    nonce: str = ""
 
 
 class DryRun(Struct, frozen=True):
@@ -56,6 +59,8 @@ class DryRun(Struct, frozen=True):
     grants: tuple[str, ...] | None = None
     """A peer of an earlier release sends None."""
     restart: tuple[str, ...] = ()
+    secrets: secret_files.SecretsReport | None = None
+    """A peer of an earlier release sends None."""
 
 
 class RevisionChecks:
@@ -82,7 +87,9 @@ class RevisionChecks:
     async def load(self, text: str | None, *, is_in_force: bool = False) -> Settings:
         """The settings that this peer would run."""
         async with self._parsing:  # a large text takes much memory
-            new = await asyncio.to_thread(self._file.load, text, is_in_force=is_in_force)
+            new = await asyncio.to_thread(
+                self._file.load, text, is_in_force=is_in_force, running=self._settings()
+            )
         # Unlike a file, a revision is not empty by accident: its changes were confirmed.
         if refusal := reload_refusal(replace(self._settings(), services={}), new):
             raise ConfigError(refusal)
@@ -137,7 +144,7 @@ class RevisionChecks:
         if state.gate < REVISIONS_SINCE:
             raise ConfigError("revisions need every member to have joined with this version of watchtower")
         with self._texts.offering(text) as text_hash:
-            request = _DryRunRequest(text_hash, service)
+            request = _DryRunRequest(text_hash, service, token_hex(16))
             answers = await asyncio.gather(*(self._ask(peer, request) for peer in state.members))
         return dict(zip(state.members, answers, strict=True))
 
@@ -167,7 +174,8 @@ class RevisionChecks:
             return DryRun(in_one_line(error))
         if not request.service:
             grants = tuple(new_grants(self._settings().http, new.http))
-            return DryRun(grants=grants, restart=waits_for_start(self._started, new))
+            secrets = secret_files.report(self._settings(), new, request.nonce) if request.nonce else None
+            return DryRun(grants=grants, restart=waits_for_start(self._started, new), secrets=secrets)
         service = next((one for one in new.allowed_for(self._me) if one.name == request.service), None)
         if service is None:
             return DryRun("it does not probe this service")

@@ -46,6 +46,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
+from watchtower.revisions import secret_files
 from watchtower.revisions.changes import Change, changes, ignored, is_same
 from watchtower.revisions.checks import DryRun, RevisionChecks
 from watchtower.revisions.comparison import compare
@@ -57,6 +58,8 @@ from watchtower.revisions.texts import MissingTextError, RevisionTexts
 
 _SUMMARY_LINES: Final = 4
 _SUMMARY_LINE_MAX: Final = 110
+_UNCHANGED: Final = "no setting changed"
+_REREAD: Final = f"{_UNCHANGED}; secret files were read again"
 _WARNINGS_MAX: Final = 20
 
 
@@ -138,13 +141,18 @@ class ConfigEditor:
         overwritten, unmarked = await overwrites(
             history, by, old, new, file=file or "", read=self._texts.text, parse=self._parse
         )
+        secrets = {peer: one.secrets for peer, one in answers.items() if one and one.secrets}
+        # A new revision makes every peer read its files again, even one that is away or older.
+        lines = (*(one.text for one in changed), *secret_files.change_lines(secrets))
         plan = Plan(
             base=base,
-            changes=tuple(one.text for one in changed),
+            changes=lines,
             overwrites=overwritten,
             may_overwrite=bool(overwritten or unmarked),
             warnings=(
                 *unmarked,
+                *secret_files.warnings(secrets),
+                *(_uncompared(answers) if settings.secret_files() else ()),
                 *_effects(answers, is_return=change.text is None),
                 *(f"{key} is not applied: each peer takes it from its local file" for key in local_keys),
                 *await to_thread(_unchecked_statuses, settings, changed),
@@ -153,7 +161,8 @@ class ConfigEditor:
             refusal=refusal,
             summary=summary,
             is_needed=change.release
-            or bool(changed)
+            or bool(lines)
+            or any(one and one.grants for one in answers.values())
             or in_force(state.revisions) is None
             or not await to_thread(is_same, old, new, self._parse),
         )
@@ -174,7 +183,8 @@ class ConfigEditor:
             None if change.release else new,
             base=base,
             by=by,
-            summary=_summary(change, await to_thread(self._changes, old, new)),
+            summary=_summary(change, await to_thread(self._changes, old, new))
+            or (_REREAD if settings.secret_files() else _UNCHANGED),
             local=local,
             file=file,
             handovers=await to_thread(_handovers, snap, settings),
@@ -285,7 +295,7 @@ def _summary(change: ChangeBody, changed: Sequence[Change]) -> str:
     lines += ["back to the local files"] if change.release else []
     lines += (one.text for one in changed)
     shown = [clean(line, _SUMMARY_LINE_MAX) for line in lines[:_SUMMARY_LINES]]
-    summary = "; ".join(with_more(shown, len(lines))) or "no setting changed"
+    summary = "; ".join(with_more(shown, len(lines)))
     removed = sum(line.startswith("-") for line in lines[_SUMMARY_LINES:])
     return f"{summary} ({removed} removed)" if removed else summary
 
@@ -338,6 +348,17 @@ def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[
         yield f"it is not known which tokens this revives on {joined(untold)}"
     for key, peers in restarts.items():
         yield f"{key} takes effect only after a restart of {joined(peers)}"
+
+
+def _uncompared(answers: dict[str, DryRun | None]) -> Iterator[str]:
+    """Name the peers whose secret files are unknown."""
+    if silent := sorted(peer for peer, one in answers.items() if one is None):
+        yield f"the secret files on {joined(silent)} were not compared (no answer): apply again later"
+    if older := sorted(peer for peer, one in answers.items() if one and not one.lacks and not one.secrets):
+        yield (
+            f"the secret files on {joined(older)} were not compared (an earlier release): "
+            "they are read again only with a new revision or a reload"
+        )
 
 
 def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:

@@ -93,14 +93,18 @@ class HostFile:
         self._loaded: dict[str, tuple[Source, ...]] = {}
         self._flattened = lru_cache(maxsize=1)(self._flatten)
 
-    def validate(self, text: str | None, *, is_in_force: bool = False) -> Settings:
+    def validate(
+        self, text: str | None, *, is_in_force: bool = False, running: Settings | None = None
+    ) -> Settings:
         """The settings of a revision's text on this host, or with None those of the local file.
 
-        In a text that is in force, the errors that can be tolerated become `Settings.errors`.
+        In a text that is in force, the errors that can be tolerated become `Settings.errors`. An empty or
+        unreadable secret file keeps the value that it has in `running`.
         """
+        kept = running.secret_files() if running else None
         try:
             with self._loading:
-                loaded, files = self._loader.load(text, is_in_force=is_in_force)
+                loaded, files = self._loader.load(text, is_in_force=is_in_force, running=kept)
         except ConfigError:
             raise
         except Exception as error:  # noqa: BLE001 - a text that trips a bug is refused like any other
@@ -119,9 +123,11 @@ class HostFile:
                 self._loaded.pop(old, None)
         return loaded
 
-    def load(self, text: str | None, *, is_in_force: bool = False) -> Settings:
+    def load(
+        self, text: str | None, *, is_in_force: bool = False, running: Settings | None = None
+    ) -> Settings:
         """Like `validate`, with the data folder of this peer."""
-        loaded = located(self.validate(text, is_in_force=is_in_force), self.path)
+        loaded = located(self.validate(text, is_in_force=is_in_force, running=running), self.path)
         if self._listen:
             host, port = self._listen
             loaded = replace(loaded, http=replace(loaded.http, listen_host=host, listen_port=port))

@@ -57,6 +57,9 @@ def lines(changes: dict[str, Changes | str], full: dict[str, str] | None = None)
 ALONE = {"has_quorum": False, "unready": "no majority", "links": {}}
 SHOWN = {"is_examined": False, "running_s": None, "tests": ()}
 UNTRUSTED = "the certificate is not trusted"
+FOUNDED = {"founded_wall": 1.0, "members": ("a", "b", "c")}
+RESTORED = {"founded_wall": 2.0, "members": ("c",)}
+NO_HTTP = {"tests": (port("c", Why.REFUSED, Kind.HTTP),)}
 CASES: list[tuple[dict[str, Changes | str], str]] = [
     ({"abc": Why.REFUSED}, "fail a, b and c do not answer at * (connection refused). Install or start*"),
     ({"abc": Why.TIMEOUT}, "fail a, b and c do not answer at * (timeout). *sudo watchtower doctor*"),
@@ -97,6 +100,29 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ),
     ({"a": {"tests": (port("c", Why.STRANGER),)}}, "fail a cannot reach c *another program or peer*"),
     ({"a": {"tests": (port("c", Why.SILENT),)}}, ""),
+    ({"ab": NO_HTTP, "c": {"listens": {"http": "0.0.0.0:8083"}}}, "fail *on 0.0.0.0:8083: *http.listen*"),
+    ({"ab": NO_HTTP, "c": {"listens": {"http": "127.0.0.1:8080"}}}, "fail *on 127.0.0.1:8080: *http.listen*"),
+    ({"ab": NO_HTTP, "c": {"listens": {"http": "0.0.0.0:8080"}}}, "fail *refused). Allow that port *"),
+    ({"ab": NO_HTTP}, "fail *Check that c listens there: see its http.listen. Allow that port *"),
+    (
+        {"a": NO_HTTP, "b": {"tests": ports("c", "")}, "c": {"listens": {"http": "127.0.0.1:9"}}},
+        "fail a *refused). Allow that port *",
+    ),
+    (
+        {"ab": {"tests": (port("c", Why.TIMEOUT),)}, "c": {"listens": {"raft": "host-c:7701"}}},
+        "fail *c listens on host-c:7701: correct its own raft address *",
+    ),
+    ({"ab": FOUNDED, "c": RESTORED}, "fail the peers belong to 2 different clusters: a and b; c. *"),
+    ({"ab": FOUNDED, "c": {"members": ("c",)}}, "fail the peers belong to 2 different clusters: *"),
+    ({"ab": FOUNDED, "c": RESTORED | ALONE}, "fail the peers belong to 2 different clusters: *"),
+    ({"ab": FOUNDED, "c": RESTORED | ALONE | {"running_s": 5.0}}, "warn c has just started*"),
+    ({"ab": FOUNDED, "c": ALONE}, "warn c is not ready*"),
+    ({"ab": {"members": ("a", "b")}, "c": FOUNDED}, ""),
+    (
+        {"b": {"changed_secrets": ("notify.chat (chat)",)}},
+        "warn on b, *notify.chat*not in force. Run *apply*",
+    ),
+    ({"b": {"changed_secrets": ("cluster.secret (key)",)}}, "warn on b, *after a restart."),
     ({"a": {"tests": ports("c", Why.REFUSED)}, "c": {"running_s": 0.5}}, ""),
     (
         {

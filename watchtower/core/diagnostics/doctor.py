@@ -49,7 +49,7 @@ class Tried(Struct, frozen=True):
     """The result of one test. `ok` is None if it is too inconclusive to fail `watchtower check`.
 
     `subject`: the peer, name or channel. `trouble`: what went wrong, or "". `source`: the local address that
-    a connection to `address` comes from.
+    a connection to `address` comes from. `listens`: where the peer says that it listens.
     """
 
     what: str
@@ -61,12 +61,14 @@ class Tried(Struct, frozen=True):
     address: str = ""
     source: str = ""
     took_s: Seconds = 0.0
+    listens: str = ""
 
 
 class PeerReport(Struct, frozen=True, kw_only=True):
     """A peer's report about itself. Unless `is_examined`, it has only what any reader may see.
 
     `warnings`: about its configuration and folders. `rejections`: by channel, why it rejects all messages.
+    `listens`: its addresses, by Kind. `founded_wall` identifies its cluster; a restore or rescue renews it.
     """
 
     peer: str
@@ -90,6 +92,11 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     free_bytes: int | None = None
     rejections: dict[str, str] = {}
     tests: tuple[Tried, ...] = ()
+    listens: dict[str, str] = {}
+    founded_wall: Seconds = 0.0
+    members: tuple[str, ...] = ()
+    changed_secrets: tuple[str, ...] = ()
+    unusable_secrets: dict[str, str] = {}
 
 
 class Visit(Struct, frozen=True, kw_only=True):
