@@ -20,12 +20,23 @@ def reported(words: Sequence[str]) -> Iterator[None]:
     """Report the errors of the command whose line begins with `words`, and exit."""
     try:
         yield
-    except (OSError, UnicodeError) as error:
+    except (OSError, UnicodeError, RuntimeError) as raised:
+        # Before Python 3.13, Path.resolve wraps the error for a loop of links.
+        error = raised.__context__ if type(raised) is RuntimeError else raised
+        if not isinstance(error, (OSError, UnicodeError)):
+            raise
         if not isinstance(error, BrokenPipeError):  # the reader has seen enough, as `head` does
             with suppress(OSError):
                 click.echo(error_text(error), err=True)
         _drop_unwritable_output()
         sys.exit(_EXIT_CODES.get(" ".join(words[:2])) or _EXIT_CODES.get("".join(words[:1]), 1))
+
+
+def open_closed_streams() -> None:
+    """Python has None for a standard stream that the caller has closed, as with `>&-`."""
+    for name in ("stdin", "stdout", "stderr"):
+        if getattr(sys, name) is None:
+            setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), "r+", encoding="utf-8"))
 
 
 def error_text(error: OSError | UnicodeError) -> str:
@@ -41,7 +52,7 @@ def error_text(error: OSError | UnicodeError) -> str:
 
 def _drop_unwritable_output() -> None:
     """Python flushes again when it exits, and would print the error and exit with 120."""
-    for stream in filter(None, (sys.stdout, sys.stderr)):
+    for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
         except OSError:

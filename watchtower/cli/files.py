@@ -40,7 +40,7 @@ def write_private(file: Path, raw: bytes) -> None:
 def write_files(files: Sequence[NewFile]) -> None:
     """Replace the files in order, once all of them are on disk. Raises OSError."""
     with ExitStack() as cleanup:
-        temporaries = [one.path.with_name(f".watchtower-{secrets.token_hex(8)}.new") for one in files]
+        temporaries = [one.path.parent / f".watchtower-{secrets.token_hex(8)}.new" for one in files]
         for file, temporary in zip(files, temporaries, strict=True):
             cleanup.callback(_remove, temporary)
             with _named(file.path):

@@ -51,8 +51,8 @@ def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
     output = output or Path(f"{settings.cluster.name}.bundle")
     try:
         contents = gather(config_path, settings, os.environ)
-        if os.path.realpath(output) in {
-            os.path.realpath(config_path.parent / one) for one in (config_path.name, *contents.files)
+        if output.resolve() in {
+            (config_path.parent / one).resolve() for one in (config_path.name, *contents.files)
         }:
             raise ConfigError(f"{output} is part of the configuration: choose another --output")
         write_private(output, pack(contents.files))

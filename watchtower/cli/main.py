@@ -99,6 +99,7 @@ class Root(LazyGroup):
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         collect_garbage_rarely()
+        file_errors.open_closed_streams()
         with file_errors.reported(()):  # --help, --version and usage errors are printed outside `invoke`
             return super().main(*args, **kwargs)
 

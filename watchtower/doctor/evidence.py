@@ -48,7 +48,16 @@ class Evidence:
         self.direct = {visit.peer: visit for visit in visits[HERE] if visit.peer}
         self.full_folders = full_folders or {}
         reports = [visit.report for _, visit in self.visits if visit.report]
-        reports.sort(key=lambda one: (one.peer, one.is_examined, bool(one.links), one.running_s or 0.0))
+        # A peer of an earlier release drops the newer fields of the reports that it passes on.
+        reports.sort(
+            key=lambda one: (
+                one.peer,
+                one.is_examined,
+                bool(one.listens),
+                bool(one.links),
+                one.running_s or 0.0,
+            )
+        )
         self.reports = {one.peer: one for one in reports}
         self.examined = {name: one for name, one in self.reports.items() if one.is_examined}
         # The peers' own lists take precedence over the local file, which may be outdated.

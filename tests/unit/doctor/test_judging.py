@@ -234,3 +234,8 @@ def test_a_rough_reading_from_here_does_not_widen_the_spread_of_the_clocks() -> 
     """With only a token, this machine has just the Date header."""
     visits = {HERE: [visit("a", {"error_s": 0.5})], "a": [visit("b", {"offset_s": 0.04}), visit("c", {})]}
     assert judge(Evidence(visits))[0].text.endswith("clocks within 40 ms")
+
+
+def test_a_report_that_an_older_peer_has_shortened_hides_nothing() -> None:
+    whole = visit("b", {"listens": {"http": "0.0.0.0:8080"}, "changed_secrets": ("notify.chat",)})
+    assert Evidence({HERE: [whole], "c": [visit("b", {})]}).reports["b"] == whole.report
