@@ -18,7 +18,7 @@ from watchtower.config.document import path_text
 from watchtower.config.placeholders import placeholder_paths
 from watchtower.config.sources import Source, normalized
 from watchtower.core.formatting import clean, listed
-from watchtower.core.revisions.editing import Comparison
+from watchtower.core.revisions.editing import FileComparison
 from watchtower.errors import ConfigError
 from watchtower.revisions.flatten import read_files
 from watchtower.revisions.pull import Pulled, as_applied, pulled
@@ -26,11 +26,11 @@ from watchtower.revisions.pull import Pulled, as_applied, pulled
 _NAMES_MAX: Final = 10
 
 
-def compare(peers: Peers, files: list[Source], timeout_s: float) -> Comparison:
+def compare(peers: Peers, files: list[Source], timeout_s: float) -> FileComparison:
     """The answer of the first of `peers`. Raises ConfigError and NoAnswerError."""
     try:
         doc = peers.post("/api/v1/config/compare", {"text": as_applied(files)}, timeout_s=timeout_s)
-        return msgspec.convert(doc, Comparison)
+        return msgspec.convert(doc, FileComparison)
     except RefusedError as error:
         if error.status == 404:
             raise ConfigError("this peer runs an earlier release: name an upgraded one with --url") from None
@@ -55,7 +55,7 @@ def secrets_in_no_file(peers: Peers, file: Path | None, masked: str) -> tuple[li
     )
 
 
-def update(files: list[Source], found: Comparison, *, discard_edits: bool, dry_run: bool) -> list[Path]:
+def update(files: list[Source], found: FileComparison, *, discard_edits: bool, dry_run: bool) -> list[Path]:
     """Write what is in force, and return the files that change. Raises ConfigError and OSError."""
     path = Path(files[0].name)
     if found.edits and not discard_edits:

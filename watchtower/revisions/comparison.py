@@ -16,7 +16,7 @@ from watchtower.config.placeholders import mask
 from watchtower.config.rewriting import scalars
 from watchtower.config.sources import LOCAL_KEYS, is_local
 from watchtower.core.keys import KeyPath
-from watchtower.core.revisions.editing import Comparison
+from watchtower.core.revisions.editing import FileComparison
 from watchtower.revisions.changes import changes, value_at
 from watchtower.revisions.overwrites import differences, long_content
 from watchtower.revisions.service_edits import masked_content
@@ -27,7 +27,7 @@ _FIRST_CHANNEL: Final = ("notify",)
 
 async def compare(
     given: str, current: str, earlier: AsyncGenerator[str], *, local: str, parse: Parse
-) -> Comparison:
+) -> FileComparison:
     """Compare the `given` file with the `current` text. `local` is this peer's file. Raises ConfigError."""
     origin, left = await to_thread(_Origin, given, current, parse), COMPARED_CHARACTERS_MAX
     async with aclosing(earlier):
@@ -35,8 +35,8 @@ async def compare(
             await to_thread(origin.consider, text)
             left -= len(text)
 
-    def result() -> Comparison:
-        return Comparison(
+    def result() -> FileComparison:
+        return FileComparison(
             text=mask(current, parse),
             changes=tuple(one.text for one in changes(given, current, parse)),
             edits=tuple(map(path_text, origin.edits)),

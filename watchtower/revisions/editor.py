@@ -32,8 +32,8 @@ from watchtower.core.records.revisions import (
 from watchtower.core.revisions import rerouting
 from watchtower.core.revisions.editing import (
     ChangeBody,
-    Comparison,
     Difference,
+    FileComparison,
     KindForm,
     Plan,
     ServiceDraft,
@@ -112,7 +112,7 @@ class ConfigEditor:
         found = await to_thread(changes, old, new, self._parse, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
-    async def compare(self, given: str) -> Comparison:
+    async def compare(self, given: str) -> FileComparison:
         """How the text of a file differs from the one in force."""
         revision = in_force(self._state().revisions)
         current, local = await self._text(revision), await self._texts.loaded_text()

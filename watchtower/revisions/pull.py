@@ -24,7 +24,7 @@ from watchtower.config.rewriting import Rewriter, comments, scalars
 from watchtower.config.sources import INCLUDE, LOCAL_KEYS, SHARED, Source, is_local
 from watchtower.core.formatting import listed
 from watchtower.core.keys import KeyPath
-from watchtower.core.revisions.editing import Comparison
+from watchtower.core.revisions.editing import FileComparison
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import changes, value_at
 from watchtower.revisions.flatten import (
@@ -54,7 +54,7 @@ def as_applied(files: list[Source], unwritten: dict[Path, str] | None = None) ->
     return flatten_files([with_pulled_secrets(one, unwritten=unwritten) for one in files])
 
 
-def pulled(files: list[Source], found: Comparison, stored: str) -> Pulled:
+def pulled(files: list[Source], found: FileComparison, stored: str) -> Pulled:
     """What to write. `stored` is the text in force from a data folder, or "". Raises ConfigError."""
     main, whole = files[0], _with_secrets(found, as_applied(files), stored)
     joined = [_parsed(one, rebased(with_pulled_secrets(one), main.folder)) for one in files]
@@ -98,7 +98,7 @@ def _has_more_comments(text: str, other: str) -> bool:
     return Counter(comments(text)) > Counter(comments(other))
 
 
-def _with_secrets(found: Comparison, local: str, stored: str) -> str:
+def _with_secrets(found: FileComparison, local: str, stored: str) -> str:
     """The text in force with its secrets, each from the `local` text or else from the `stored` one."""
     own = _values(parsed(local))
     known = _values(parsed(stored)) if stored and not changes(mask(stored), found.text) else {}

@@ -83,7 +83,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     is_needed: bool = True
 
 
-class Comparison(Struct, frozen=True, kw_only=True):
+class FileComparison(Struct, frozen=True, kw_only=True):
     """How a file differs from the masked `text` in force. Revision 0 is the local file of `peer`.
 
     `edits`: the keys at which the file is not merely out of date. `secrets`: pairs of a path in `text` and
@@ -155,7 +155,7 @@ class Editor(Protocol):
     async def difference(self, revision: Revision, since: Revision | None) -> Difference:
         """What a revision changes against another; by default against what it replaced."""
 
-    async def compare(self, given: str) -> Comparison:
+    async def compare(self, given: str) -> FileComparison:
         """How the text of a file differs from the one in force."""
 
     async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:

@@ -13,7 +13,7 @@ from msgspec import Struct
 from watchtower.core.formatting import to_datetime
 from watchtower.core.ledger.revisions import running_on
 from watchtower.core.records.revisions import Revision, RevisionStage, base_of, by_number, in_force
-from watchtower.core.revisions.editing import ChangeBody, Comparison, Difference, Editor, Plan
+from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, FileComparison, Plan
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.web.auth import Scope, author
@@ -121,7 +121,7 @@ class ConfigApi(Resource):
         errors=(404, 409),
         bytes_max=ESCAPED_BYTES_MAX,
     )
-    async def compare_config(self, request: web.Request) -> Comparison:
+    async def compare_config(self, request: web.Request) -> FileComparison:
         """How a file differs from the configuration in force, for `config pull`. Changes nothing."""
         body = await json_body(request, FileBody)
         await self.validate(ChangeBody(text=body.text))
