@@ -158,7 +158,6 @@ def build(
     cluster = Cluster(settings, boot_id, raft, replica, on_applied=on_applied, on_fatal=peer.on_fatal)
     calls = _calls(raft)
     texts = RevisionTexts(file, peer.settings, cluster, calls)
-    follower, editor = _revisions(file, start, texts, peer=peer, cluster=cluster, calls=calls, clock=clock)
     scheduler = _scheduler(settings, clock, peer, cluster, cleanup)
     vantage = Vantage(settings, clock.now())
     history = History(settings, clock) if settings.history.is_on else NoHistory()
@@ -175,6 +174,9 @@ def build(
     for handler in logging.getLogger().handlers:
         # Redact the secrets of channel URLs from the output of every logger.
         handler.addFilter(dispatcher.redactor)
+    follower, editor = _revisions(
+        file, start, texts, peer=peer, cluster=cluster, calls=calls, clock=clock, dispatcher=dispatcher
+    )
     watchdog = _watchdog(clock, peer, dispatcher, calls)
     others, kept = OtherPeers(), history if isinstance(history, History) else None
     shared = SharedHistory(
@@ -256,6 +258,7 @@ def _revisions(
     cluster: Cluster,
     calls: Calls,
     clock: Clock,
+    dispatcher: Dispatcher,
 ) -> tuple[RevisionFollower, ConfigEditor]:
     checks = RevisionChecks(file, texts, peer.settings, cluster, calls)
     proposer = Proposer(texts, cluster, clock, _new_id)
@@ -270,7 +273,13 @@ def _revisions(
         is_withdrawn=proposer.is_withdrawn,
     )
     editor = ConfigEditor(
-        start.settings.me, lambda: cluster.state, peer.snapshot, texts=texts, checks=checks, proposer=proposer
+        start.settings.me,
+        lambda: cluster.state,
+        peer.snapshot,
+        texts=texts,
+        checks=checks,
+        proposer=proposer,
+        send_test=dispatcher.send_test,
     )
     return follower, editor
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -11,15 +10,14 @@ from urllib.error import HTTPError
 
 import pytest
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
-from support.web.axe import violations
 from support.web.chromium import Tab, chromium, chromium_path
+from support.web.forms import WITHIN_S, check_page, press
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),
     pytest.mark.timeout(300),
 ]
 
-WITHIN_S = 60.0
 TEXT = "document.getElementById('text').value"
 
 
@@ -39,20 +37,8 @@ def cluster(tmp_path: Path, target: Target) -> Iterator[Cluster]:
         yield made
 
 
-async def _press(tab: Tab, label: str, then: str, **fields: str) -> None:
-    """Fill in fields, press a button or link, and wait for a new page that says `then`."""
-    for name, value in fields.items():
-        await tab.evaluate(f"document.getElementById('{name}').value = {json.dumps(value)}")
-    found = f"[...document.querySelectorAll('button, a')].find(one => one.textContent === {label!r})"
-    await tab.evaluate(f"window.isOld = true; {found}.click()")
-    try:
-        await tab.wait(f"!window.isOld && document.body.innerText.includes({then!r})", WITHIN_S)
-    except TimeoutError:
-        pytest.fail(f"no {then!r} in: {await tab.evaluate('document.body.innerText')}")
-
-
 async def _apply(tab: Tab, label: str, number: int, **fields: str) -> None:
-    await _press(tab, label, f"Revision {number}", **fields)
+    await press(tab, label, f"Revision {number}", **fields)
     await tab.wait(
         f"/In force on a, b, c/.test(document.getElementById('revision-{number}').innerText)", WITHIN_S
     )
@@ -61,56 +47,49 @@ async def _apply(tab: Tab, label: str, number: int, **fields: str) -> None:
 async def _log_in(tab: Tab, cluster: Cluster) -> str:
     url = f"http://127.0.0.1:{cluster.http['b']}"
     await tab.open(f"{url}/login?next=/config")
-    await _press(tab, "Log in", "No revisions", token=ADMIN_TOKEN)
+    await press(tab, "Log in", "No revisions", token=ADMIN_TOKEN)
     return url
-
-
-async def _check_page(tab: Tab) -> None:
-    await tab.emulate(360)
-    assert await tab.evaluate("document.documentElement.scrollWidth") <= 360
-    await tab.emulate(1280)
-    assert await violations(tab) == []
 
 
 def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Target) -> None:
     async def browse() -> None:
         async with chromium() as tab:
             url = await _log_in(tab, cluster)
-            await _press(tab, "Edit the file", "Review changes")
+            await press(tab, "Edit the file", "Review changes")
             before = await tab.evaluate(TEXT)
             assert "# ask Jane" in before
             await tab.open(f"{url}/config/service")
-            await _press(tab, "Save", "with that name already", name="shop", url=target.url)
-            await _press(
+            await press(tab, "Save", "with that name already", name="shop", url=target.url)
+            await press(
                 tab, "Try it now", "allow", name="checkout", url=f"exec:/bin/touch {cluster.folder}/ran"
             )
             assert not (cluster.folder / "ran").exists()
-            await _press(tab, "Save", "Not applied", url=target.url, interval="soon")
+            await press(tab, "Save", "Not applied", url=target.url, interval="soon")
             assert await tab.evaluate("document.querySelector('[aria-invalid]').id") == "interval"
-            await _press(tab, "Try it now", "a, b and c can run it", interval="2s", expect="status == 200")
+            await press(tab, "Try it now", "a, b and c can run it", interval="2s", expect="status == 200")
             assert await tab.evaluate("document.querySelectorAll('#results .up').length") == 3
-            await _check_page(tab)
+            await check_page(tab)
             await _apply(tab, "Save", 1)
             cluster.wait_verdict("checkout", "up", timeout_s=WITHIN_S)
 
             await tab.open(f"{url}/services/checkout")
             await tab.wait("/3 of 3/.test(document.querySelector('#summary.up').innerText)", WITHIN_S)
-            await _press(tab, "Change", "peer b, revision 1")
+            await press(tab, "Change", "peer b, revision 1")
             await _apply(tab, "Pause", 2)
             assert [cluster.status(peer)["paused"] for peer in cluster.names] == [["checkout"]] * 3
-            await _press(tab, "checkout", "(paused)")
-            await _press(tab, "Try it now", "c: up")
+            await press(tab, "checkout", "(paused)")
+            await press(tab, "Try it now", "c: up")
             await _apply(tab, "Resume", 3)
-            await _press(tab, "Back to revision 2", "~ services.checkout")
+            await press(tab, "Back to revision 2", "~ services.checkout")
             await _apply(tab, "Apply", 4)
-            await _check_page(tab)
-            await _press(tab, "checkout", "(paused)")
-            await _press(tab, "Remove", "- services.checkout")
+            await check_page(tab)
+            await press(tab, "checkout", "(paused)")
+            await press(tab, "Remove", "- services.checkout")
             await _apply(tab, "Remove checkout", 5)
-            await _press(tab, "All changes", "- services.checkout")
-            await _check_page(tab)
-            await _press(tab, "History", "Revision 4")
-            await _press(tab, "Edit the file", "Review changes")
+            await press(tab, "All changes", "- services.checkout")
+            await check_page(tab)
+            await press(tab, "History", "Revision 4")
+            await press(tab, "Edit the file", "Review changes")
             assert await tab.evaluate(TEXT) == before
 
     asyncio.run(browse())
@@ -122,17 +101,17 @@ def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Ta
         async with chromium() as tab:
             url = await _log_in(tab, cluster)
             await tab.open(f"{url}/")
-            await _press(tab, "Add a service", "Interval")
+            await press(tab, "Add a service", "Interval")
             await tab.evaluate("document.querySelector('[name=needs][value=shop]').click()")
-            await _press(tab, "Heartbeat", "Grace", name="port", labels="team=web")
+            await press(tab, "Heartbeat", "Grace", name="port", labels="team=web")
             assert "Interval" not in await tab.evaluate("document.body.innerText")
             await tab.evaluate("document.querySelector('[name=alert][value=hook]').click()")
-            await _press(tab, "TCP port", "Interval")
+            await press(tab, "TCP port", "Interval")
             await _apply(tab, "Save", 1, url=f"tcp://{target.url.split('/')[2]}")
-            await _press(tab, "go to port", "team=web")
+            await press(tab, "go to port", "team=web")
             assert cluster.get("b", "/api/v1/services/port")["told_by"] == "its own `alert:`"
             await tab.open(f"{url}/config/service?name=shop")
-            await _press(tab, "Remove", "port needs it")
+            await press(tab, "Remove", "port needs it")
 
     asyncio.run(browse())
 
@@ -146,18 +125,18 @@ def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Ta
             url = await _log_in(tab, cluster)
             await tab.open(f"{url}/config/service?name=shop")
             assert await tab.evaluate(count) == 0
-            await _press(tab, "Try it now", "HTTP 503 can count as up", expect="not body contains error")
-            await _check_page(tab)
+            await press(tab, "Try it now", "HTTP 503 can count as up", expect="not body contains error")
+            await check_page(tab)
             await _apply(tab, "Save", 1)
             for path in ("/services/shop", "/config/service?name=shop"):
                 await tab.open(url + path)
                 assert await tab.evaluate(count) == 1
-                await _check_page(tab)
+                await check_page(tab)
             for fields, wanted in (({}, 1), ({"title": "Shop"}, 1), ({"expect": "status == 200"}, 0)):
-                await _press(tab, "Try it now", "c: up", **fields)
+                await press(tab, "Try it now", "c: up", **fields)
                 assert await tab.evaluate(count) == wanted
             await tab.open(f"{url}/config/service")
-            await _press(tab, "Try it now", "c: up", name="blog", url=target.url)
+            await press(tab, "Try it now", "c: up", name="blog", url=target.url)
             assert await tab.evaluate(count) == 0
 
     asyncio.run(browse())
@@ -169,29 +148,29 @@ def test_the_file_is_edited_with_errors_in_place(cluster: Cluster, target: Targe
     async def browse() -> None:
         async with chromium() as tab:
             await _log_in(tab, cluster)
-            await _press(tab, "Edit the file", "Review changes")
+            await press(tab, "Edit the file", "Review changes")
             text = await tab.evaluate(TEXT)
             assert ADMIN_TOKEN not in text
-            await _press(
+            await press(
                 tab, "Review changes", "defaults.interval", text=text + "defaults: {interval: soon}\n"
             )
             marked = "document.querySelector('#marks [data-error]').dataset.number"
             await tab.wait(f"{marked} === '{len(text.splitlines()) + 1}'")
-            await _check_page(tab)
+            await check_page(tab)
             drawn = await tab.evaluate("[...marks.children].map(row => row.textContent).join('\\n')")
             assert "interval: soon" in drawn
             assert drawn in await tab.evaluate(TEXT)
             assert (
                 await tab.evaluate("marks.querySelector('[data-error] .yaml-name').textContent") == "defaults"
             )
-            await _press(tab, "Review changes", "~ defaults", text=text + "defaults: {interval: 20s}\n")
+            await press(tab, "Review changes", "~ defaults", text=text + "defaults: {interval: 20s}\n")
 
             other = text.replace("services:\n", f"services:\n  blog: {target.url}\n") + f"#{'x' * 99}\n" * 500
             cluster.act("c", "/api/v1/config/revisions", {"text": other}, timeout_s=WITHIN_S)
             wait_for(lambda: cluster.status("b")["config"]["revision"] == 1, WITHIN_S, "revision 1")
-            await _press(tab, "Apply", "- services.blog")
+            await press(tab, "Apply", "- services.blog")
             await _apply(tab, "Apply", 2)
-            await _press(tab, "Back to the local files", "can run it")
+            await press(tab, "Back to the local files", "can run it")
             await _apply(tab, "Apply", 3)
             assert tab.complaints == []
 

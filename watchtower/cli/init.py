@@ -30,7 +30,7 @@ from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.formatting import joined
 from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import Channel, Settings
-from watchtower.core.values import read_name
+from watchtower.core.values import read_name, similar_name
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.install.bundle import SECRETS, gather, pack
 from watchtower.notify import channels
@@ -46,7 +46,7 @@ Where should alerts go? Give a notification URL, for example
   slack://T0000/B0000/secret                   a Slack incoming webhook (or paste its https:// address)
   mailtos://user:password@smtp.example.com/?from=alerts@example.com&to=ops@example.com
   ntfys://ntfy.sh/your-topic                   also discord://, tgram://, pagerduty://, json:// ...
-Leave it empty to add one later; no alerts are sent until then."""
+Leave it empty to add one later in the browser; no alerts are sent until then."""
 
 _NOTIFY: Final = "  chat: ${file:secrets/chat}"
 _NO_NOTIFY: Final = "  # chat: ${file:secrets/chat}   # which holds a URL like slack://T0000/B0000/secret"
@@ -249,7 +249,7 @@ def _check_name(name: str) -> None:
     try:
         read_name(name)
     except InvalidValue:
-        similar = re.sub(r"[^a-z0-9._-]+", "-", name.lower()).strip("-._")[:63]
+        similar = similar_name(name)
         hint = f"; try `{similar}`" if similar else ""
         raise InvalidNameError(
             f"a cluster name may contain only lower-case letters, digits, `.`, `_` and `-`{hint}", similar
@@ -363,7 +363,7 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
         lines += ["", "The test message was not delivered:", f"  {test.what}: {test.text}"]
         lines.append(f"Correct the URL in {_CHANNEL_FILE}, then try again: watchtower check --send{option}")
     elif not test_skipped:
-        lines += ["", "No channel yet: no alerts are sent. Add one under `notify:`."]
+        lines += ["", "No channel yet: no alerts are sent. Add one in the browser, or under `notify:`."]
     steps = [f"  {number}. {step}" for number, step in enumerate(_next_steps(written, option), 1)]
     return "\n".join([*lines, "", "Next:", *steps])
 

@@ -196,7 +196,7 @@ def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
     )
 
 
-_CHANNEL: Final = Section(
+CHANNEL_KEYS: Final = Section(
     Channel,
     Key(
         Value(parse_channel_url, "apprise URL"),
@@ -343,7 +343,7 @@ FILE: Final = _File(
     ),
     Key(_CLUSTER, "the peers; without it there is a single one", name="cluster"),
     Key(
-        MapOf(_CHANNEL, 100, noun="channel", check_name=read_name, build=_named),
+        MapOf(CHANNEL_KEYS, 100, noun="channel", check_name=read_name, build=_named),
         "notification channels; the first one is used unless a service, a route or `defaults:` names others",
         name="notify",
         field="channels",

@@ -283,6 +283,14 @@ def read_link(text: str) -> str:
     return text
 
 
+def similar_name(text: str) -> str:
+    """A valid name that resembles `text`, such as `my-blog` for `My Blog`; "" if nothing of it is left."""
+    letters = (
+        one for one in unicodedata.normalize("NFKD", text.casefold()) if not unicodedata.combining(one)
+    )
+    return re.sub(r"[^a-z0-9._]+", "-", "".join(letters)).strip("-._")[:63]
+
+
 def read_origin(text: str) -> str:
     """Scheme, host and port of a site, spelled as browsers send them."""
     match = re.fullmatch(r"(https?)://([a-z0-9._-]+|\[[0-9a-f:]+\])(?::([0-9]{1,5}))?/?", text.lower())

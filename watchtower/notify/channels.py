@@ -307,6 +307,15 @@ def parsed(url: str) -> tuple[type[NotifyBase], dict[str, Any]] | None:
     return (plugin, arguments) if arguments else None
 
 
+def has_plugin(url: str) -> bool:
+    """Whether a plugin takes this URL for one of its provider."""
+    try:
+        with _unlogged():
+            return parsed(url) is not None
+    except Exception:  # noqa: BLE001 - a parser may raise anything, which `validate` reports
+        return True
+
+
 def _ours(plugin: type[NotifyBase]) -> type[NotifyBase]:
     return _OURS.get(plugin, plugin)
 
@@ -439,6 +448,19 @@ def restrict_library_logs(redactor: Redactor) -> None:
         for old in [known for known in logger.filters if isinstance(known, Redactor)]:
             logger.removeFilter(old)
         logger.addFilter(redactor)
+
+
+@contextmanager
+def redacting(channel: Channel) -> Iterator[Redactor]:
+    """Keep the secrets of a channel that is not configured out of the libraries' logs for a while."""
+    redactor, loggers = Redactor([channel]), [logging.getLogger(name) for name in _NOISY]
+    for logger in loggers:
+        logger.addFilter(redactor.filter)
+    try:
+        yield redactor
+    finally:
+        for logger in loggers:
+            logger.removeFilter(redactor.filter)
 
 
 def _secret_values(settings: Settings) -> list[str]:

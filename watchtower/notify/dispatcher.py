@@ -37,7 +37,7 @@ from watchtower.core.status import (
 )
 from watchtower.notify import amendments, plain_form, quorum_loss
 from watchtower.notify.amendment_queue import AmendmentQueue, Job
-from watchtower.notify.channels import Redactor, restrict_library_logs
+from watchtower.notify.channels import Redactor, redacting, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
 from watchtower.notify.message import Message, direct
 from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
@@ -53,6 +53,7 @@ _BREAKER_EVENTS: Final = {
     Event.HALF_OPEN: "half-open: trying one request",
     Event.CLOSE: "closed: working again",
 }
+_UNSAVED: Final = "(test)"
 _UNRENDERED: Final = "internal error while rendering notification %s; sending it in its plain form"
 
 STEP_AT_LEAST_S: Final = 1.0
@@ -159,7 +160,23 @@ class Dispatcher:
 
     async def send_notice(self, channel: str, title: str, lines: tuple[str, ...]) -> str:
         """Send a notice outside the ledger to test a channel. Returns "" if accepted, else the reason."""
-        message = direct(
+        ending = await self._direct(channel, self._notice(title, lines))
+        return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
+
+    async def send_test(self, channel: Channel) -> Ending:
+        """Test a channel that need not be configured. No breaker, counter or thread of the others is used."""
+        if _UNSAVED in self._transport.full:
+            return Ending(outcome=Outcome.NOT_SENT, detail="earlier tests are still waiting for an answer")
+        text = f"This is a test of channel {channel.name}. Nothing is wrong, and nothing needs to be done."
+        with redacting(channel) as redactor:
+            recorder = Recorder(lambda: True, redact=redactor.redact)
+            message = self._notice("Test message", (text,))
+            future = self._transport.post(replace(channel, name=_UNSAVED), message, recorder)
+            ending = await self._within(hold_s(channel), future, recorder)
+        return replace(ending, detail=redactor.redact(ending.detail))
+
+    def _notice(self, title: str, lines: tuple[str, ...]) -> Message:
+        return direct(
             settings=self._settings,
             kind="notice",
             title=title,
@@ -167,8 +184,6 @@ class Dispatcher:
             delivery_id=self._new_id(),
             at_wall=self._clock.now().wall,
         )
-        ending = await self._direct(channel, message)
-        return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
 
     async def notify(
         self, name: str, outgoing: Outgoing, fence: Callable[[], bool] = lambda: True

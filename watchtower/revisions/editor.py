@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from asyncio import create_task, gather, to_thread
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Final
@@ -31,7 +31,12 @@ from watchtower.core.records.revisions import (
 )
 from watchtower.core.revisions import rerouting
 from watchtower.core.revisions.editing import (
+    CHANNELS,
+    SERVICES,
+    STATUS_PAGES,
+    Alerts,
     ChangeBody,
+    ChannelTest,
     Difference,
     FileComparison,
     KindForm,
@@ -40,20 +45,36 @@ from watchtower.core.revisions.editing import (
     ServiceEntry,
     ServiceKeys,
     TextProblem,
+    editor_secret,
 )
 from watchtower.core.rules.response_status import unchecked_status_warning
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
+from watchtower.notify.recorder import Ending
 from watchtower.revisions import secret_files
 from watchtower.revisions.changes import Change, changes, ignored, is_same
+from watchtower.revisions.channel_edits import (
+    mail_url,
+    pasted_url,
+    shown_mail_fields,
+    with_alerts,
+    written_url,
+)
 from watchtower.revisions.checks import DryRun, RevisionChecks
 from watchtower.revisions.comparison import compare
 from watchtower.revisions.overwrites import overwrites
 from watchtower.revisions.proposals import Proposer
-from watchtower.revisions.service_edits import dependents, service_entry, with_service
-from watchtower.revisions.service_forms import kind_forms
+from watchtower.revisions.service_edits import (
+    Content,
+    dependents,
+    edited,
+    service_entry,
+    with_entry,
+    with_service,
+)
+from watchtower.revisions.service_forms import channel_forms, kind_forms, page_forms
 from watchtower.revisions.texts import MissingTextError, RevisionTexts
 
 _SUMMARY_LINES: Final = 4
@@ -75,6 +96,7 @@ class ConfigEditor:
         texts: RevisionTexts,
         checks: RevisionChecks,
         proposer: Proposer,
+        send_test: Callable[[Channel], Awaitable[Ending]],
     ) -> None:
         self._me = me
         self._state = state
@@ -82,6 +104,7 @@ class ConfigEditor:
         self._texts = texts
         self._checks = checks
         self._proposer = proposer
+        self._send_test = send_test
         self._parse = texts.parse
         # A change is planned and then proposed, with the same texts.
         self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
@@ -190,12 +213,14 @@ class ConfigEditor:
             handovers=await to_thread(_handovers, snap, settings),
         )
 
-    async def service(self, name: str) -> ServiceEntry | None:
-        """The keys of a service in the current text; None if there is none."""
-        return await self._entry(await self._text(), name)
+    async def entry(self, name: str, section: str = SERVICES) -> ServiceEntry | None:
+        """The keys of an entry in the current text; None if there is none."""
+        return await self._entry(await self._text(), name, section)
 
-    async def forms(self) -> tuple[KindForm, ...]:
-        """The keys of every kind of service."""
+    async def forms(self, section: str) -> tuple[KindForm, ...]:
+        """The keys of every kind of entry in a section."""
+        if section != SERVICES:
+            return channel_forms() if section == CHANNELS else page_forms()
         return await to_thread(kind_forms, await self._text(), self._parse)
 
     async def dependents(self, name: str) -> list[str]:
@@ -213,18 +238,47 @@ class ConfigEditor:
         changed = await to_thread(self._changes, old, new)
         return ServiceDraft(text, await self._entry(new, name), tuple(one.text for one in changed))
 
+    async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
+        """The current text with these keys set and these alerts sent there, or without the channel."""
+        settings = self._snapshot().settings
+
+        def edit(content: Content) -> Content:
+            content = with_entry(content, CHANNELS, name, keys)
+            return with_alerts(content, name, alerts, settings) if alerts else content
+
+        return await to_thread(edited, await self._text(), edit, self._parse)
+
+    async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
+        """The current text with these keys set, or for None without the status page."""
+        edit = partial(with_entry, section=STATUS_PAGES, name=name, keys=keys)
+        return await to_thread(edited, await self._text(), edit, self._parse)
+
+    async def mail_fields(self, name: str) -> dict[str, str]:
+        """The mail server and addresses of a channel, if it was made of such fields."""
+        return shown_mail_fields(await to_thread(written_url, await self._text(), name, self._parse))
+
+    async def channel_url(self, name: str, changed: Mapping[str, str]) -> str:
+        """The URL, not masked, for a pasted `url` or for changed fields of a mail channel."""
+        if "url" in changed:
+            return await to_thread(pasted_url, changed["url"])
+        return mail_url(await to_thread(written_url, await self._text(), name, self._parse), changed)
+
+    async def try_channel(self, text: str, name: str) -> ChannelTest:
+        """Send a test message from this peer, if it could run `text`."""
+        settings = await self._load(await to_thread(self._unmask, text, await self._current()))
+        channel = settings.channels[name]
+        ending = await self._send_test(channel)
+        return ChannelTest(ending.outcome, ending.detail, channel.schema)
+
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""
         return await self._checks.try_service(
             await to_thread(self._unmask, text, await self._current()), name
         )
 
-    async def _entry(self, text: str, name: str) -> ServiceEntry | None:
-        settings = self._snapshot().settings
-        # A single peer needs no cluster secret.
-        secrets = settings.cluster.secrets[:1] or [one.token for one in settings.http.tokens]
-        secret = "".join(one.reveal() for one in secrets)
-        return await to_thread(service_entry, text, name, secret, self._parse)
+    async def _entry(self, text: str, name: str, section: str = SERVICES) -> ServiceEntry | None:
+        secret = editor_secret(self._snapshot().settings)
+        return await to_thread(service_entry, text, name, secret, self._parse, section)
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""

@@ -1,4 +1,4 @@
-"""Edits of one service in the text of a configuration. What an edit does not concern stays byte for byte.
+"""Edits of one entry in the text of a configuration. What an edit does not concern stays byte for byte.
 
 A YAML writer would reformat the whole file, so the text is spliced at the positions of the parser's events.
 The result is parsed again, and refused unless it has exactly the intended content.
@@ -10,7 +10,7 @@ import hmac
 import json
 import re
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final
@@ -24,7 +24,7 @@ from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.keys import KeyPath
-from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
+from watchtower.core.revisions.editing import SERVICES, ServiceEntry, ServiceKeys
 from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_ordered
@@ -32,7 +32,11 @@ from watchtower.revisions.changes import is_ordered
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")
 _COMMENT: Final = re.compile(r"(?<!\S)#.*")
 _COMMA: Final = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
-_REFUSAL: Final = "this service cannot be changed on its own as it is written: edit the whole file"
+_SECTIONS: Final = ("services", "notify", "status_pages", "defaults")
+_REFUSAL: Final = "this entry cannot be changed on its own as it is written: edit the whole file"
+
+Content = dict[str, Any]
+"""A whole configuration as it is written: texts, lists and mappings."""
 
 
 class _Null(str):
@@ -61,13 +65,15 @@ class _Node:
             yield from child.leaves()
 
 
-def service_entry(text: str, name: str, secret: str, parse: Parse = parse) -> ServiceEntry | None:
-    """A service, or None. Its ETag is keyed with `secret`, so that no password can be guessed from it."""
+def service_entry(
+    text: str, name: str, secret: str, parse: Parse = parse, section: str = SERVICES
+) -> ServiceEntry | None:
+    """An entry, or None. Its ETag is keyed with `secret`, so that no password can be guessed from it."""
     tree = _tree(text, parse)
-    section = tree.entries.get("services")
-    if section is None or not isinstance(section.value, Table) or name not in section.value.entries:
+    found = tree.entries.get(section)
+    if found is None or not isinstance(found.value, Table) or name not in found.value.entries:
         return None
-    node = section.value.entries[name].value
+    node = found.value.entries[name].value
     written = json.dumps(["etag", name, _long_form(as_content(node, empty=""))], sort_keys=True)
     etag = hmac.new(secret.encode(), written.encode(), "sha256").hexdigest()[:16]
     return ServiceEntry(name, _long_form(masked_content(tree, node)), etag)
@@ -92,32 +98,44 @@ def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
     return needing(as_content(_tree(text, parse), empty=""), name)
 
 
-def with_service(
-    text: str, name: str, keys: ServiceKeys | None, parse: Parse = parse, *, has_secrets: bool = True
+def with_service(text: str, name: str, keys: ServiceKeys | None, parse: Parse = parse) -> str:
+    """A valid `text` with a service added or changed, or for None removed. Raises ConfigError."""
+    return edited(text, lambda content: with_entry(content, SERVICES, name, keys), parse)
+
+
+def with_entry(content: Content, section: str, name: str, keys: ServiceKeys | None) -> Content:
+    """`content` with an entry of `section` added or changed, or for None removed. Raises ConfigError."""
+    entries = dict(content.get(section) or {})
+    old = entries.get(name)
+    if keys is None:
+        entries.pop(name, None)
+    else:
+        merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key) != ""}
+        entries[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
+    if len(entries) > SERVICES_MAX:
+        raise ConfigError(f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first")
+    return content | {section: entries}
+
+
+def edited(
+    text: str, edit: Callable[[Content], Content], parse: Parse = parse, *, has_secrets: bool = True
 ) -> str:
-    """A valid `text` with a service added or changed, or for None removed. Raises ConfigError.
+    """A valid `text` with the content that `edit` makes of it. Raises ConfigError.
 
     The result may have placeholders for the secrets of `text`.
     """
     text = text if text.endswith("\n") else text + "\n"
     root = _parse(text)
-    services = dict(root.content.get("services") or {})
-    old = services.pop(name, None)
-    if keys is not None:
-        merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key) != ""}
-        services[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
-    if len(services) > SERVICES_MAX:
-        raise ConfigError(f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first")
-    wanted = root.content | {"services": services}
+    wanted = edit(root.content)
     edits = _edits(text, root, wanted)
     starts = sorted(leaf.start for leaf in root.leaves() if leaf.alias_of)
     replaces_alias = any(bisect_left(starts, start) < bisect_left(starts, end) for start, end, _ in edits)
     # A secret must not be written out at a public key. With a placeholder there, `unmask` refuses that.
     if replaces_alias and has_secrets:
-        return with_service(mask(text, parse), name, keys, parse, has_secrets=False)
+        return edited(mask(text, parse), edit, parse, has_secrets=False)
     text = _spliced(text, edits)
     found = as_content(_tree(text, parse), empty="")
-    if found | {"services": found.get("services") or {}} != wanted:
+    if found | {name: found.get(name) or {} for name in _SECTIONS if wanted.get(name) == {}} != wanted:
         raise ConfigError(_REFUSAL)
     return text
 
@@ -242,14 +260,13 @@ def _mapping_edits(text: str, node: _Node, wanted: dict[str, Any], changed: list
     pairs = list(zip(node.children[::2], node.children[1::2], strict=True))
     for key, value in pairs:
         new = wanted.get(key.content)
-        # A block without entries is null, which only for `services` means the same as `{}`.
-        is_mapping = isinstance(new, dict) and bool(new or key.content == "services")
         if new is None:
             yield _removal(text, key, value, is_flow=node.is_flow)
-        elif is_mapping and isinstance(value.content, dict) and value.children:
-            yield from _mapping_edits(text, value, new, changed) if new != value.content else ()
         elif new != value.content:
-            yield from _replacement(text, key, value, new, is_flow=node.is_flow)
+            inner = _inner_mappings(key.content, value, new)
+            for mapping, one in inner:
+                yield from _mapping_edits(text, mapping, one, changed)
+            yield from () if inner else _replacement(text, key, value, new, is_flow=node.is_flow)
     added = {name: value for name, value in wanted.items() if name not in node.content}
     if node.is_flow:
         kept = [value for key, value in pairs if key.content in wanted]
@@ -261,6 +278,22 @@ def _mapping_edits(text: str, node: _Node, wanted: dict[str, Any], changed: list
     elif added:
         at = _next_line(text, node.end)
         yield at, at, as_yaml(added, _indent(text, pairs[0][0]) if pairs else "")
+
+
+def _inner_mappings(key: str, value: _Node, new: Any) -> list[tuple[_Node, Any]]:
+    """The mappings of `value` that are edited in place, with their new content; none if it is replaced."""
+    pairs = [(value, new)]
+    if key == "routes" and isinstance(new, list) and len(new) == len(value.children):
+        pairs = list(zip(value.children, new, strict=True))
+    # A block without entries is null, which only for these sections means the same as `{}`.
+    can_edit = all(
+        isinstance(node.content, dict)
+        and node.children
+        and isinstance(one, dict)
+        and (one or key in _SECTIONS)
+        for node, one in pairs
+    )
+    return pairs if can_edit else []
 
 
 def _removal(text: str, key: _Node, value: _Node, *, is_flow: bool) -> _Edit:

@@ -1,4 +1,4 @@
-"""Describes the declared keys of each kind of service for the pages, which may not import the kinds."""
+"""Describes the declared keys of services, channels and status pages for the forms in the browser."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from typing import Any, Final
 from watchtower.config.document import Parse, parse
 from watchtower.config.masking import parsed
 from watchtower.config.parts import SERVICE_KEYS
+from watchtower.config.schema import CHANNEL_KEYS
 from watchtower.config.services import Form, forms
 from watchtower.core.formatting import joined
 from watchtower.core.keys import Key, ListOf, MapOf, Section
 from watchtower.core.revisions.editing import FormKey, KindForm
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.values import FLAG
+from watchtower.revisions.channel_edits import MAIL_MODES
 from watchtower.revisions.service_edits import masked_content
 
 _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
@@ -21,6 +24,15 @@ _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.pee
 _CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)| \(\[how\]\([^)]*\)\)")
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
 _EMPHASIS: Final = re.compile(r"\*(\w+)\*")
+_MAIL: Final = (
+    FormKey(name="server", doc="the SMTP server of your mail provider"),
+    FormKey(name="port", doc="", default="587, with TLS 465, unencrypted 25"),
+    FormKey(name="encryption", doc="", default="STARTTLS, on port 465 TLS", choices=tuple(MAIL_MODES)),
+    FormKey(name="user", doc="leave it empty if the server needs no login"),
+    FormKey(name="password", doc="type it as it is, without escapes. It is not shown again"),
+    FormKey(name="to", doc="one address. For several people, use a mailing list or a channel for each"),
+    FormKey(name="from", doc="an address that this server lets you send from", default="the user"),
+)
 
 
 def kind_forms(text: str, parse: Parse = parse) -> tuple[KindForm, ...]:
@@ -29,6 +41,31 @@ def kind_forms(text: str, parse: Parse = parse) -> tuple[KindForm, ...]:
     section = tree.entries.get("defaults")
     defaults = (masked_content(tree, section.value) if section else None) or {}
     return tuple(_described(form, defaults) for form in forms())
+
+
+def channel_forms() -> tuple[KindForm, ...]:
+    """The forms for a pasted URL and for a mail server. Their `own` fields make up the key `url`."""
+    declared = CHANNEL_KEYS.keys
+
+    def form(kind: str, own: tuple[FormKey, ...], *more: str) -> KindForm:
+        names = ("fallback", "resolved", "timeout", "ca", *more)
+        keys = (*own, *(one for name in names for one in _keys(name, declared[name], None)))
+        return KindForm(
+            kind=kind,
+            selector=own[0].name,
+            keys={one.name: one for one in keys},
+            allowed=tuple(declared),
+            own=tuple(one.name for one in own),
+        )
+
+    return form("url", (FormKey(name="url", doc=""),), "login", "headers"), form("mail", _MAIL)
+
+
+def page_forms() -> tuple[KindForm, ...]:
+    """The form of a status page."""
+    declared = Section(StatusPage).keys
+    keys = {name: next(_keys(name, key, None)) for name, key in declared.items() if name != "headings"}
+    return (KindForm(kind="page", selector="title", keys=keys, allowed=tuple(declared), own=()),)
 
 
 def _described(form: Form, defaults: dict[str, Any]) -> KindForm:

@@ -102,6 +102,8 @@ PROXY_HEADER_BYTES_MAX: Final = 32_768
 _LOGGED_EVERY_S: Final = 60.0
 _LOGINS_EVERY_POLLS: Final = 30
 _ALL_IPV4: Final = "0.0.0.0"  # noqa: S104 - only where the file says [::]
+_FIELDS_MAX: Final = 5_000
+"""The form of a status page has two fields for each of its 2,000 rows."""
 _BACKLOG: Final = 128
 _PAUSE_S: Final = 0.2
 
@@ -301,7 +303,7 @@ class WebServer:
         if route.is_priority:
             return await self._call(route, request)
         if route.bytes_max != BODY_BYTES_MAX:
-            request = request.clone(client_max_size=route.bytes_max)
+            request = request.clone(client_max_size=route.bytes_max, client_max_fields=_FIELDS_MAX)
         # A request counts only once it is complete, so that slow senders cannot use up the limit.
         await receive_body(request)
         if is_write := route.method != "GET" and not route.path.startswith(("/peer/", "/-/")):
@@ -410,6 +412,8 @@ class WebServer:
     async def _add_headers(self, request: web.Request, response: web.StreamResponse) -> None:
         own = {name: response.headers[name] for name in _ADJUSTABLE if name in response.headers}
         response.headers.update(SECURITY_HEADERS | own)
+        if "frame-ancestors http" in response.headers["Content-Security-Policy"]:
+            del response.headers["X-Frame-Options"]  # it cannot name the sites that may embed a status page
         cors.add_headers(request, response)
         if self._is_public(request):
             return

@@ -97,8 +97,13 @@ class Period(Struct, frozen=True, gc=False, cache_hash=True):
     @property
     def percent(self) -> str:
         """The uptime like `99.98 %`, or `-`. It is rounded down, so `100 %` means that it was never down."""
-        if self.ratio is None:
-            return "-"
+        return "-" if self.ratio is None else self.percent_so_far
+
+    @property
+    def percent_so_far(self) -> str:
+        """Like `percent`, however little time is counted; "" if none is."""
+        if not self.counted_s:
+            return ""
         hundredths = (self.counted_s - self.down_s) * 10_000 // self.counted_s
         return f"{hundredths / 100:.2f} %" if self.down_s else "100 %"
 

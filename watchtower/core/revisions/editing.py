@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal, Protocol
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Annotated, Any, Final, Literal, Protocol
 
 from msgspec import Meta, Struct
 
-from watchtower.core.model import Result
+from watchtower.core.model import Outcome, Result
 from watchtower.core.records.revisions import Revision
+from watchtower.core.settings import Settings
+
+SERVICES: Final = "services"
+CHANNELS: Final = "notify"
+STATUS_PAGES: Final = "status_pages"
+MAIL_SERVER: Final = ("server", "port", "encryption")
+"""The fields of a mail channel that decide who can read its password."""
+KEPT: Final = "__secret_kept__"
+"""What a field has in place of the saved password."""
 
 
 class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -119,31 +130,53 @@ class ServiceDraft(Struct, frozen=True):
     changes: tuple[str, ...]
 
 
+class Alerts(StrEnum):
+    """Which alerts an edit sends to a channel. DEFAULT: those that no route or service sends elsewhere."""
+
+    ALL = "all"
+    DEFAULT = "default"
+    NONE = "none"
+
+
+class ChannelTest(Struct, frozen=True):
+    """What became of a test message. `schema` is that of the plugin that sent it."""
+
+    outcome: Outcome
+    detail: str
+    schema: str
+
+
 class FormKey(Struct, frozen=True, kw_only=True):
-    """A key of a service. A nested key is named like `auth.basic.user`."""
+    """A key of an entry. A nested key is named like `auth.basic.user`."""
 
     name: str
-    shape: Literal["value", "list", "map"]
+    shape: Literal["value", "list", "map"] = "value"
     doc: str
-    default: str
-    choices: tuple[str, ...]
+    default: str = ""
+    choices: tuple[str, ...] = ()
 
 
 class KindForm(Struct, frozen=True, kw_only=True):
-    """A way to write a kind of service. `selector` is the key of its target, of which there are `examples`.
+    """A way to write a kind of entry. `selector` is the key of its target, of which there are `examples`.
 
     Of the `allowed` keys, `keys` have a field, and `own` are the kind's. Conditions can test the `facts`.
     """
 
     kind: str
     selector: str
-    schemes: tuple[str, ...]
-    examples: tuple[str, ...]
-    succeeds: str
-    facts: tuple[str, ...]
+    schemes: tuple[str, ...] = ()
+    examples: tuple[str, ...] = ()
+    succeeds: str = ""
+    facts: tuple[str, ...] = ()
     keys: dict[str, FormKey]
     allowed: tuple[str, ...]
     own: tuple[str, ...]
+
+
+def editor_secret(settings: Settings) -> str:
+    """A secret that all peers share. A single peer needs no cluster secret, so its tokens are used."""
+    secrets = settings.cluster.secrets[:1] or [one.token for one in settings.http.tokens]
+    return "".join(one.reveal() for one in secrets)
 
 
 class Editor(Protocol):
@@ -164,17 +197,32 @@ class Editor(Protocol):
     async def propose(self, change: ChangeBody, by: str, *, file: str | None = None) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
 
-    async def service(self, name: str) -> ServiceEntry | None:
-        """The keys of a service in the current text; None if there is none."""
+    async def entry(self, name: str, section: str = SERVICES) -> ServiceEntry | None:
+        """The keys of an entry in the current text; None if there is none."""
 
-    async def forms(self) -> tuple[KindForm, ...]:
-        """The keys of every kind of service."""
+    async def forms(self, section: str) -> tuple[KindForm, ...]:
+        """The keys of every kind of entry in a section."""
 
     async def dependents(self, name: str) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
 
     async def with_service(self, name: str, keys: ServiceKeys | None) -> ServiceDraft:
         """The current text with these keys set, or for None without the service."""
+
+    async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
+        """The current text with these keys set and these alerts sent there, or without the channel."""
+
+    async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
+        """The current text with these keys set, or for None without the status page."""
+
+    async def mail_fields(self, name: str) -> dict[str, str]:
+        """The mail server and addresses of a channel, if it was made of such fields."""
+
+    async def channel_url(self, name: str, changed: Mapping[str, str]) -> str:
+        """The URL, not masked, for a pasted `url` or for changed fields of a mail channel."""
+
+    async def try_channel(self, text: str, name: str) -> ChannelTest:
+        """Send a test message from this peer, if it could run `text`."""
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""

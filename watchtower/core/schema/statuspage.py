@@ -8,7 +8,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Value
-from watchtower.core.values import CHANNEL, LINK, duration, line
+from watchtower.core.values import CHANNEL, LINK, duration, line, read_origin
 
 ROWS_MAX: Final = 2_000
 _TITLE: Final = line(120)
@@ -25,6 +25,14 @@ def _read_colour(text: str) -> str:
     if match is None:
         raise InvalidValue("not a colour", 'write it like "#0b6bcb", with the quotes')
     return "#" + (match[1] if len(match[1]) == 6 else "".join(2 * digit for digit in match[1]))
+
+
+def _read_embedding_origin(text: str) -> str:
+    origin = read_origin(text)
+    if not re.fullmatch(r"https?://[a-z0-9-]+(\.[a-z0-9-]+)*(:\d+)?", origin):
+        what = "a Content-Security-Policy cannot name this host"
+        raise InvalidValue(what, "use a host name without `_`, and no IPv6 address")
+    return origin
 
 
 def colour_on(accent: str) -> str:
@@ -91,4 +99,11 @@ class StatusPage(Struct, frozen=True, kw_only=True):
     stale_after_s: Annotated[
         float, Key(duration(30, 30 * 86_400), 'age of its data at which the page shows "No recent data"')
     ] = 300.0
+    embed_origins: Annotated[
+        tuple[str, ...],
+        Key(
+            ListOf(Value(_read_embedding_origin, "origin"), 20),
+            "sites that may show the page in an `iframe`, as in `https://www.example.com`",
+        ),
+    ] = ()
     logo: Logo | None = None

@@ -106,7 +106,7 @@ class ServiceConfigApi(Resource):
     async def get_entry(self, request: web.Request) -> web.Response:
         """The keys of a service as they are written, with placeholders for secrets, and its `ETag`."""
         with self._config.editor() as editor:
-            entry = _existing(request, await editor.service(_name(request)))
+            entry = _existing(request, await editor.entry(_name(request)))
         return _response(entry, entry)
 
     @route(
@@ -213,7 +213,7 @@ class ServiceConfigApi(Resource):
     ) -> web.Response:
         """Raises ConfigError if the change is invalid, or another revision has come first."""
         name = _name(request)
-        old = await editor.service(name)
+        old = await editor.entry(name)
         draft = await _draft(editor, name, old, edit(old))
         # As RFC 9110 allows, a request whose result is already there succeeds whatever its conditions are.
         if draft is None:

@@ -469,11 +469,15 @@ def timed_silence(
 def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
     """Convert the fields of a form, where times default to UTC. Raises BadBody."""
     text = {key: value.strip() for key, value in values.items() if isinstance(value, str)}
+    ticked = text.pop("services", "").split()
+    if len(ticked) > matching.PATTERNS_MAX:
+        raise BadBody(f"tick at most {matching.PATTERNS_MAX} services, or use a matcher like group=web")
+    picked = [f"service={','.join(ticked)}"] if ticked else []
     if any(len(value) > REASON_MAX * 5 for value in text.values()):
         raise BadBody("one of the fields is too long")
     starts, until = text.get("starts", ""), text.get("until", "")
     body = SilenceBody(
-        matchers=_WORD.findall(text.get("matchers", ""))[: MATCHERS_MAX + 1],
+        matchers=picked + _WORD.findall(text.get("matchers", ""))[: MATCHERS_MAX + 1],
         for_="" if until else text.get("for", ""),
         until=_form_time(until, "until") if until else None,
         starts=_form_time(starts, "starts") if starts else None,

@@ -1,8 +1,9 @@
-"""The pages that change the configuration: the history, the form of one service, and the whole file."""
+"""The pages that change the configuration: the history, the form of one entry, and the whole file."""
 
 from __future__ import annotations
 
 import hashlib
+from asyncio import to_thread
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
@@ -12,14 +13,16 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from watchtower.core.records.revisions import base_of
-from watchtower.core.revisions.editing import ChangeBody, KindForm, Plan
-from watchtower.core.revisions.service_keys import SWITCHES, still_needed
-from watchtower.core.rules.response_status import unchecked_status_warning
+from watchtower.core.revisions.editing import ChangeBody, Plan
+from watchtower.core.revisions.service_keys import SWITCHES
 from watchtower.core.status import Snapshot
 from watchtower.web.api.revisions import ESCAPED_BYTES_MAX, ConfigApi
 from watchtower.web.api.revisions_service import SERVICE_BYTES_MAX
 from watchtower.web.auth import Scope
-from watchtower.web.pages.service_form import ServiceForm, sent_texts
+from watchtower.web.pages.channel_form import ChannelForm, Reach, reach
+from watchtower.web.pages.entry_form import EntryForm, sent_texts
+from watchtower.web.pages.service_form import ServiceForm
+from watchtower.web.pages.statuspage_form import StatusPageForm
 from watchtower.web.pages.views import HTML, Templates, form_fields
 from watchtower.web.routes import BadBody, HttpError, NotFound, parse_number, route, whole_number
 
@@ -39,10 +42,19 @@ class ConfigPages:
 
     @route("GET", "/config", Scope.READ, HTML)
     async def history_page(self, request: web.Request) -> web.Response:
-        """The history of revisions, with a link to `?service=` once that exists."""
-        history = await self._api.list_revisions(request)
-        saved = self._snapshot().settings.services.get(request.query.get("service", ""))
-        return self._templates.page("revisions.html", request, history=history, plan=None, saved=saved)
+        """The history of revisions, with a link to the saved `?service=`, `?channel=` or `?status-page=`."""
+        settings, query = self._snapshot().settings, request.query
+        channel = query.get("channel", "")
+        return self._templates.page(
+            "revisions.html",
+            request,
+            history=await self._api.list_revisions(request),
+            plan=None,
+            saved=settings.services.get(query.get("service", "")),
+            saved_page=settings.status_pages.get(query.get("status-page", "")),
+            channel=channel,
+            reach=await self._reach(channel) if channel in settings.alert_channels else None,
+        )
 
     @route("POST", "/config", Scope.ADMIN, HTML)
     async def go_back(self, request: web.Request) -> web.Response:
@@ -103,97 +115,125 @@ class ConfigPages:
     @route("GET", "/config/service", Scope.ADMIN, HTML)
     async def service_form(self, request: web.Request) -> web.Response:
         """The form for a new service of `?kind=`, or for the one in `?name=`."""
-        try:
-            form, exists = await self._form(request, {"kind": request.query.get("kind", "")})
-            _existing_name(request, exists=exists)
-        except HttpError as error:
-            return self._templates.not_found(request, f"The service cannot be shown: {error}.")
-        return self._service_page(request, form, {})()
+        return await self._show(request, ServiceForm)
 
     @route("POST", "/config/service", Scope.ADMIN, HTML, bytes_max=SERVICE_BYTES_MAX)
     async def save_service(self, request: web.Request) -> web.Response:
         """Try a service from every peer, or add, change, pause, resume or remove it."""
+        return await self._submit(request, ServiceForm)
+
+    @route("GET", "/config/channel", Scope.ADMIN, HTML)
+    async def channel_form(self, request: web.Request) -> web.Response:
+        """The form for a new channel, or for the one in `?name=`."""
+        return await self._show(request, ChannelForm)
+
+    @route("POST", "/config/channel", Scope.ADMIN, HTML, bytes_max=SERVICE_BYTES_MAX)
+    async def save_channel(self, request: web.Request) -> web.Response:
+        """Send a test message to a channel, or add, change or remove it."""
+        return await self._submit(request, ChannelForm)
+
+    @route("GET", "/config/status-page", Scope.ADMIN, HTML)
+    async def status_page_form(self, request: web.Request) -> web.Response:
+        """The form for a new status page, or for the one in `?name=`."""
+        return await self._show(request, StatusPageForm)
+
+    @route("POST", "/config/status-page", Scope.ADMIN, HTML, bytes_max=SERVICE_BYTES_MAX)
+    async def save_status_page(self, request: web.Request) -> web.Response:
+        """Add, change or remove a status page."""
+        return await self._submit(request, StatusPageForm)
+
+    async def _show(self, request: web.Request, sort: type[EntryForm]) -> web.Response:
+        try:
+            form, exists = await self._form(request, sort, {"kind": request.query.get("kind", "")})
+            _existing_name(form, exists=exists)
+        except HttpError as error:
+            return self._templates.not_found(request, f"The {sort.noun} cannot be shown: {error}.")
+        return (await self._page(request, form))()
+
+    async def _submit(self, request: web.Request, sort: type[EntryForm]) -> web.Response:
         sent, base = sent_texts((await request.post()).items()), self._base()
-        form, exists = await self._form(request, sent)
-        page, act = self._service_page(request, form, sent), sent.get("act", "try")
+        form, exists = await self._form(request, sort, sent)
+        page, act = await self._page(request, form), sent.get("act", "try")
         if "pick" in sent:
             return page()
         try:
-            name = _existing_name(request, exists=exists) or await self._new_name(sent)
+            name = _existing_name(form, exists=exists) or await self._new_name(form)
             keys = None if act in ("ask-remove", "remove") else form.changes() | SWITCHES.get(act, {})
             with self._api.editor() as editor:
-                if keys is None and (dependents := await editor.dependents(name)):
-                    return page(plan=Plan(base=base, refusal=still_needed(dependents)))
-                text = (await editor.with_service(name, keys)).text
+                if keys is None and (refusal := await form.removal_refusal(editor)):
+                    return page(plan=Plan(base=base, refusal=refusal))
+                text = await form.edited(editor, name, keys)
                 change = ChangeBody(text=text, base=base)
                 plan = await self._api.plan(change)
                 if act == "try" and not plan.error:
-                    if name in self._snapshot().settings.paused:  # a paused service can be tried too
-                        text = (await editor.with_service(name, (keys or {}) | SWITCHES["resume"])).text
-                    return page(plan=plan, results=await editor.try_service(text, name))
+                    return page(plan=plan, results=await form.tried(editor, name, text))
             if act in _APPLYING and plan.is_needed and not plan.refusal:
                 # A script that posts the fields of an earlier release is redirected as it was then.
-                return await self._apply(request, change, name if act == "save" and "kind" in sent else "")
+                saved = {form.noun.replace(" ", "-"): name} if act == "save" and "kind" in sent else {}
+                return await self._apply(request, change, urlencode(saved))
         except HttpError as error:
-            return page(status=error.status, error=f"Not applied: {error}.")
-        return page(plan=plan, errors=_field_errors(plan, name, form.kind))
+            key, _, what = str(error).partition(": ")
+            return page(status=error.status, error=f"Not applied: {error}.", errors={key: what})
+        return page(plan=plan, errors=_field_errors(plan, name, form))
 
     def _base(self) -> int:
         return base_of(self._snapshot().state.revisions)
 
-    async def _apply(self, request: web.Request, change: ChangeBody, service: str = "") -> web.Response:
+    async def _apply(self, request: web.Request, change: ChangeBody, query: str = "") -> web.Response:
         await self._api.propose(request, change)
-        return self._templates.redirect("/config" + (service and f"?{urlencode({'service': service})}"))
+        return self._templates.redirect("/config" + (query and f"?{query}"))
 
-    async def _form(self, request: web.Request, sent: Mapping[str, str]) -> tuple[ServiceForm, bool]:
-        """The form, and whether the configuration has the service in `?name=`."""
+    async def _form(
+        self, request: web.Request, sort: type[EntryForm], sent: Mapping[str, str]
+    ) -> tuple[EntryForm, bool]:
+        """The form, and whether the configuration has the entry in `?name=`."""
         name = request.query.get("name", "")
         with self._api.editor() as editor:
-            entry = await editor.service(name) if name else None
-            written = entry.keys if entry else {}
-            form = ServiceForm(await editor.forms(), self._snapshot().settings, name, written, sent)
-        return form, entry is not None
+            written = await sort.read(editor, name) if name else None
+            form = sort(
+                await editor.forms(sort.section), self._snapshot().settings, name, written or {}, sent
+            )
+        return form, written is not None
 
-    async def _new_name(self, form: Mapping[str, str]) -> str:
-        name = form.get("name", "").strip()
+    async def _new_name(self, form: EntryForm) -> str:
+        name = form.new_name()
         with self._api.editor() as editor:
-            if await editor.service(name) is not None:
-                raise BadBody("a service with that name already exists")
+            if await editor.entry(name, form.section) is not None:
+                raise BadBody(f"name: a {form.noun} with that name already exists")
         return name
 
-    def _service_page(
-        self, request: web.Request, form: ServiceForm, sent: Mapping[str, str]
-    ) -> Callable[..., web.Response]:
-        name = request.query.get("name", "")
-        # Once a field is changed, the warning comes from the plan.
-        running = None if form.is_edited else self._snapshot().settings.services.get(name)
+    async def _reach(self, channel: str) -> Reach:
+        snap = self._snapshot()
+        return await to_thread(reach, channel, snap.settings, snap.now.wall)
+
+    async def _page(self, request: web.Request, form: EntryForm) -> Callable[..., web.Response]:
         return partial(
             self._templates.page,
-            "revisions_service.html",
+            form.template,
             request,
-            name=name,
-            status_warning=unchecked_status_warning(running) if running else "",
+            name=form.name,
             form=form,
-            sent=sent,
-            has_ping_key=self._snapshot().settings.http.ping_key is not None,
+            sent=form.shown,
+            settings=self._snapshot().settings,
+            reach=await self._reach(form.name) if isinstance(form, ChannelForm) else None,
             plan=None,
-            results={},
+            results=None,
             errors={},
         )
 
 
-def _existing_name(request: web.Request, *, exists: bool) -> str:
-    """The name in `?name=`, or "" for a new service. Raises NotFound."""
-    name = request.query.get("name", "")
-    if name and not exists:
-        raise NotFound("the configuration has no service with that name")
-    return name
+def _existing_name(form: EntryForm, *, exists: bool) -> str:
+    """The name in `?name=`, or "" for a new entry. Raises NotFound."""
+    if form.name and not exists:
+        raise NotFound(f"the configuration has no {form.noun} with that name")
+    return form.name
 
 
-def _field_errors(plan: Plan, name: str, kind: KindForm) -> dict[str, str]:
+def _field_errors(plan: Plan, name: str, form: EntryForm) -> dict[str, str]:
     """An error in an item or in an entry of a mapping belongs to the field that has all of them."""
-    errors = {}
+    errors, kind, entry = {}, form.kind, f"{form.section}.{name}"
     for one in plan.problems:
-        key = one.path.removeprefix(f"services.{name}.").partition("[")[0]
+        is_url = one.path == entry and isinstance(form, ChannelForm)
+        key = "url" if is_url else one.path.removeprefix(f"{entry}.").partition("[")[0]
         errors[key if key in kind.keys else key.partition(".")[0]] = one.what + (one.fix and f": {one.fix}")
     return errors

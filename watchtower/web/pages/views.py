@@ -71,6 +71,7 @@ from watchtower.web.pages import trends
 from watchtower.web.pages.headline import headline, tab_icon
 from watchtower.web.pages.overview import overview
 from watchtower.web.pages.service_list import Filter
+from watchtower.web.pages.service_picker import picker
 from watchtower.web.pages.timeline import timeline
 from watchtower.web.pages.trends import WINDOWS
 from watchtower.web.routes import (
@@ -252,7 +253,8 @@ class Pages:
     async def set_silence(self, request: web.Request) -> web.Response:
         """Show what a new silence would match, and create it after a confirmation."""
         form, snap = await form_fields(request), self._snapshot()
-        if "back" in form:
+        form["services"] = " ".join(map(str, (await request.post()).getall("services", ())))
+        if "back" in form or "pick" in form:
             return self._silences_page(request, form)
         try:
             body = silence_from_form(form)
@@ -317,6 +319,8 @@ class Pages:
             window=window,
             fitting=fitting,
             trends={name: trends.trend(snap, name, window) for name in view.names},
+            has_channels=bool(snap.settings.channels),
+            has_status_pages=bool(snap.settings.status_pages),
             has_sample=snap.uptime.sample_until_wall > 0,
             latest=notification_list(snap, {"limit": str(LATEST)}).notifications,
         )
@@ -335,6 +339,7 @@ class Pages:
             request,
             form=form,
             hits=hits,
+            picker=picker(snap.settings, form.get("services", "").split(), form.get("find", "")),
             silences=silence_docs(snap, SilenceKind.SILENCE),
             maintenance=silence_docs(snap, SilenceKind.MAINTENANCE),
             windows=window_docs(snap),
@@ -594,6 +599,7 @@ class Templates:
             "proxy_user": self._access.proxy_user(request),
             "proxy_groups": snap.settings.http.groups,
             "has_rotations": bool(snap.settings.rotations),
+            "has_channels": bool(snap.settings.channels),
             "has_status_pages": bool(snap.settings.status_pages),
             "has_experiments": bool(snap.settings.chaos or snap.state.runs),
             "section": request.path.removeprefix(self.base).split("/")[1],

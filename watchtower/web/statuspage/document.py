@@ -85,7 +85,8 @@ class PublicComponent(Struct, frozen=True, kw_only=True):
     """One row. `uptime` is a ratio from 0 to 1 over `days`, the last of which is today.
 
     `id` is derived from its first `name`. Its badges are also served under `former_ids`, the ids of rows that
-    were merged into it. `heading` is empty if it is under none.
+    were merged into it. `heading` is empty if it is under none. `uptime_so_far` is like `uptime_text`, but
+    does not wait for a day of data.
     """
 
     id: _Slug
@@ -96,6 +97,7 @@ class PublicComponent(Struct, frozen=True, kw_only=True):
     days: tuple[PublicDay, ...]
     former_ids: tuple[_Slug, ...] = ()
     heading: str = ""
+    uptime_so_far: str = ""
 
 
 class PublicUpdate(Struct, frozen=True, kw_only=True):

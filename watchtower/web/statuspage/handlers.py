@@ -72,6 +72,7 @@ class _Site(Struct, kw_only=True):
     doc: PublicPage
     names: frozenset[str]
     logo: bytes
+    frame_ancestors: str
     posts: object
     record: object
     until_boot: float
@@ -127,7 +128,7 @@ class StatusPages:
         headers = {
             **_EMBEDDABLE,
             "Access-Control-Allow-Origin": "*",
-            "Content-Security-Policy": f"{policy}; frame-ancestors 'none'",
+            "Content-Security-Policy": f"{policy}; frame-ancestors {site.frame_ancestors}",
             "ETag": f'W/"{file.etag}"',
             "Vary": "Accept-Encoding",
         }
@@ -170,6 +171,7 @@ class StatusPages:
                 if site and record is site.record
                 else frozenset(("", doc.logo, *render.file_names(doc))),
                 logo=page.logo.content if page.logo else b"",
+                frame_ancestors=" ".join(page.embed_origins) or "'none'",
                 posts=posts,
                 record=record,
                 until_boot=snap.now.boot + max(1.0, len(doc.components) / ROWS_PER_S),

@@ -111,6 +111,7 @@ class Publisher:
                     status=shown,
                     uptime=window.ratio,
                     uptime_text=window.percent,
+                    uptime_so_far=window.percent_so_far,
                     days=_with_today(history.days, shown),
                 )
             )

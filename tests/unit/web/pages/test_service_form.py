@@ -16,7 +16,8 @@ from watchtower.core.revisions.service_keys import still_needed
 from watchtower.probes import kinds
 from watchtower.revisions.service_edits import dependents, service_entry, with_service
 from watchtower.revisions.service_forms import kind_forms
-from watchtower.web.pages.service_form import Field, ServiceForm, sent_texts
+from watchtower.web.pages.entry_form import Field, sent_texts
+from watchtower.web.pages.service_form import ServiceForm
 from watchtower.web.routes import BadBody
 
 FILE = """\

@@ -1,0 +1,82 @@
+"""The form of one status page: the services that it shows, and what customers read for each."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from watchtower.core.revisions.editing import STATUS_PAGES, Editor, FormKey, ServiceKeys
+from watchtower.core.schema.statuspage import ROWS_MAX
+from watchtower.web.pages.entry_form import EntryForm, lines_of, literal
+from watchtower.web.pages.service_picker import Picker, picker, title_of
+from watchtower.web.routes import BadBody
+
+
+class StatusPageForm(EntryForm):
+    """The form of a status page. The field `row-SERVICE` has a new public name for that service."""
+
+    section, noun, template = STATUS_PAGES, "status page", "revisions_statuspage.html"
+
+    @property
+    def rows(self) -> dict[str, str]:
+        """The written public name of each service."""
+        return self._written.get("services") or {}
+
+    def picker(self) -> Picker:
+        """The services to tick."""
+        ticked = lines_of(self._field(self.kind.keys["services"]).text)
+        room = ROWS_MAX if self._sent.get("pick") == "all" else 0
+        return picker(self._settings, ticked, self._sent.get("find", ""), tick_up_to=room)
+
+    def changes(self) -> ServiceKeys:
+        """The keys to set or remove. Raises BadBody."""
+        keys: ServiceKeys = ({} if self.name else {"title": literal(self._typed_name)}) | super().changes()
+        rows, groups = self._new_rows(), keys.get("groups", self._written.get("groups")) or {}
+        if not rows and not groups:
+            raise BadBody("services: tick at least one")
+        if rows != self.rows:
+            keys["services"] = rows or ""
+        if self._written.get("headings") and keys.keys() & {"services", "groups"}:
+            keys["headings"] = self._headings(rows, {*rows.values(), *groups.values()}) or ""
+        return keys
+
+    async def edited(self, editor: Editor, name: str, keys: ServiceKeys | None) -> str:
+        """The whole text with these keys set, or for None without the page."""
+        return await editor.with_page(name, keys)
+
+    def _new_rows(self) -> dict[str, str]:
+        """Only the ticks that were changed count, so that those of others in the meantime stay."""
+        ticked, was = (
+            dict.fromkeys(lines_of(self._sent.get(key, ""))) for key in ("services", "was-services")
+        )
+        rows = {name: row for name, row in self.rows.items() if name in ticked or name not in was}
+        for name in ticked:
+            if typed := self._sent.get(f"row-{name}", "").strip():
+                rows[name] = literal(typed)
+            elif name not in was:
+                rows.setdefault(name, literal(title_of(name, self._settings)))
+        return rows
+
+    def _headings(self, rows: Mapping[str, str], shown: set[str]) -> dict[str, Any]:
+        """Headings list rows by their public names, so they follow a row that is renamed or removed."""
+        before = set(self.rows.values())
+        renamed = {old: rows[name] for name, old in self.rows.items() if rows.get(name, old) not in before}
+        headings = {}
+        for heading, written in self._written["headings"].items():
+            old = written if isinstance(written, list) else [written]
+            new = [one if one in shown else renamed[one] for one in old if one in shown or one in renamed]
+            if new:
+                headings[heading] = written if new == old else list(dict.fromkeys(new))
+        return headings
+
+    def _layout(self) -> Mapping[str, Sequence[str]]:
+        return {"title": ("title",), "services": ("services",), "more": tuple(self.kind.keys)}
+
+    def _titles(self) -> Mapping[str, str]:
+        return {name: page.title for name, page in self._settings.status_pages.items()}
+
+    def _is_changed(self, key: FormKey) -> bool:
+        return key.name != "services" and super()._is_changed(key)
+
+    def _original(self, key: FormKey) -> str | None:
+        return "\n".join(self.rows) if key.name == "services" else super()._original(key)
