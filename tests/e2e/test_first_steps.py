@@ -89,9 +89,7 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
     async def browse() -> None:
         async with chromium() as tab:
             await tab.open(f"{url}/login")
-            await _press(
-                tab, "Log in", "First steps", token=(tmp_path / "watchtower.admin-token").read_text()
-            )
+            await _press(tab, "Log in", "Next steps", token=(tmp_path / "watchtower.admin-token").read_text())
             await _add_mail(tab, mail)
             await _add_webhook(tab, hook, tmp_path)
             await _press(tab, "Add a service", "What to watch")

@@ -65,9 +65,12 @@ def pasted_url(text: str) -> str:
         raise ConfigError(
             "url: Office 365 connectors are not supported; make a webhook with Workflows in Teams"
         )
-    # A provider would not understand our JSON, so its URL stays as it is even if it is incomplete.
-    if plugin_scheme(scheme, secret) != scheme or channels.has_plugin(url):
+    if channels.has_plugin(url):
         return url
+    if plugin_scheme(scheme, secret) != scheme:
+        if "${" in url:
+            return url
+        raise ConfigError("url: this is not a whole webhook URL of that provider; copy it again")
     if host.startswith("ntfy."):
         return f"ntfy{scheme.removeprefix('http')}{url[len(scheme) :]}"
     webhook = webhook_url(url, {})

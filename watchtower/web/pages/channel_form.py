@@ -19,6 +19,13 @@ from watchtower.web.routes import BadBody
 
 _PLACEHOLDER: Final = re.compile(r"__secret_[0-9a-z]+__")
 _CREDENTIALS: Final = ("login", "headers")
+_MAIL_ADVICE: Final = {
+    "use mailto://": 'choose the encryption "none"',
+    "write mode=starttls in place of mode=ssl": "choose that encryption",
+    "add mode=ssl( to the URL)?": "choose the encryption TLS",
+    r"\b(from|to)=(?!\w)": r'the field "\1"',
+}
+"""The errors of a mail channel speak of its URL, which this form does not show."""
 _DEFAULT: Final = "(default)"
 
 
@@ -91,7 +98,10 @@ class ChannelForm(EntryForm):
 
     async def tried(self, editor: Editor, name: str, text: str) -> object:
         """The outcome of a test message."""
-        return await editor.try_channel(text, name)
+        test = await editor.try_channel(text, name)
+        for advice, instead in _MAIL_ADVICE.items() if self.kind.kind == "mail" else ():
+            test = replace(test, detail=re.sub(advice, instead, test.detail))
+        return test
 
     def _layout(self) -> Mapping[str, Sequence[str]]:
         return {"address": self.kind.own, "more": tuple(self.kind.keys)}

@@ -44,7 +44,8 @@ class ConfigPages:
     async def history_page(self, request: web.Request) -> web.Response:
         """The history of revisions, with a link to the saved `?service=`, `?channel=` or `?status-page=`."""
         settings, query = self._snapshot().settings, request.query
-        channel = query.get("channel", "")
+        # Its reach takes a pass over all services, which a mere reader must not be able to cause.
+        channel = query.get("channel", "") if self._templates.allows(request, Scope.ADMIN) else ""
         return self._templates.page(
             "revisions.html",
             request,
@@ -173,7 +174,8 @@ class ConfigPages:
                 return await self._apply(request, change, urlencode(saved))
         except HttpError as error:
             key, _, what = str(error).partition(": ")
-            return page(status=error.status, error=f"Not applied: {error}.", errors={key: what})
+            said = f'. Check the field "{key}": {what}' if key in ("name", *form.kind.keys) else f": {error}"
+            return page(status=error.status, error=f"Not applied{said}.", errors={key: what})
         return page(plan=plan, errors=_field_errors(plan, name, form))
 
     def _base(self) -> int:

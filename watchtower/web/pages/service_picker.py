@@ -13,7 +13,7 @@ OFFERED_MAX: Final = 50
 
 
 class Picker(Struct, frozen=True):
-    """The `titles` of the services with a box, ticked ones first. `more` others match the `search` too."""
+    """The `titles` of the services with a box, found ones first. `more` others match the `search` too."""
 
     titles: dict[str, str]
     ticked: frozenset[str]
@@ -24,14 +24,14 @@ class Picker(Struct, frozen=True):
 def picker(settings: Settings, ticked: Sequence[str], search: str, *, tick_up_to: int = 0) -> Picker:
     """The boxes to show. What the search finds is ticked too, until there are `tick_up_to` ticks."""
     chosen, wanted = dict.fromkeys(ticked), search.strip().casefold()
-    found = [
-        one.name
-        for one in settings.watched
-        if one.name not in chosen and wanted in f"{one.name} {one.title} {one.group}".casefold()
-    ]
+    matches = dict.fromkeys(
+        one.name for one in settings.watched if wanted in f"{one.name} {one.title} {one.group}".casefold()
+    )
+    found = [name for name in matches if name not in chosen]
     room = max(0, tick_up_to - len(chosen))
     chosen, found = chosen | dict.fromkeys(found[:room]), found[room:]
-    titles = {name: title_of(name, settings) for name in (*chosen, *found[:OFFERED_MAX])}
+    names = sorted((*chosen, *found[:OFFERED_MAX]), key=lambda name: bool(wanted) and name not in matches)
+    titles = {name: title_of(name, settings) for name in names}
     return Picker(titles, frozenset(chosen), search, len(found[OFFERED_MAX:]))
 
 

@@ -254,8 +254,12 @@ class Pages:
         """Show what a new silence would match, and create it after a confirmation."""
         form, snap = await form_fields(request), self._snapshot()
         form["services"] = " ".join(map(str, (await request.post()).getall("services", ())))
-        if "back" in form or "pick" in form:
+        is_search = "pick" in form or ("was-find" in form and form["was-find"] != form.get("find"))
+        if "back" in form or is_search:
             return self._silences_page(request, form)
+        if not (form["services"] or form.get("matchers")):
+            error = "Not set: tick a service, or write a matcher like team=shop."
+            return self._silences_page(request, form, status=400, error=error)
         try:
             body = silence_from_form(form)
             silence = parse_silence(body, _silence_kind(form), author(request, body.author), snap)

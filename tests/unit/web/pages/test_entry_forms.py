@@ -150,6 +150,21 @@ def test_a_kept_password_goes_to_no_other_server(browser: Browser, change: dict[
             browser.save(ChannelForm, "mail", change | more)
 
 
+@pytest.mark.parametrize(
+    "pasted",
+    [
+        "https://hooks.slack.com/services/hunter3",
+        "https://discord.com/channels/1/hunter3",
+        "https://a.webhook.office.com/hunter3",
+        "http://[hunter3",
+        "",
+    ],
+)
+def test_a_url_that_cannot_work_is_refused_without_quoting_it(browser: Browser, pasted: str) -> None:
+    with pytest.raises(ConfigError, match=r"^url: (?!.*hunter)"):
+        browser.save(ChannelForm, "", HOOK | {"url": pasted})
+
+
 def test_the_secrets_of_a_webhook_go_to_no_other_url(browser: Browser) -> None:
     was = browser.fields(ChannelForm, "chat", {})
     for name, typed in (
@@ -210,7 +225,7 @@ def test_only_an_origin_may_embed(browser: Browser, origin: str) -> None:
 def test_any_of_many_services_can_be_picked() -> None:
     many = settings(*(http_service(f"s{at}") for at in range(5_000)))
     assert (len(picker(many, ["s4999"], "").titles), picker(many, [], "").more) == (51, 4_950)
-    assert list(picker(many, ["s1"], "S4321").titles) == ["s1", "s4321"]
+    assert list(picker(many, ["s1"], "S4321").titles) == ["s4321", "s1"]
     assert len(picker(many, ["s1"], "", tick_up_to=2_000).ticked) == 2_000
 
 
