@@ -34,7 +34,8 @@ def test_only_listed_sites_can_frame_a_page(tmp_path: Path) -> None:
     file, peer = cluster.file("a"), f"http://127.0.0.1:{cluster.http['a']}"
     file.write_text(file.read_text().replace("listen:", "base_path: /watch\n  listen:"))
     location = re.findall(r"location / \{.*?\}", GUIDE.read_text(), re.DOTALL)[0]
-    location = re.sub(r"(?s)proxy_pass.*# (?=proxy_pass)", "", location).replace("http://watchtower", peer)
+    plain, below_base = re.findall(r"http://watchtower[\w/]+", location)
+    location = location.replace(plain, below_base).replace("http://watchtower", peer)
     servers = f"""server {{ listen 127.0.0.1:{public}; {location} }}
         server {{ listen {{0}}; listen 127.0.0.1:{listed}; listen 127.0.0.1:{other}; return 200 site; }}"""
 

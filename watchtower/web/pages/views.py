@@ -36,7 +36,7 @@ from watchtower.core.formatting import (
 )
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
-from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
+from watchtower.core.model import DRILL_PREFIX, MATCHERS_MAX, Incident, Matcher, SilenceKind
 from watchtower.core.rules import action_links, urgency
 from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.status import Snapshot
@@ -258,7 +258,7 @@ class Pages:
         if "back" in form or is_search:
             return self._silences_page(request, form)
         if not (form["services"] or form.get("matchers")):
-            error = "Not set: tick a service, or write a matcher like team=shop."
+            error = f"Not set: tick a service, or write 1 to {MATCHERS_MAX} matchers like team=shop."
             return self._silences_page(request, form, status=400, error=error)
         try:
             body = silence_from_form(form)
