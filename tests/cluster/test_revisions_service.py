@@ -99,6 +99,12 @@ def frozen_follower(peers: Cluster) -> Iterator[tuple[str, str]]:
         peers.signal(frozen, signal.SIGCONT)
 
 
+def test_a_dry_run_in_the_query_changes_nothing(peers: Cluster) -> None:
+    status, doc = call(peers, "PUT", "tried?dry_run=true", {"heartbeat": "1d"})
+    assert (status, doc["revision"], bool(doc["changes"])) == (200, None, True)
+    assert call(peers, "GET", "tried")[0] == 404
+
+
 def test_a_service_is_added_once(peers: Cluster) -> None:
     add = f"service add checkout {TARGET} --needs database"
     said = typed(peers, add)

@@ -13,7 +13,7 @@ import resource
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cached_property, partial
 from itertools import count
 from typing import Any, Final, cast
 
@@ -370,6 +370,12 @@ class WebServer:
                 request, HttpError(500, "internal error", "internal error; see the log of this peer")
             )
 
+    @cached_property
+    def _page_prefixes(self) -> tuple[str, ...]:
+        """Only pages redirect. `curl --fail` takes that for success, also for `/ping/KEY/job/$UNSET`."""
+        first = {one.path.split("/")[1] for one in self.routes() if one.answer == HTML and one.scope}
+        return tuple(f"{self._base_path}/{word}/" for word in first if word)
+
     def _meant_path(self, request: web.Request) -> str:
         """Where a browser is sent that has added a slash or left out a part of the path; "" if nowhere."""
         url, base = request.rel_url, self._base_path
@@ -381,7 +387,7 @@ class WebServer:
         elif url.raw_path == f"{base}/status" and self._access.allows(request, Scope.READ):
             pages = list(self._snapshot().settings.status_pages)  # customers must not learn of the others
             path = f"{base}/status/{pages[0]}" if len(pages) == 1 else f"{base}/status-pages"
-        elif not _PLAIN_PATH.fullmatch(path) or not path.startswith(f"{base}/") or self._is_public(request):
+        elif not _PLAIN_PATH.fullmatch(path) or not f"{path}/".startswith(self._page_prefixes):
             return ""
         return "" if path == url.raw_path else f"{path}?{url.raw_query_string}".removesuffix("?")
 

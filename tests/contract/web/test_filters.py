@@ -227,6 +227,7 @@ def test_names_and_refusals(method, path, body, status, says):
         ("/", "/incidents/?state=open", "/incidents?state=open"),
         ("/", "/status", "/status-pages"),
         ("/", "/status/", None),
+        ("/", "/api/v1/services/", None),
         ("/", "/.//example.com/", None),
         ("/watch", "/", "/watch/"),
         ("/watch", "/watch", "/watch/"),
