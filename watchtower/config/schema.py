@@ -473,6 +473,7 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
     components = fields.pop("components")
     parts = build_parts(enabled, components)
     needs = alerting_needs(parts, components)
+    unpaused = alerting_needs(build_parts(values["services"], components), components) if paused else {}
     services = {
         name: replace(
             values["dns"].applied_to(
@@ -502,6 +503,7 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         paused_services={
             name: build_service(name, values["services"][name], defaults, ()) for name in paused
         },
+        unpaused_needs={name: some for name, some in unpaused.items() if some != needs.get(name, ())},
         default_alert=defaults.get("alert"),
         **storage,
         **fields,

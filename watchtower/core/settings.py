@@ -847,6 +847,8 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     """Services with `enabled: false`."""
     paused_services: dict[str, Service] = {}
     """The settings of the paused services, whose history is still shown."""
+    unpaused_needs: dict[str, tuple[Need, ...]] = {}
+    """The needs that would be different if no service were paused. Read it through `unpaused`."""
     parts: dict[str, Part] = {}
     """The components, and services with more on the map than their Service has. Read it through `map_of`."""
     audit: AuditSettings = AuditSettings()
@@ -910,6 +912,13 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def graph(self) -> Graph:
         """The dependencies between the services."""
         return build_graph({name: one.needs for name, one in self.services.items() if one.needs})
+
+    @cached_property
+    def unpaused(self) -> Settings:
+        """The services and their dependencies as if none were paused."""
+        services = self.services | self.paused_services
+        services |= {name: replace(services[name], needs=some) for name, some in self.unpaused_needs.items()}
+        return replace(self, services=services, paused=(), paused_services={}, unpaused_needs={})
 
     @cached_property
     def spread(self) -> tuple[Service, ...]:

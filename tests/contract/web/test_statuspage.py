@@ -70,6 +70,10 @@ def test_pausing_a_failing_service_is_no_recovery() -> None:
     doc = _doc(made)
     assert (doc["headline"], doc["status"]) == ("Recovery not confirmed", "no_data")
     assert [one["status"] for one in doc["components"]] == ["no_data", "operational", "no_data"]
+    spans = sample_spans({"internal-0": [(Status.DOWN, BEGAN, NOW)]}, BEGAN - DAY_S, NOW - DAY_S - 60)
+    made.turn(uptime=Uptime(spans, NOW))
+    doc = _doc(made)
+    assert (doc["status"], doc["components"][-1]["status"]) == ("operational", "operational")
 
 
 def _with_dependencies(need: Need, starts_s: dict[str, int]) -> World:

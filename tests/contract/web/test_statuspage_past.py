@@ -24,9 +24,9 @@ from watchtower.core.history.spans import DAY_S
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.ledger.batches import BATCH_BYTES_MAX
 from watchtower.core.ledger.statuspage import record_page
-from watchtower.core.model import ConfigInForce, Silence, SilenceKind
+from watchtower.core.model import ConfigInForce, Muted, MuteReason, Silence, SilenceKind
 from watchtower.core.rules.matching import read_text
-from watchtower.core.statuspage.recording import page_records
+from watchtower.core.statuspage.recording import page_records, record_of
 from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.web.statuspage import render
@@ -62,7 +62,7 @@ class Site(World):
             settings=replace(new, me="a", cluster=self.snap.settings.cluster, http=self.snap.settings.http),
             uptime=Uptime(self._spans, NOW, former_names=new.former_names),
         )
-        self._record(config=ConfigInForce(hash=new.config_hash, at_wall=self.snap.now.wall))
+        self.record(config=ConfigInForce(hash=new.config_hash, at_wall=self.snap.now.wall))
 
     def had(self, **troubles: list[tuple[Status, int, int]]) -> None:
         """The history, from the next `configure` on."""
@@ -74,9 +74,10 @@ class Site(World):
         times = {"starts_wall": NOW + start, "ends_wall": NOW + end, "created_wall": NOW}
         match = read_text("service=eu")
         one = Silence(id="1", kind=SilenceKind.MAINTENANCE, matchers=match, author="", reason="", **times)
-        self._record(silences={"1": one})
+        self.record(silences={"1": one})
 
-    def _record(self, **changes: Any) -> None:
+    def record(self, **changes: Any) -> None:
+        """Change the state, and bring the record up to date."""
         snap, state = self.snap, replace(self.snap.state, **changes)
         while command := next(page_records(Context(state, snap.settings, snap.view, snap.now)), None):
             assert isinstance(command, RecordPage)
@@ -205,6 +206,41 @@ def test_announced_maintenance_goes_on_under_a_new_name(site: Site) -> None:
     site.configure(RENAMED)
     rules = muting.maintenance_rules(site.snap.state, site.snap.settings, NOW)
     assert (site.feed(), muting.muted_if_down(rules, site.snap.settings)) == (feed, ["europe"])
+
+
+CHAIN: dict[str, Any] = {"eu": {}, "api": {"needs": ["eu"]}, "us": {"needs": ["api"]}}
+
+
+@pytest.mark.parametrize("paused", CHAIN)
+def test_a_pause_withdraws_no_maintenance_of_a_dependency(site: Site, paused: str) -> None:
+    site.configure(CHAIN, (600, 900), services={"us": "Shop"})
+    feed = site.feed()
+    site.configure(CHAIN | {paused: CHAIN[paused] | {"enabled": False}}, (600, 900), services={"us": "Shop"})
+    assert (site.feed(), list(feed.values())) == (feed, ["Planned maintenance: Shop"])
+    assert [one.components for one in site.doc().maintenance] == [("Shop",)]
+    site.configure(CHAIN, services={"us": "Shop"})
+    assert list(site.feed().values()) == ["Maintenance cancelled: Shop"]
+
+
+def test_older_alerters_neither_withdraw_nor_delay_maintenance_of_a_dependency(site: Site) -> None:
+    """They withdraw any row whose key they know, and their basis is a bare digest."""
+    site.configure(CHAIN, (600, 900), services={"eu": "Data", "us": "Shop"})
+    record = record_of(site.snap.state, site.snap.settings.status_pages["pub"])
+    assert [key.isalnum() for one in record.announcements.values() for key in one.rows] == [True, False]
+    older = {id_: replace(one, rows=one.rows[:1]) for id_, one in record.announcements.items()}
+    site.record(page_records={"pub": replace(record, basis=record.basis[:16], announcements=older)})
+    assert sorted(site.feed().values()) == ["Planned maintenance: Data", "Planned maintenance: Shop"]
+
+
+def test_the_recovery_of_a_dependent_does_not_end_maintenance_early(site: Site) -> None:
+    entries = CHAIN | {"api": {"needs": [{"any_of": ["eu", "asia"]}]}, "asia": {}}
+    site.configure(entries, (-60, 900), services={"us": "Shop"})
+    records, why = site.snap.state.page_records, Muted(why=MuteReason.MAINTENANCE, text="", root=1)
+    cause = replace(ended(1, "eu", NOW, 30), closed_wall=0.0)
+    site.record(incidents={1: cause, 2: replace(cause, number=2, service="us", muted=why)})
+    assert [one.components for one in site.doc().maintenance] == [("Shop",)]
+    site.record(incidents={})
+    assert (site.snap.state.page_records, site.doc().maintenance) == (records, ())
 
 
 def test_maintenance_for_ever_is_shown(site: Site) -> None:

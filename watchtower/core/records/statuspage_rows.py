@@ -4,8 +4,15 @@ from __future__ import annotations
 
 import uuid
 from enum import StrEnum
+from typing import Final
 
 from msgspec import Struct
+
+INDIRECT: Final = "~"
+"""Precedes the key of a row that planned maintenance reaches only through a dependency.
+
+A peer older than 0.5.0 skips a key that it does not know. For a plain key it would publish a cancellation.
+"""
 
 
 class AnnouncementKind(StrEnum):
@@ -25,6 +32,11 @@ class Announcement(Struct, frozen=True, kw_only=True):
     starts_wall: float
     ends_wall: float
     at_wall: float
+
+    @property
+    def row_keys(self) -> list[str]:
+        """`rows` without the prefix INDIRECT."""
+        return [key.removeprefix(INDIRECT) for key in self.rows]
 
 
 class PageRecord(Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ Only times and rows are compared, so it does not matter whether a command or the
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -16,7 +16,13 @@ from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, utc
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.model import Level, Matcher, SilenceKind, State
-from watchtower.core.records.statuspage_rows import Announcement, AnnouncementKind, PageRecord, feed_id
+from watchtower.core.records.statuspage_rows import (
+    INDIRECT,
+    Announcement,
+    AnnouncementKind,
+    PageRecord,
+    feed_id,
+)
 from watchtower.core.rules import matching, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.statuspage.rows import Row, by_key
@@ -32,14 +38,13 @@ KEPT_MAX: Final = 50
 """The limit of current announcements, and separately of withdrawals."""
 
 
-class Work(Struct, frozen=True, omit_defaults=True):
-    """One period of maintenance. Its reason is internal. `explained`: the dependents that it mutes now."""
+class Work(Struct, frozen=True):
+    """One period of maintenance. Its reason is internal."""
 
     starts_wall: float
     ends_wall: float
     matchers: tuple[Matcher, ...]
     created_wall: float
-    explained: tuple[str, ...] = ()
 
     @property
     def announced_wall(self) -> float:
@@ -52,8 +57,15 @@ class Work(Struct, frozen=True, omit_defaults=True):
         return self.ends_wall <= self.starts_wall
 
 
-Plans = Sequence[tuple[Work, Sequence[Row]]]
-"""Each work with the rows that it covers."""
+class Plan(NamedTuple):
+    """A work and the rows that it covers, if any. `direct`: the keys of those that it matches itself."""
+
+    work: Work
+    rows: Sequence[Row]
+    direct: frozenset[str]
+
+
+Plans = Sequence[Plan]
 
 
 def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
@@ -68,59 +80,58 @@ def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
         for one in settings.maintenance
     )
     near = (one for one in works if min(now_wall, one.ends_wall) > one.starts_wall - ANNOUNCED_S)
-    shown = [one for one in near if max(one.starts_wall, one.ends_wall) > now_wall]
-    if settings.graph.needs and any(one.starts_wall <= now_wall for one in shown):
-        shown = _with_explained(shown, state, settings, now_wall)
+    shown = (one for one in near if max(one.starts_wall, one.ends_wall) > now_wall)
     return sorted(shown, key=lambda work: (work.starts_wall, work.ends_wall))
 
 
-def _with_explained(works: Sequence[Work], state: State, settings: Settings, now_wall: float) -> list[Work]:
-    """A service can fail for maintenance although `needs:` says that it would keep running."""
-    by_root: dict[int, list[str]] = {}
-    for incident in muting.in_maintenance_by_cause(state):
-        by_root.setdefault(incident.muted.root if incident.muted else 0, []).append(incident.service)
-    index = matching.Index(tuple(work.matchers for work in works))
-    explained: list[list[str]] = [[] for _ in works]
-    for root in filter(None, map(state.incidents.get, by_root)):
-        for place in index.fitting(matching.incident_facts(root, settings)):
-            explained[place] += by_root[root.number] if works[place].starts_wall <= now_wall else ()
-    return [replace(work, explained=tuple(sorted(some))) for work, some in zip(works, explained, strict=True)]
-
-
 def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> Plans:
-    """The works that cover any row, directly or through what it needs.
-
-    Pausing or renaming a service does not call its maintenance off.
-    """
+    """The plan of each work. Pausing or renaming a service does not call maintenance off."""
+    if not works:
+        return ()
     places: dict[str, list[int]] = {}
-    for at, row in enumerate(rows if works else ()):
+    for at, row in enumerate(rows):
         for service in filter(None, map(settings.service_called, row.services)):
             places.setdefault(service.name, []).append(at)
     plans = []
-    for work, names in zip(works, _covered(works, list(places), settings), strict=True):
-        if found := sorted({at for name in names for at in places.get(name, ())}):
-            plans.append((work, [rows[at] for at in found]))
+    for work, covered in zip(works, _covered(works, list(places), settings), strict=True):
+        direct, indirect = ({at for name in names for at in places.get(name, ())} for names in covered)
+        keys = frozenset(rows[at].key for at in direct)
+        plans.append(Plan(work, [rows[at] for at in sorted(direct | indirect)], keys))
     return plans
 
 
-def _covered(works: Sequence[Work], shown: Sequence[str], settings: Settings) -> Iterator[list[str]]:
-    """For each work, the services that it reaches among those `shown` and their dependencies."""
+def muted_dependents(works: Sequence[Work], state: State, settings: Settings) -> dict[Work, set[str]]:
+    """The services that fail because of each work in progress, which `needs:` may not have predicted."""
+    by_root: dict[int, list[str]] = {}
+    for incident in muting.in_maintenance_by_cause(state) if works else ():
+        by_root.setdefault(incident.muted.root if incident.muted else 0, []).append(incident.service)
+    index, found = matching.Index(tuple(work.matchers for work in works)), dict[Work, set[str]]()
+    for root in filter(None, map(state.incidents.get, by_root)):
+        for place in index.fitting(matching.incident_facts(root, settings)):
+            found.setdefault(works[place], set()).update(by_root[root.number])
+    return found
+
+
+def _covered(
+    works: Sequence[Work], shown: Sequence[str], running: Settings
+) -> Iterator[tuple[list[str], list[str]]]:
+    """What each work matches among the services `shown` and their dependencies, and what needs that."""
+    settings = running.unpaused if running.paused_services else running
     graph, index = settings.graph, matching.Index(tuple(work.matchers for work in works))
     names = dict.fromkeys((*shown, *causes.dependencies_of(settings, *shown)))
     matched: list[list[str]] = [[] for _ in works]
-    for service in filter(None, map(settings.service_called, names)):
-        facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
-        facts = matching.labels_of(service) | facts  # a paused service has labels too
+    for name in names:
+        facts = matching.facts(name, Level.DOWN, settings.services[name].severity, settings)
         for place in index.fitting(facts):
-            matched[place].append(service.name)
+            matched[place].append(name)
     needed = [[name for name in some if name in graph.dependents] for some in matched]
     for work, direct, lost in zip(works, matched, needed, strict=True):
         dependents = (name for name in causes.dependents_of(settings, *lost) if name in names)
         among = sorted(dependents, key=lambda name: graph.depths[name])
-        # Two works at a time can take away all members of an `any_of`.
+        # Two works at a time can take away all members of an `any_of`, and a paused member is no spare.
         others = zip(works, needed, strict=True) if among else ()
         also_lost = {name for other, some in others if _overlap(work, other) for name in some}
-        yield [*direct, *work.explained, *causes.reached_by(graph, lost, also_lost, among)]
+        yield direct, causes.reached_by(graph, lost, also_lost.union(running.paused), among)
 
 
 def _overlap(one: Work, other: Work) -> bool:
@@ -135,14 +146,14 @@ def announcements(
     Withdrawals come first, so that none is lost if only the beginning fits into an entry of the log.
     """
     known, on_page, soon_wall = dict(sorted(record.announcements.items())), by_key(rows), now_wall + ENDING_S
-    live = [(work, some) for work, some in plans if work.ends_wall > soon_wall and not work.is_cancelled]
-    planned = [(work, {row.key for row in some}) for work, some in live]
+    live = [one for one in plans if one.rows and one.work.ends_wall > soon_wall and not one.work.is_cancelled]
+    planned = [(one.work, {row.key for row in one.rows}) for one in live]
     withdrawn = {id_: one for id_, one in known.items() if one.kind is not AnnouncementKind.PLANNED}
     current, dropped = {}, {}
     for id_, one in known.items():
         if id_ in withdrawn or one.ends_wall <= soon_wall:
             continue
-        keys = dict.fromkeys(on_page[key].key for key in one.rows if key in on_page)
+        keys = dict.fromkeys(on_page[key].key for key in one.row_keys if key in on_page)
         same = {key for work, some in planned if times(work) == times(one) for key in some}
         going_on = {key for work, some in planned if _includes(work, one, now_wall) for key in some}
         if kept := tuple(key for key in keys if key in same):
@@ -157,7 +168,13 @@ def announcements(
         withdrawn.setdefault(id_, replace(one, kind=AnnouncementKind.RESCHEDULED if is_moved else kind))
     withdrawn |= _cancelled_unrecorded(record, plans, [*(withdrawn | current | new).values()])
     latest = sorted(withdrawn.items(), key=lambda item: item[1].at_wall)[-KEPT_MAX:]
-    return {id_: one for id_, one in latest if now_wall - one.at_wall < WITHDRAWN_S} | current | new
+    marked = {id_: _with_indirect_marked(one, live) for id_, one in (current | new).items()}
+    return {id_: one for id_, one in latest if now_wall - one.at_wall < WITHDRAWN_S} | marked
+
+
+def _with_indirect_marked(one: Announcement, plans: Plans) -> Announcement:
+    direct = {key for plan in plans if times(plan.work) == times(one) for key in plan.direct}
+    return replace(one, rows=tuple(key if key in direct else INDIRECT + key for key in one.rows))
 
 
 def times(one: Work | Announcement) -> tuple[int, int]:
@@ -176,7 +193,7 @@ def _new(
 ) -> dict[str, Announcement]:
     """Announcements for the rows and times that have none."""
     new: dict[str, Announcement] = {}
-    for work, rows in plans[:SHOWN_MAX]:
+    for work, rows, _ in plans[:SHOWN_MAX]:
         others = (*current.values(), *new.values())
         announced = {key for one in others if times(one) == times(work) for key in one.rows}
         unannounced = [row for row in rows if row.key not in announced]
@@ -201,7 +218,7 @@ def _cancelled_unrecorded(
     The page shows maintenance before it is recorded: briefly in general, and throughout an upgrade.
     """
     found = {}
-    for work, rows in (plan for plan in plans if plan[0].is_cancelled):
+    for work, rows, _ in (plan for plan in plans if plan.work.is_cancelled):
         keys = {key for one in announced if int(one.starts_wall) == int(work.starts_wall) for key in one.rows}
         if unannounced := [row for row in rows if row.key not in keys]:
             id_ = feed_id(record.feed_base, f"cancelled/{work.starts_wall}/{work.ends_wall}")

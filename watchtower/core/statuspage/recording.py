@@ -11,7 +11,7 @@ import msgspec
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, RecordPage
 from watchtower.core.model import State
-from watchtower.core.records.statuspage_rows import PageRecord
+from watchtower.core.records.statuspage_rows import INDIRECT, PageRecord
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.statuspage.maintenance import announcements, plans_of, works_of
 from watchtower.core.statuspage.rows import remembered_ids, rows_of
@@ -38,6 +38,8 @@ def page_records(context: Context) -> Iterator[Command]:
         return
     works = works_of(state, settings, now_wall)
     basis = hashlib.sha256(msgspec.json.encode((state.config.hash, works))).hexdigest()[:16]
+    if works and (settings.graph.needs or settings.unpaused_needs):
+        basis += INDIRECT  # a record that an older peer has made lacks such rows
     page = next((one for one in settings.status_pages.values() if record_of(state, one).basis != basis), None)
     if page is None:
         return

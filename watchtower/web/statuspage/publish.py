@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import lru_cache
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -50,6 +51,8 @@ COVERED_S: Final = DAY_S
 """A post covers outages until the next post, but at most this long, as people forget to resolve."""
 RESOLVED_EARLY_S: Final = 300
 """An outage that outlasts a posted incident by more than this gets its own entry when it ends."""
+UNRECOVERED_S: Final = DAY_S
+"""How long a service that was paused while failing affects its row and the banner. It may be retired."""
 OUTAGES_MAX: Final = 50
 _HEADLINES: Final = {
     PublicStatus.OUTAGE: "Major outage",
@@ -139,7 +142,7 @@ class Publisher:
             components=tuple(components),
             incidents=incidents,
             outages=(*_newest_first(ongoing), *_folded(_newest_first(ended)[:OUTAGES_MAX], incidents)),
-            maintenance=tuple(self._maintenance(record, now_wall)),
+            maintenance=tuple(islice(self._maintenance(record, snap), maintenance.SHOWN_MAX)),
             announcements=tuple(self._announcements(record, now_wall)),
             feed_base=record.feed_base,
             subscribe_url=page.subscribe_url,
@@ -168,9 +171,19 @@ class Publisher:
         if (rules := muting.maintenance_rules(state, settings, snap.now.wall)) != self._rules:
             self._rules, self._muted = rules, set(muting.muted_if_down(rules, settings))
 
-    def _maintenance(self, record: PageRecord, now_wall: float) -> Iterator[PublicMaintenance]:
+    def _maintenance(self, record: PageRecord, snap: Snapshot) -> Iterator[PublicMaintenance]:
+        """A row that fails unexpectedly is named too. It is not recorded, or its recovery would be news."""
+        now_wall, plans = snap.now.wall, [one for one in self._plans if not one.work.is_cancelled]
+        begun = [one.work for one in plans if one.work.starts_wall <= now_wall]
+        muted = maintenance.muted_dependents(begun, snap.state, snap.settings)
         planned = [one for one in record.announcements.values() if one.kind is AnnouncementKind.PLANNED]
-        for work, rows in [plan for plan in self._plans if not plan[0].is_cancelled][: maintenance.SHOWN_MAX]:
+        for work, expected, _ in plans:
+            rows = expected
+            if work in muted:
+                keys = {row.key for row in expected}
+                rows = [row for row in self._rows if row.key in keys or muted[work] & set(row.services)]
+            if not rows:
+                continue
             told = (one.at_wall for one in planned if maintenance.times(one) == maintenance.times(work))
             yield PublicMaintenance(
                 components=tuple(row.title for row in rows),
@@ -186,7 +199,7 @@ class Publisher:
         if not record.basis:
             known = maintenance.announcements(record, self._plans, self._rows, now_wall)
         for id_, one in sorted(known.items(), key=lambda item: (item[1].starts_wall, item[0])):
-            titles = dict.fromkeys(self._by_key[key].title for key in one.rows if key in self._by_key)
+            titles = dict.fromkeys(self._by_key[key].title for key in one.row_keys if key in self._by_key)
             is_planned = one.kind is AnnouncementKind.PLANNED
             if titles and now_wall < (one.ends_wall if is_planned else one.at_wall + maintenance.WITHDRAWN_S):
                 yield PublicAnnouncement(
@@ -222,10 +235,11 @@ def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStat
 
 
 def _is_paused_while_failing(snap: Snapshot, history: _RowHistory, incidents: Iterable[Incident]) -> bool:
-    """True if a paused service of the row was last seen failing. The history is some seconds behind."""
+    """True if a paused service of the row was failing until lately. The history is some seconds behind."""
     paused, now_wall = snap.settings.paused_services, snap.now.wall
     recent = (one for one in incidents if one.is_open or now_wall - one.closed_wall < BRIDGED_S)
-    return any(name in paused for one in history.outages for name in one.unrecovered) or any(
+    outages = (one for one in history.outages if now_wall - one.to_wall < UNRECOVERED_S)
+    return any(name in paused for one in outages for name in one.unrecovered) or any(
         one.service in paused and ending_of(one) is not Ending.RESOLVED for one in recent
     )
 
