@@ -13,15 +13,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import IntEnum
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import click
 from msgspec import Struct
 
 from watchtower.core.formatting import clean
-
-if TYPE_CHECKING:
-    from rich.table import Table
 
 CELL_MAX: Final = 200
 DETAIL_MAX: Final = 1_100
@@ -141,23 +138,12 @@ def _cleaned(rows: Iterable[Row]) -> list[list[Cell]]:
 
 
 def _draw(title: str, columns: Sequence[str], rows: Iterable[Row], optional: Sequence[str]) -> None:
-    from rich import console, text  # noqa: PLC0415 - slow, and not needed in a pipe
+    from rich import box, console, table, text  # noqa: PLC0415 - slow, and not needed in a pipe
 
     terminal = console.Console(highlight=False)
-    grid = drawn_table(columns, rows, terminal.width, optional=optional)
-    # Not as the table's own title, which would be wrapped to the width of a small table.
-    terminal.print(text.Text(f"\n{title}", style="bold"), grid, sep="")
-
-
-def drawn_table(
-    columns: Sequence[str], rows: Iterable[Row], room: int, *, optional: Sequence[str] = ()
-) -> Table:
-    """A table for a terminal that is `room` characters wide."""
-    from rich import box, table, text  # noqa: PLC0415 - slow, and not needed in a pipe
-
     cells = _cleaned(rows)
     texts = [columns, *([cell.text for cell in row] for row in cells)]
-    widths = column_widths(texts, room, [columns.index(name) for name in optional])
+    widths = column_widths(texts, terminal.width, [columns.index(name) for name in optional])
     grid = table.Table(
         box=box.SIMPLE_HEAD, header_style="dim", padding=(0, 1, 0, 0), pad_edge=False, show_edge=False
     )
@@ -165,7 +151,8 @@ def drawn_table(
         grid.add_column(columns[at], overflow="fold", width=width)
     for row in cells:
         grid.add_row(*(text.Text(row[at].text, style=STYLES.get(row[at].style, "")) for at in widths))
-    return grid
+    # Not as the table's own title, which would be wrapped to the width of a small table.
+    terminal.print(text.Text(f"\n{title}", style="bold"), grid, sep="")
 
 
 def column_widths(texts: Sequence[Sequence[str]], room: int, optional: Sequence[int]) -> dict[int, int]:

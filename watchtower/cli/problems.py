@@ -27,7 +27,7 @@ _MARGIN: Final = 12
 """The width of the column of statuses."""
 _NAME_COLUMN_MAX: Final = 30
 _ASCII: Final = str.maketrans("├└│…", "+`|~")
-_ALL_IS_WELL: Final = re.compile(r"(\d+) of \d+ peers? sees? it up|reports and answers")
+_ALL_IS_WELL: Final = re.compile(r"\d+ of \d+ peers? sees? it up|reports and answers")
 
 Line = Sequence[Cell]
 
@@ -36,7 +36,7 @@ Line = Sequence[Cell]
 # release's, so that a newer peer can be read too.
 
 
-class _Vote(Struct, frozen=True):
+class _Vote(Struct, frozen=True, gc=False):
     peer: str
     opinion: str
     text: str
@@ -44,7 +44,7 @@ class _Vote(Struct, frozen=True):
     suspect: bool = False
 
 
-class _Service(Struct, frozen=True):
+class _Service(Struct, frozen=True, gc=False):
     name: str
     title: str
     instance: str
@@ -113,8 +113,9 @@ class Report:
         return source.votes if isinstance(source, _Service) else source.evidence
 
     def reason(self, problem: Problem) -> str:
-        """What is wrong, in the words of the probes if they have any."""
-        votes = [one for one in self.votes(problem) if one.counted and problem.kind is not Kind.PEER]
+        """What is wrong, in the words of the probes if they have any. Without a majority none is counted."""
+        votes = [] if problem.kind is Kind.PEER else self.votes(problem)
+        votes = [one for one in votes if one.counted] or votes
         unknown = (one.text for one in votes if one.text and one.opinion == problem.level == "unknown")
         return symptom(votes) or next(unknown, self.source(problem).reason)
 
@@ -226,7 +227,9 @@ class Layout:
         room = self._width - _MARGIN - cell_len(f"{text}  ")
         whole = ", ".join(filter(None, (facts, clean(target))))
         fitting = next((one for one in (whole, facts) if cell_len(one) <= room), "")
-        yield _margin(status), Cell(text, name.style), Cell(fitting and f"  {fitting}", "dim")
+        first, *others = self._text(text or "?", name.style)  # alerts may differ only in their last label
+        yield _margin(status), first[-1], Cell(fitting and f"  {fitting}", "dim")
+        yield from others
         yield from () if fitting or self._is_brief else self._text(facts, "dim")
 
     def _text(self, text: str, style: str = "", branch: str = "") -> Iterator[Line]:

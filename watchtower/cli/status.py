@@ -69,6 +69,7 @@ _STYLE_OF: Final = {
     Health.CRITICAL: "bad",
     Health.UNKNOWN: "unknown",
 }
+_SEE_ALL: Final = "To see all: watchtower status '*', watchtower incidents"
 _NAMED_MAX: Final = 5
 _WARNING_MAX: Final = 1000
 _EXCLUSIONS: Final = {
@@ -343,11 +344,12 @@ def _lines(reading: Reading, doc: dict[str, Any], terminal: Console, room: int =
     left = 0 if hidden else max(room - len(lines) - 2, 0)
     # A long list would scroll the problems off the screen.
     shown = healthy[: HEALTHY_MAX if places and room == sys.maxsize and not is_whole else left]
-    lines += [*heading("Healthy"), *layout.healthy(shown, len(doc["peers"]))] if shown else []
+    title = "Healthy" if doc["quorum"] else "Last known to be up"
+    lines += [*heading(title), *layout.healthy(shown, len(doc["peers"]))] if shown else []
     up = len(healthy) - len(shown)
     if counts := ", ".join(filter(None, (tally(hidden), f"{up} up" * bool(up)))):
-        hint = "; all services: watchtower status '*'" * (room == sys.maxsize)
-        lines.append((Cell(f"and {len(hidden) + up} more: {counts}{hint}", "dim"),))
+        lines.append((Cell(f"and {len(hidden) + up} more: {counts}", "dim"),))
+        lines += [(Cell(_SEE_ALL, "dim"),)] * (room == sys.maxsize)
     return lines
 
 
@@ -360,7 +362,8 @@ def _title(doc: dict[str, Any]) -> str:
 def _rows(place: Sequence[Problem], report: Report) -> Iterator[Row]:
     """The rows of a problem and its dependents, or the one row of a bundle of alerts."""
     if len(place) > 1:
-        yield [plural(len(place), "alert"), "firing", "", "", report.names(place), "", report.state(place[0])]
+        why = place[0].muted.text if place[0].muted else ""
+        yield [plural(len(place), "alert"), "firing", "", "", report.names(place), "", why]
         return
     for one in (one for one in place[0].members if one.number or one.level != "up"):
         service = report.services.get(one.subject)

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import json
 import re
+from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
+from rich.cells import cell_len
+from rich.console import Console
 from support.cli.commands import asked
 from support.web.fleet import fail, fleet
-from support.web.world import NOW, World, ask
+from support.web.world import NOW, World, ask, http_service
 
+from watchtower.cli.status import Reading, screen, summarize
 from watchtower.core.alerting.incidents import GONE, PAUSED
 from watchtower.core.model import Acknowledgement, Level, Muted, MuteReason, Severity, Step
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.rules.urgency import flattened
+from watchtower.core.schema.parts import Need
 from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.web.api.status import status_doc
 from watchtower.web.pages.headline import headline, tab_icon
@@ -60,12 +66,56 @@ def _world(text: str, services: int = 9) -> World:
         ("redis ack, shop suppressed:1, login", "login redis+shop"),
         ("redis warning silenced, shop", "shop redis"),
         ("redis maintenance, shop held, login maintenance:1", "redis+login+shop"),
+        ("redis unrouted, shop held", "shop redis"),
+        ("mail maintenance, shop held:1", "shop mail"),
         ("mail suppressed:2, search suppressed:1", "search mail"),
     ],
 )
 def test_the_order(incidents: str, order: str) -> None:
     problems = status_doc(_world(incidents).snap).problems
     assert " ".join("+".join(one.subject for one in problem.members) for problem in problems) == order
+
+
+def test_a_dependent_comes_before_what_needs_it() -> None:
+    made = _world("redis, shop suppressed:1, login suppressed:1")
+    services = made.snap.settings.services | {"login": http_service("login", needs=(Need(names=("shop",)),))}
+    made.turn(settings=replace(made.snap.settings, services=services))
+    assert [one.subject for one in flattened(status_doc(made.snap).problems)] == ["redis", "shop", "login"]
+
+
+def _screen(doc: dict[str, Any]) -> str:
+    terminal = Console(width=80, height=60, force_terminal=True, _environ={"NO_COLOR": "1", "TERM": "xterm"})
+    with terminal.capture() as captured:
+        terminal.print(screen(Reading(*summarize(doc), doc), terminal))
+    return re.sub("\x1b\\[[012]m", "", captured.get())  # bold and dim are no colours
+
+
+def test_a_terminal_shows_long_names_and_foreign_text_whole_and_harmless() -> None:
+    made = _world(f"alert/{'Long' * 20}End/1")
+    fail(made, "mail", "支付" * 30 + "\x1b[2J\x07\r [red]:smile:")
+    text = _screen(msgspec.to_builtins(status_doc(made.snap)))
+    assert all(line.isprintable() and cell_len(line) <= 80 for line in text.split("\n"))
+    assert (text.count("支"), "End" in text, "[red]:smile:" in text) == (30, True, True)
+
+
+def test_without_a_majority_a_terminal_shows_what_was_last_known() -> None:
+    doc = msgspec.to_builtins(status_doc(_world("mail").snap)) | {"quorum": False}
+    for vote in (vote for one in doc["services"] for vote in one["votes"]):
+        vote["counted"] = False
+    assert re.search(r"(?s)mail .*timeout.*Last known to be up", _screen(doc))
+
+
+def test_one_acknowledgement_does_not_stand_for_a_bundle() -> None:
+    made = _world("alert/A/1 silenced, alert/A/2 silenced, alert/A/3 silenced ack")
+    (done,) = asked(made, lambda url: ("status", "--url", url))
+    assert re.search(r"(?m)^3 alerts .*A  +silenced$", done.stdout)
+
+
+def test_a_problem_of_the_cluster_is_a_card_or_a_notice() -> None:
+    status = replace(status_doc(_world("cluster").snap), cluster_verdict=Level.DEGRADED)
+    for doc in (status, replace(status, incidents=[])):
+        view = overview(doc, 1.0, Filter())
+        assert len(view.problems) + str(view.notices).count("Monitoring itself") == 1
 
 
 def test_dependents_displace_no_other_outage() -> None:

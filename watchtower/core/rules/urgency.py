@@ -135,8 +135,8 @@ def by_urgency(
 ) -> list[Problem]:
     """The problems among `services` and open `incidents`, the most urgent first, and each subject once.
 
-    `causes` has the root causes of failing services. A dependent stands below its cause, unless it is more
-    urgent: a silenced cause must not hide an outage that somebody is being paged for.
+    `causes` has the root causes of failing services, each service after what it needs. A dependent stands
+    below its cause, unless it is more urgent: a silenced cause must not hide an outage that pages somebody.
     """
     opened = {one.service: one for one in incidents}
     levels = {one.name: one.verdict for one in services if one.name in opened or is_troubled(one)}
@@ -145,24 +145,22 @@ def by_urgency(
     subjects = {one.number: name for name, one in opened.items()}
     parents = {}
     for name, one in problems.items():
-        recorded = subjects.get(one.muted.root or 0) if one.muted else None
-        known = [
-            problems[other]
-            for other in ([recorded] if recorded else causes.get(name, ()))
-            if other in problems
-        ]
-        if known and ((parent := min(known, key=_rank)).urgency <= one.urgency or _follows_cause(one)):
+        # The root of a delayed incident is a former cause.
+        number = one.muted.root if one.muted and one.muted.why != MuteReason.HELD else None
+        names = [subjects[number]] if number in subjects else causes.get(name, ())
+        parent = min(filter(None, map(problems.get, names)), key=_rank, default=None)
+        if parent and (parent.urgency <= one.urgency or _follows(one, parent)):
             parents[name] = parent.subject
     roots = {name: _root(name, parents) for name in problems}
     below: dict[str, list[Problem]] = {name: [] for name, root in roots.items() if name == root}
     for name, one in problems.items():
         if name not in below:
-            inherited = problems[roots[name]].urgency
-            below[roots[name]].append(replace(one, urgency=inherited) if _follows_cause(one) else one)
-    found = (
-        replace(problems[name], dependents=tuple(sorted(some, key=lambda one: (_rank(one), one.subject))))
-        for name, some in below.items()
-    )
+            root = problems[roots[name]]
+            below[root.subject].append(replace(one, urgency=root.urgency) if _follows(one, root) else one)
+    places = {name: at for at, name in enumerate(causes)}
+    for some in below.values():
+        some.sort(key=lambda one: (_rank(one), places.get(one.subject, 0), one.subject))
+    found = (replace(problems[name], dependents=tuple(some)) for name, some in below.items())
     return sorted(found, key=lambda one: (min(map(_rank, one.members)), -len(one.dependents), -one.number))
 
 
@@ -250,11 +248,11 @@ def _kind(subject: str) -> Kind:
     return Kind.ALERT if is_posted(subject) else Kind.PEER if subject.startswith(PEER_PREFIX) else Kind.OTHER
 
 
-def _follows_cause(problem: Problem) -> bool:
+def _follows(problem: Problem, cause: Problem) -> bool:
     """True if it is as urgent as its cause, because it is grouped under it or may be in a moment."""
-    if problem.muted:
-        return problem.muted.why in (MuteReason.SUPPRESSED, MuteReason.HELD)
-    return not problem.number
+    why = problem.muted.why if problem.muted else None
+    can_mute = not cause.muted or cause.muted.why not in (MuteReason.UNROUTED, MuteReason.INHIBITED)
+    return why == MuteReason.SUPPRESSED or (can_mute and (why == MuteReason.HELD or not problem.number))
 
 
 def _root(name: str, parents: Mapping[str, str]) -> str:

@@ -319,7 +319,8 @@ def _causes(
     disputed = (doc for doc in services if doc.name in graph.needs and symptom(doc.votes)) if levels else ()
     levels = {doc.name: Level.UP for doc in disputed} | levels
     causes = Causes(graph, levels)
-    return {name: roots for name, level in levels.items() if (roots := causes.roots(name, level))}
+    names = sorted(levels.keys() & graph.needs.keys(), key=lambda name: (graph.depths[name], name))
+    return {name: roots for name in names if (roots := causes.roots(name, levels[name]))}
 
 
 def _cluster_verdict(snap: Snapshot) -> tuple[Level, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 from msgspec import Struct
@@ -17,7 +18,7 @@ from watchtower.core.rules.urgency import (
     is_disputed,
     tally,
 )
-from watchtower.core.settings import PEER_PREFIX
+from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT, NO_QUORUM
 from watchtower.web.api.cluster import PeerDoc
 from watchtower.web.api.incidents import IncidentDoc
@@ -162,7 +163,7 @@ def overview(status: StatusDoc, knowledge_age_s: float, wanted: Filter) -> Overv
     watched = [doc for doc in status.services if not doc.name.startswith(PEER_PREFIX)]
     return Overview(
         headline=headline(status, knowledge_age_s),
-        notices=notices(status),
+        notices=notices(status, [place[0].subject for place in places[:PROBLEMS_MAX]]),
         problems=cards,
         count=len(problems),
         more=tally(one for place in places[PROBLEMS_MAX:] for one in place),
@@ -188,7 +189,7 @@ def peer_cards(status: StatusDoc) -> list[PeerCard]:
     ]
 
 
-def notices(status: StatusDoc) -> list[str]:
+def notices(status: StatusDoc, with_card: Container[str] = ()) -> list[str]:
     """Problems of this peer and the cluster, one sentence each."""
     texts = []
     # The headline already reports a lost majority and a new cluster.
@@ -203,7 +204,7 @@ def notices(status: StatusDoc) -> list[str]:
     texts += status.config.revision_warnings
     if status.quorum and status.alerter is None:
         texts.append("No peer is the alerter now; one will take over within seconds.")
-    if status.cluster_verdict not in (Level.UP, Level.UNKNOWN):
+    if status.cluster_verdict not in (Level.UP, Level.UNKNOWN) and CLUSTER_SUBJECT not in with_card:
         texts.append(f"Monitoring itself is {status.cluster_verdict}: {status.cluster_reason}.")
     in_force = status.config.in_force
     drifted = [
