@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 8f1935d9cb3806ba
+# Checksum: 4012e432c9dd7bfe
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
