@@ -437,4 +437,4 @@ def _restore_warning(client: Client, run: Run, experiment: Experiment) -> str:
 
 
 def _runs(client: Client) -> Sequence[Run]:
-    return asyncio.run(HttpLedger(client.peers("admin")).runs())
+    return asyncio.run(HttpLedger(client.peers("admin", "write", "read")).runs())

@@ -385,7 +385,7 @@ class Peers:
         return _json(self._send(url, request, RESPONSE_BYTES_MAX, timeout_s))
 
     def _send(self, url: str, request: urllib.request.Request, bytes_max: int, timeout_s: float) -> bytes:
-        if request.has_header("Authorization") or request.data:  # a body may hold secrets too
+        if _is_private(request):
             self._identify(url, min(timeout_s, WRITE_TIMEOUT_S))
         with self._response(url, request, timeout_s) as response:
             if response.status >= 300:
@@ -429,7 +429,10 @@ class Peers:
         if response.status != 404 or assumed is None or served[:1] != "/" or served.rstrip("/") == assumed:
             return response
         response.close()
-        request.full_url = url.removesuffix(assumed) + served.rstrip("/") + request.full_url.removeprefix(url)
+        moved = url.removesuffix(assumed) + served.rstrip("/")
+        if _is_private(request):  # behind a proxy, another path may be another server
+            self._identify(moved, timeout_s)
+        request.full_url = moved + request.full_url.removeprefix(url)
         return self._opener.open(request, timeout=timeout_s)
 
 
@@ -438,6 +441,11 @@ def _request(url: str, token: str = "") -> urllib.request.Request:
     if token:
         headers["Authorization"] = f"Bearer {token}"
     return urllib.request.Request(url, headers=headers)  # noqa: S310 - the opener handles http(s) only
+
+
+def _is_private(request: urllib.request.Request) -> bool:
+    """Whether it has a token, or a body, which may hold secrets too."""
+    return request.has_header("Authorization") or bool(request.data)
 
 
 def peer_url(settings: Settings, name: str) -> str:

@@ -54,7 +54,7 @@ _WITHOUT_SCHEME: Final = re.compile(
 )
 _WORD: Final = re.compile(r"[\w-]+")
 """A name with a dot is a host, unless `--config` is given."""
-_OPTIONS_OF_A_URL: Final = ("options", "expect", "warn", "timeout", "no_verify", "dns_root")
+_OPTIONS_OF_A_URL: Final = ("options", "expect", "warn", "no_verify", "dns_root")
 _KEYS_WITH_OWN_OPTION: Final = frozenset({"expect", "warn", "timeout"})
 
 
@@ -165,12 +165,15 @@ def _configured(name: str, path: Path) -> Service | None:
             )
         return None
     if any(source(one) is ParameterSource.COMMANDLINE for one in _OPTIONS_OF_A_URL):
+        if has_file:
+            raise ConfigError("a service is probed with its own keys: give a URL to try others")
         note(f"these options describe a URL, so {name} is taken for a host, not for the service")
         return None
     if isinstance(service.target, HeartbeatTarget):
         raise ConfigError(f"{name} cannot be probed from here: see `watchtower status {name}`")
     note(f"probing the service {service.name} from this machine")
-    return service
+    has_timeout = source("timeout") is ParameterSource.COMMANDLINE
+    return replace(service, timeout_s=context.params["timeout"]) if has_timeout else service
 
 
 def build_service(

@@ -34,7 +34,7 @@ def route() -> None:
 
 
 @route.command("test")
-@click.argument("facts", nargs=-1, metavar="[LABEL=VALUE]...")
+@click.argument("facts", nargs=-1, metavar="[SERVICE] [LABEL=VALUE]...")
 @click.option("--service", help="Use the labels of this service; also peer/NAME or cluster.")
 @click.option(
     "--level", type=click.Choice(LEVELS, case_sensitive=False), help="Status of the service.  [default: down]"

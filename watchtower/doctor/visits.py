@@ -230,7 +230,10 @@ class Visitor:
         headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
         response = await self._request(self.visit.url + path, body, headers)
         if response.status == 404 and (base := response.headers.get("X-Watchtower-Base-Path")):
-            return await self._request(URL(self.visit.url).with_path(base.rstrip("/") + path), body, headers)
+            moved = str(URL(self.visit.url).with_path(base)).rstrip("/")
+            # Behind a proxy, another path may be another server.
+            if PEER_HEADER in (await self._request(f"{moved}/livez")).headers:
+                return await self._request(moved + path, body, headers)
         return response
 
     async def _request(

@@ -18,7 +18,7 @@ from functools import cached_property, partial
 from itertools import filterfalse
 from typing import Any, Final, Generic, TypeVar
 
-from watchtower.core.formatting import shown_key, suggestion
+from watchtower.core.formatting import listed, shown_key, suggestion
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Level, Severity
 from watchtower.core.records.prometheus import Alert
@@ -78,6 +78,7 @@ class Listing(Generic[_T]):
     Attributes:
         statuses: A test for each word. An item may have several, such as `open` and `muted`.
         is_about: Whether an item belongs to the services that the query selects.
+        has_only_services: Its items are the services that are probed: no alerts, and no paused ones.
         period: When an item began and ended.
         fields: Further values, by parameter.
         own: The parameters that the handler reads itself.
@@ -87,6 +88,7 @@ class Listing(Generic[_T]):
 
     statuses: Mapping[str, Test[_T]] = field(default_factory=dict)
     is_about: Test[_T] | None = None
+    has_only_services: bool = False
     period: Callable[[_T], tuple[float, float]] | None = None
     fields: Mapping[str, Field[_T]] = field(default_factory=dict)
     own: tuple[Param, ...] = ()
@@ -125,6 +127,7 @@ class Query(Generic[_T]):
 
     def __init__(self, listing: Listing[_T], snap: Snapshot, params: Mapping[str, str]) -> None:
         self.snap = snap
+        self.since_wall = -math.inf
         self._listing, self._params = listing, params
         self._hints: list[str] = []
         self._tests: list[Callable[[_T], bool]] = []
@@ -137,9 +140,11 @@ class Query(Generic[_T]):
         self._others: list[matching.Facts] = []
         """The selected subjects that are not services."""
         self._read_all(_by_key(params))
-        self._named = self._filter("service", ["service=" + "\n".join(self._names)] if self._names else [])
-        self._matched = self._filter("match", self._matchers)
+        self._named = self._filter(["service=" + "\n".join(self._names)] if self._names else [])
+        self._matched = self._filter(self._matchers)
         self._read_levels()
+        if listing.has_only_services:
+            self._note_paused()
 
     @property
     def is_set(self) -> bool:
@@ -158,7 +163,7 @@ class Query(Generic[_T]):
 
     def _unknown(self, wanted: Filter) -> list[str]:
         """The hints about values that no service has, unless an alert or a removed service had them."""
-        if wanted.is_too_large:
+        if wanted.is_too_large or self._listing.has_only_services:
             return [wanted.hint]
         if wanted.is_for_alerts or (self._others and not wanted.names and len(wanted.unknown) == 1):
             return []
@@ -250,12 +255,21 @@ class Query(Generic[_T]):
     def _read_all(self, by_key: Mapping[str, list[str]]) -> None:
         own = {one.name for one in self._listing.own}
         pairs = [(key, values) for key, values in by_key.items() if key not in (*own, MATCH.name)]
-        for text in dict.fromkeys(by_key.get(MATCH.name, ())):
+        texts = list(dict.fromkeys(by_key.get(MATCH.name, ())))
+        try:
+            for text in texts if MATCH.name in self._listing.strict else ():
+                self._index.check(text)
+        except NoMatcher as error:
+            raise BadQuery(str(error)) from None
+        for text in matching.with_names_joined(texts):
             plain = _PLAIN_MATCHER.fullmatch(text)
             pairs.append(
                 (plain[1], [plain[2]]) if plain and self._is_own(*plain.groups()) else ("match", [text])
             )
-        for key, values in pairs:
+        if len(pairs) > SCANS_MAX:
+            self._hints.append(f"a query has at most {SCANS_MAX} filters")
+            self._tests.append(lambda _: False)
+        for key, values in pairs[:SCANS_MAX]:
             if not self._read(key, list(dict.fromkeys(values))):
                 self._hints.append(_unknown_text(key, self._listing.params))
         self._hints += _repeated(by_key, self._listing.own)
@@ -287,14 +301,23 @@ class Query(Generic[_T]):
             self._read_statuses(key, values)
         elif listing.is_about and (key == "service" or (key == "name" and not is_label)):
             self._names += values
-        elif is_label:
+        elif is_label or self._is_label_of_alerts(name):
             self._matchers.append(f"{name}{'!' * is_not}=" + "\n".join(values))
         else:
             return False
         return True
 
     def _is_label(self, name: str) -> bool:
-        return name in self.once(_labels)
+        """True for a label of the configuration. Those of alerts come and go, so they override no word."""
+        return name in self._index.labels
+
+    def _is_label_of_alerts(self, name: str) -> bool:
+        has_alerts = self._listing.is_about and not self._listing.has_only_services
+        return bool(has_alerts) and name in self.once(_labels_of_alerts)
+
+    @property
+    def _index(self) -> Filters:
+        return self.snap.settings.cached(Filters)
 
     def _status_called(self, word: str) -> str:
         synonyms = (one for words in _SYNONYMS if word in words for one in words)
@@ -321,13 +344,13 @@ class Query(Generic[_T]):
         """Turn the matchers on `level` into a filter on the status."""
         if self._matched is None or len(self._matched.levels) == len(Level):
             return
-        if Level.DOWN in self._listing.statuses:
-            others = set[str](Level) - self._matched.levels
-            self._conditions.append(
-                (others, False) if len(others) == 1 else (set(self._matched.levels), True)
-            )
+        levels = self._matched.levels
+        if not levels or not levels.isdisjoint(self._listing.statuses):
+            others = set[str](Level) - levels
+            is_shorter = len(others) == 1 and others <= self._listing.statuses.keys()
+            self._conditions.append((others, False) if is_shorter else (set(levels), True))
         else:
-            self._hints.append("this list has no `level`, so that matcher was ignored")
+            self._hints.append("this list has no such `level`, so that matcher was ignored")
         if not self._matched.matchers and not self._matched.hint:
             self._matched = None
 
@@ -358,23 +381,31 @@ class Query(Generic[_T]):
             self._hints.append("since is later than until")
             self._tests.append(lambda _: False)
         else:
+            self.since_wall = at_wall
             self._tests.append(lambda item: period(item)[1] >= at_wall)
 
-    def _filter(self, key: str, texts: Sequence[str]) -> Filter | None:
-        if not texts:
-            return None
-        filters = self.snap.settings.cached(Filters)
+    def _filter(self, texts: Sequence[str]) -> Filter | None:
         valid = []
-        for text in texts[: SCANS_MAX + 1]:
+        for text in texts:
             try:
-                filters.check(text)
+                self._index.check(text)
             except NoMatcher as error:
-                if key in self._listing.strict and text in _by_key(self._params).get(key, ()):
-                    raise BadQuery(str(error)) from None
                 self._hints.append(f"a matcher was ignored: {error}")
             else:
                 valid.append(text)
-        return filters.read(tuple(valid)) if valid else None
+        return self._index.read(tuple(valid)) if valid else None
+
+    def _note_paused(self) -> None:
+        """A list without them would suggest that they do not exist."""
+        asked = (*self._params, *(self._params.get(key, "") for key in _STATUS_KEYS))
+        paused = [
+            name
+            for name in (self._named.names if self._named else ())
+            if name not in self.snap.settings.services
+        ]
+        if paused or "paused" in asked:
+            names = f" ({listed(paused, 3)})" if paused else ""
+            self._hints.append(f"paused services{names} are listed only under `paused` in /api/v1/status")
 
     def _is_strict(self, key: str, value: str) -> bool:
         first = self._params.get(key, "").casefold()
@@ -430,9 +461,9 @@ def _words(key: str, values: Sequence[str]) -> Iterator[tuple[str, bool]]:
         yield word.removeprefix("!"), word.startswith("!") is key.endswith("!")
 
 
-def _labels(query: Query[Any]) -> set[str]:
+def _labels_of_alerts(query: Query[Any]) -> set[str]:
     alerts = (query.snap.state.alerts or {}).values()
-    return query.snap.settings.cached(Filters).labels.union(*(alert.labels for alert in alerts))
+    return {label for alert in alerts for label in alert.labels}
 
 
 def _passes_any(tests: Sequence[Callable[[_T], bool]], item: _T) -> bool:

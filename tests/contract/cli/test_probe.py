@@ -235,6 +235,7 @@ def test_unknown_key_is_reported_as_in_a_file() -> None:
     ("arguments", "code", "says"),
     [
         ("db", 2, "TCP CRITICAL - connection refused"),
+        ("db --timeout 5s", 2, ";;;0;5"),
         ("job", 3, "watchtower status job"),
         ("dbb --config watchtower.yaml", 3, "did you mean `db`?"),
     ],

@@ -138,6 +138,18 @@ def test_an_address_is_checked_again_after_its_peer_has_gone():
     assert [ADMIN in request for request in seen] == [False, True, True, False, False]
 
 
+def test_another_base_path_is_checked_too():
+    of_peer = [("X-Watchtower-Peer", "a"), ("X-Watchtower-Base-Path", "/")]
+
+    def answer(request):
+        status = 200 if request.path.endswith("/livez") else 404
+        return status, of_peer if request.path.startswith("/watch/") else (), b"{}"
+
+    with site(answer) as (url, seen), pytest.raises(NoAnswerError, match="not a watchtower peer"):
+        Peers([f"{url}/watch"], ADMIN, base_path="/watch").get("/x")
+    assert [request.split()[1] for request in seen if ADMIN in request] == ["/watch/x"]
+
+
 def test_a_proxy_that_passes_on_only_the_api_works():
     with ExitStack() as stack:
         (done,) = asked(

@@ -116,6 +116,8 @@ def test_lists_of_services_agree(route, query, found):
         ("silences?state=over", "s-old"),
         ("silences?service=blog", "s-web"),
         ("silences?active&service=shop", ""),
+        ("notifications?resolved", ""),
+        ("incidents?open&match=level!=up", "6 5"),
         ("channels?status=down", ""),
         ("peers?status=up&name=b", "b"),
     ],
@@ -138,6 +140,9 @@ def test_a_silence_for_alerts_is_found_by_its_label(matcher):
         ("incidents?state=open&state=nonsense", "6 5", "`nonsense`"),
         ("incidents?open&match=", "6 5", "a matcher was ignored"),
         ("incidents?service=gone,shpo", "2", "did you mean `shop`?"),
+        ("silences?match=shpo", "", "did you mean `shop`?"),
+        ("services?status=paused", "shop db blog wiki", "under `paused`"),
+        ("notifications?status=ok", "db shop", "allowed: waiting"),
         ("incidents?limit=1&limit=2", "6", "only the first `limit`"),
         ("notifications?since=soon", "db shop", "since is not a time"),
         ("channels?service=shop", "chat mail", "`service` is not a valid parameter"),
@@ -164,6 +169,33 @@ def test_no_route_ignores_a_parameter_in_silence(path):
     assert "`colour`" in (json.loads(body)["hint"] if '"hint":"' in body else headers["X-Watchtower-Hint"])
 
 
+@pytest.mark.parametrize("query", ["name=shop", "match=status=down"])
+def test_the_labels_of_an_alert_change_no_filter(query):
+    made = busy()
+    alert = Alert(
+        labels={"name": "x", "status": "500"}, starts_wall=NOW, ends_wall=NOW + 600, received_wall=NOW
+    )
+    made.turn(state=replace(made.snap.state, alerts={"alert/X/1": alert}))
+    doc = json.loads(ask(made, f"/api/v1/services?{query}")[2])
+    assert [one["name"] for one in doc["services"]] == ["shop"]
+
+
+def test_a_name_does_not_end_what_has_not_begun():
+    made = busy()
+    later = replace(made.snap.state.silences["s-db"], starts_wall=NOW + 600)
+    made.turn(state=replace(made.snap.state, silences={"s-db": later}))
+    status, _, text = ask(made, "/api/v1/silences/db", "DELETE", headers=bearer(ADMIN))
+    assert (status, "s-db (service=db, pending)" in text) == (404, True)
+
+
+@pytest.mark.parametrize("page", ["incidents", "notifications"])
+def test_the_next_page_keeps_repeated_filters(page):
+    assert (
+        f"/{page}?service=db&amp;service=shop&amp;limit=1&amp;cursor="
+        in ask(busy(), f"/{page}?service=db&service=shop&limit=1&since=")[2]
+    )
+
+
 def test_a_parameter_against_caches_keeps_the_etag():
     made = busy()
     etag = ask(made, "/api/v1/status?_=1")[1]["ETag"]
@@ -185,7 +217,7 @@ def test_a_long_search_continues_on_the_next_page(monkeypatch):
     [
         ("silence end db", 0, "Ended: service=db"),
         ("unmute DB", 0, "Ended: service=db"),
-        ("silence end blog", 1, "s-web (group=front)"),
+        ("silence end blog", 1, "s-web (group=front, active)"),
         ("silence end shop", 1, "shop has no silence"),
         ("maintenance end db", 1, "db has a silence, not a maintenance"),
         ("silence preview Shop db", 0, "service=shop,db matches 2 services"),
@@ -193,6 +225,7 @@ def test_a_long_search_continues_on_the_next_page(monkeypatch):
         ("notifications db", 0, "#6"),
         ("notifications --incident shop", 0, "#5"),
         ("notifications nothing", 2, "not found"),
+        ("route test shop", 0, "shop"),
         ("service list", 0, "wiki"),
         ("backup --help", 0, "Back up the state"),
     ],

@@ -127,7 +127,11 @@ def _labels(
 ) -> dict[str, str]:
     """The labels of the service, overridden by the `given` ones. Raises NoMatcher."""
     known = matching.known(settings)
-    pairs = dict(map(_pair, given))
+    texts = list(given)
+    service = service or next(
+        (text for text in texts if text in known["service"] and text != matching.ANY), ""
+    )
+    pairs = dict(_pair(text) for text in texts if not service or text != service)
     if not service and _is_posted(pairs, settings):
         return _of_alert(pairs, level_name, settings, notes)
     for label, value in pairs.items():

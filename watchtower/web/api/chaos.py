@@ -69,7 +69,11 @@ def _start_refusal(run: Run, snap: Snapshot) -> str:
 
 
 _RUNS: Final = Listing[Run](
-    statuses={**one_of(RunOutcome, lambda _, one: one.outcome), "active": lambda _, one: one.is_active},
+    statuses={
+        **one_of(RunOutcome, lambda _, one: one.outcome),
+        "passed": lambda _, one: one.outcome is RunOutcome.HELD,
+        "active": lambda _, one: one.is_active,
+    },
     is_about=lambda query, one: any(map(query.selects, (*one.services, *one.broken))),
     period=lambda one: (one.started_wall, one.ended_wall or math.inf),
     fields={"experiment": Field(lambda one: one.experiment)},

@@ -45,6 +45,7 @@ from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.rules import oncall
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
+from watchtower.core.rules.urgency import FAILING
 from watchtower.core.settings import CHANNEL_PREFIX, Channel
 from watchtower.core.status import BreakerView, Snapshot
 from watchtower.core.verdicts import selfcheck
@@ -265,7 +266,8 @@ def _channel_names(snap: Snapshot) -> set[str]:
 NOTIFICATIONS: Final = Listing[Notification](
     statuses={
         **one_of(map(stage_word, Stage), lambda _, one: stage_word(one.stage)),
-        **one_of(Level, lambda _, one: one.notice.level),
+        **one_of(FAILING, lambda _, one: one.notice.level),
+        "resolved": lambda _, one: one.kind is NoticeKind.RESOLVED,
     },
     is_about=_is_about,
     period=lambda one: (one.created_wall, one.settled_wall or math.inf),

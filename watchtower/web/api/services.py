@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from watchtower.core.alerting import routing
 from watchtower.core.dependencies import causes, risk
@@ -347,6 +347,8 @@ class ServicesApi(Resource):
             places = [at for at, one in enumerate(page.samples) if query.accepts(one)]
             if len(places) > limit:  # only the store knows the cursor of a result
                 page = await read(limit=places[limit - 1] + 1)
+            elif page.samples and page.samples[-1].at_wall < query.since_wall:
+                page = replace(page, following=None)
             elif len(places) < limit and page.following is not None and query.is_set:
                 query.add_hint("older results were not searched yet: continue with the next page")
         docs = [
@@ -366,7 +368,7 @@ class ServicesApi(Resource):
                 about.service, limit=SEARCHED_MAX if query.is_set else limit
             )
         found = query.select(searched)[:limit]
-        if len(searched) == SEARCHED_MAX and len(found) < limit:
+        if len(searched) == SEARCHED_MAX and len(found) < limit and searched[-1].at_wall >= query.since_wall:
             query.add_hint(f"only the latest {SEARCHED_MAX:,} transitions were searched")
         docs = [
             TransitionDoc(to_datetime(one.at_wall), one.before or None, one.after, one.kind, one.text)

@@ -10,6 +10,7 @@ import re
 import secrets
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
+from itertools import product
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -18,6 +19,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
+from watchtower.core.alerting.context import severity
 from watchtower.core.commands import EndSilence, SetSilence
 from watchtower.core.formatting import clean, listed, redact, shown_key, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
@@ -25,9 +27,7 @@ from watchtower.core.model import (
     AUTHOR_MAX,
     MATCHERS_MAX,
     REASON_MAX,
-    Level,
     Matcher,
-    Severity,
     Silence,
     SilenceKind,
     Syntax,
@@ -35,6 +35,7 @@ from watchtower.core.model import (
 from watchtower.core.rules import matching, schedules
 from watchtower.core.rules.action_links import label_key
 from watchtower.core.rules.filters import Filters
+from watchtower.core.rules.urgency import FAILING
 from watchtower.core.schema import label_matchers
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.schema.prometheus import shown_labels
@@ -179,15 +180,15 @@ def _texts_about(query: Query[Any]) -> set[str]:
         *(one.matchers for one in query.snap.state.silences.values()),
         *(one.match for one in settings.maintenance),
     ]
-    index = matching.Index(
-        matching.after_renames(tuple(one for one in row if one.label not in ("level", "severity")), settings)
-        for row in rows
-    )
-    found: set[int] = set()
-    for name in query.services:
-        if len(found) < len(rows):
-            found.update(index.fitting(matching.facts(name, Level.DOWN, Severity.CRITICAL, settings)))
+    index = matching.Index(matching.after_renames(row, settings) for row in rows)
     wanted = [matcher for one in query.filters for matcher in one.matchers]
+    of_severity = [one for one in wanted if one.label == "severity"]
+    found: set[int] = set()
+    for name, level in product(query.services, FAILING):
+        if len(found) == len(rows):
+            break
+        facts = matching.facts(name, level, severity(name, level, settings), settings)
+        found.update(index.fitting(facts) if matching.fits(of_severity, facts) else ())
     found.update(
         at for at, row in enumerate(rows) if wanted and all(_is_named_in(row, one) for one in wanted)
     )
@@ -311,20 +312,18 @@ class SilencesApi(Resource):
 
 
 def _only_one_of(name: str, kind: SilenceKind, snap: Snapshot) -> Silence:
-    """The one silence that is for this service alone, an active one if there is any. Raises NotFound.
+    """The one active silence that is for this service alone. Raises NotFound.
 
-    One that also covers other services must be named by its id, because ending it would alert for those too.
+    Any other must be named by its id. Ending it would alert for other services, or cancel a later one.
     """
     query = Query(_ENTRIES, snap, {"service": name, "ended": "false"})
     entries = [one for one in silence_docs(snap, kind) if query.accepts(one)]
-    own = [one for one in entries if one.state == entries[0].state and _is_only_for(name, one, snap.settings)]
+    own = [one for one in entries if one.state == "active" and _is_only_for(name, one, snap.settings)]
     if len(own) == 1:
         return snap.state.silences[own[0].id]
     if entries:
-        choices = listed([f"{one.id} ({one.text})" for one in entries], 5)
-        raise NotFound(
-            f"there is no single {kind} for {name} alone; give the id of one that covers it: {choices}"
-        )
+        choices = listed([f"{one.id} ({one.text}, {_phase(one)})" for one in entries], 5)
+        raise NotFound(f"{name} has no single active {kind} of its own; give an id: {choices}")
     others = (other for other in SilenceKind if any(map(query.accepts, silence_docs(snap, other))))
     if other := next(others, None):
         raise NotFound(f"{name} has a {other}, not a {kind}")

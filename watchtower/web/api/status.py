@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -45,11 +46,12 @@ STALE_S: Final = 1.0
 LARGE_REBUILD_S: Final = 2.0
 """Replaces REBUILD_S if the configuration `is_large`."""
 SHOWN_MAX: Final = 5
-_SERVICES: Final = Listing[ServiceDoc](
+_STATUS: Final = Listing[ServiceDoc](
     statuses=service_statuses(lambda one: one.name, lambda one: one.verdict),
     is_about=lambda query, one: one.name in query.services,
     strict=("match",),
 )
+_SERVICES: Final = dataclasses.replace(_STATUS, has_only_services=True)
 
 
 class Alarm(Struct, frozen=True, kw_only=True):
@@ -160,11 +162,11 @@ class StatusApi:
     def __init__(self, cache: StatusCache) -> None:
         self._cache = cache
 
-    @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=_SERVICES.params, also=(304,))
+    @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=_STATUS.params, also=(304,))
     async def status(self, request: web.Request) -> web.Response:
         """The cluster, its peers, services and open incidents, with `at`, `index` and `knowledge_age_s`."""
         await self._cache.prepare()
-        query = Query(_SERVICES, self._cache.refresh(), request.query) if request.query else None
+        query = Query(_STATUS, self._cache.refresh(), request.query) if request.query else None
         if query and query.is_set:
             return large_response(self._answer(query), JSON)
         body = self._cache.body()
@@ -391,7 +393,7 @@ def _narrowed(doc: StatusDoc, query: Query[ServiceDoc]) -> StatusDoc:
     if not query.is_set:
         return doc
     services = list(query.covered(doc.services))
-    shown = {one.name: one for one in query.with_status(services, _SERVICES.statuses)}
+    shown = {one.name: one for one in query.with_status(services, _STATUS.statuses)}
     counted, incidents = [], []
     for one in doc.incidents:
         incident = query.snap.state.incidents.get(one.number)

@@ -6,7 +6,7 @@ import re
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct
@@ -118,8 +118,16 @@ class StatusPageList(Struct, frozen=True, omit_defaults=True):
     hint: str = ""
 
 
+def _incident_statuses(query: Query[Any]) -> dict[str, PostStatus]:
+    """A post is filtered by the latest status of its incident."""
+    return {post.incident: post.status for post in query.snap.state.posts or ()}
+
+
 _POSTS: Final = Listing[Post](
-    statuses=one_of(PostStatus, lambda _, one: one.status),
+    statuses={
+        **one_of(PostStatus, lambda query, one: query.once(_incident_statuses)[one.incident]),
+        "open": lambda query, one: query.once(_incident_statuses)[one.incident].is_open,
+    },
     period=lambda one: (one.at_wall, one.at_wall),
     fields={"page": Field(lambda one: one.page, lambda snap: snap.settings.status_pages)},
 )

@@ -47,6 +47,7 @@ _PAGING: Final = (
 _SERVICES: Final = Listing[Service](
     statuses=service_statuses(lambda one: one.name),
     is_about=lambda query, one: one.name in query.services,
+    has_only_services=True,
     own=(_WINDOWS, _AT, *_PAGING),
 )
 

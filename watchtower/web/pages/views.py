@@ -153,7 +153,6 @@ class Pages:
             found = incident_list(snap, wanted, ranks)
         except BadQuery as error:
             return self._templates.not_found(request, f"That page cannot be shown: {error}.")
-        wanted.pop("cursor", "")
         opened = {one.number: one for one in found.incidents if one.open}
         problems = urgency.by_urgency((), opened.values(), status.causes)
         return self._templates.page(
@@ -229,7 +228,7 @@ class Pages:
             channels=channel_docs(snap),
             following=found.next,
             hint=found.hint,
-            wanted={key: text for key, text in wanted.items() if key != "cursor"},
+            wanted=wanted,
             stage=stage_called(wanted.get("stage", "")),
             channel=wanted.get("channel", ""),
         )
@@ -646,10 +645,12 @@ def _link_author(request: web.Request, given: str) -> str:
     return author(request, clean(given) or "somebody", BY_LINK)
 
 
-def _filled_in(request: web.Request) -> dict[str, str]:
+def _filled_in(request: web.Request) -> Mapping[str, str]:
     """The query without the menus of a form that were left empty."""
     menus = ("service", "state", "severity", "since", "until", "stage", "channel")
-    return {key: request.query[key] for key in request.query if request.query[key] or key not in menus}
+    return request.rel_url.with_query(
+        [(key, text) for key, text in request.query.items() if text or key not in menus]
+    ).query
 
 
 def _own_path(wanted: object) -> str:
