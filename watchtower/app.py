@@ -328,7 +328,10 @@ def _control(
         share_history=shared.answer,
         editor=editor,
         examiner=PeerExaminer(
-            peer.settings(), lambda: replace(peer.snapshot(), revision=follower.running), calls
+            peer.settings(),
+            lambda: replace(peer.snapshot(), revision=follower.running),
+            calls,
+            lambda: texts.changed_pulled(follower.text),
         ),
         audit=audit_on_request,
         can_mention=is_slack,

@@ -487,9 +487,11 @@ def test_apply_makes_every_peer_read_its_secret_files(own: Revised) -> None:
     assert own.status_with("b", new) == 401
 
     write("token", new, "a")
-    assert "still expect the old one" in apply()
-    apply("--token", ADMIN_TOKEN)
+    assert "still expect the old one" in apply("--token", new)
+    assert "uses `watchtower cluster token`" in apply()
     wait_for(lambda: own.status_with("a", new) == own.status_with("b", new) == 200, 30, "the new token")
     wait_for(lambda: own.runs("c") == 2, 30, "the revision on c")
     assert own.status_with("c", ADMIN_TOKEN) == 200
     assert "Nothing to change" in apply()
+    write("token", "", "a")
+    assert "on a: the file is empty" in apply()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 import os
 import time
@@ -40,14 +39,13 @@ from watchtower.cli.client import (
     file_or_client_options,
     peer_url,
 )
-from watchtower.cli.files import write_private
+from watchtower.cli.files import state_file, write_state
 from watchtower.cli.in_force import InForce, is_typed
 from watchtower.cli.options import FILE, read_settings
 from watchtower.cli.output import print_json
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.cli.route53 import from_plan_file
 from watchtower.clock import SystemClock
-from watchtower.config.sources import at_home
 from watchtower.core.chaos.snapshot import RunList
 from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
 from watchtower.core.diagnostics.uplinks import Uplinks
@@ -355,7 +353,9 @@ def _remembered_runs(settings: Settings) -> list[Run]:
 
 
 def _runs_file(settings: Settings) -> Path | None:
-    return _state_file(["runs", settings.cluster.name, *(peer.http_url for peer in settings.cluster.peers)])
+    return state_file(
+        "audit", ["runs", settings.cluster.name, *(peer.http_url for peer in settings.cluster.peers)]
+    )
 
 
 # Earlier reports
@@ -377,7 +377,7 @@ def _read_report(path: Path) -> Report:
 
 def _swap_stored_report(report: Report, inputs: Sequence[object]) -> Report | None:
     """Store `report` for the next run with these inputs, and return the report of the previous run."""
-    file = _state_file(inputs)
+    file = state_file("audit", inputs)
     if file is None:
         return None
     try:
@@ -388,16 +388,8 @@ def _swap_stored_report(report: Report, inputs: Sequence[object]) -> Report | No
     return earlier
 
 
-def _state_file(key: Sequence[object]) -> Path | None:
-    """The path of the state file for `key`, or None if the user has no home folder."""
-    folder = Path(os.environ.get("XDG_STATE_HOME") or at_home("~/.local/state"), "watchtower", "audit")
-    file = folder / f"{hashlib.sha256(json.dumps(key).encode()).hexdigest()[:16]}.json"
-    return file if file.is_absolute() else None
-
-
 def _store(file: Path, content: object) -> None:
     try:
-        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_private(file, json.dumps(msgspec.to_builtins(content)).encode())
+        write_state(file, msgspec.to_builtins(content))
     except OSError as error:
         click.echo(f"Cannot save the result of this run: {file.parent}: {error.strerror}", err=True)

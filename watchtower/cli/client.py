@@ -179,6 +179,11 @@ class Client:
         return bool(self._token or access.http.tokens or access.cluster.peers[1:])
 
     @property
+    def has_only_file(self) -> bool:
+        """Whether neither an address nor a token was given."""
+        return not (self.urls or self._token)
+
+    @property
     def file(self) -> Path | None:
         """The file that is named, or the default one if it exists."""
         return self._config_path or (Path(DEFAULT_CONFIG) if os.access(DEFAULT_CONFIG, os.F_OK) else None)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+import hashlib
+import json
 import os
 import secrets
 import stat
@@ -37,6 +39,20 @@ def write_private(file: Path, raw: bytes) -> None:
     write_files([NewFile(file, raw, 0o600)])
 
 
+def state_file(subject: str, key: Sequence[object]) -> Path | None:
+    """Where a command keeps something for its next run, or None if the user has no home folder."""
+    home = os.path.expanduser("~/.local/state")  # noqa: PTH111 - Path.expanduser raises without a home
+    name = hashlib.sha256(json.dumps(key).encode()).hexdigest()[:16]
+    file = Path(os.environ.get("XDG_STATE_HOME") or home, "watchtower", subject, f"{name}.json")
+    return file if file.is_absolute() else None
+
+
+def write_state(file: Path, content: object) -> None:
+    """Replace a state file. Raises OSError."""
+    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    write_private(file, json.dumps(content).encode())
+
+
 def write_files(files: Sequence[NewFile]) -> None:
     """Replace the files in order, once all of them are on disk. Raises OSError."""
     with ExitStack() as cleanup:
@@ -48,6 +64,17 @@ def write_files(files: Sequence[NewFile]) -> None:
         for file, temporary in zip(files, temporaries, strict=True):
             with _named(file.path):
                 temporary.replace(file.path)
+            _sync(file.path.parent)
+
+
+def _sync(folder: Path) -> None:
+    """Keep the order of the replacements across a power failure, where the file system can."""
+    with suppress(OSError):
+        handle = os.open(folder, os.O_RDONLY)
+        try:
+            os.fsync(handle)
+        finally:
+            os.close(handle)
 
 
 def _write(temporary: Path, file: NewFile) -> None:

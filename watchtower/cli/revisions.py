@@ -10,14 +10,14 @@ import os
 import re
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
 
 import click
 
-from watchtower.cli import revisions_pull
+from watchtower.cli import revisions_origin, revisions_pull
 from watchtower.cli.client import (
     POLL_S,
     Client,
@@ -27,11 +27,15 @@ from watchtower.cli.client import (
     author_option,
     client_options,
     failure_text,
+    peer_url,
     user_name,
 )
+from watchtower.cli.file_errors import error_text
 from watchtower.cli.options import DEFAULT_CONFIG, FILE, combine, confirm, limit_option, yes_option
 from watchtower.cli.output import Cell, Row, fail, note, print_json, print_table, time_text
-from watchtower.config.access import parse_short_sections
+from watchtower.cli.revisions_stored import peers_on_host
+from watchtower.cluster.storage.host_token import HostTokenFile
+from watchtower.config.access import credential_stand_ins, load_access, parse_short_sections
 from watchtower.config.document import Scalar, Table, find
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
@@ -50,7 +54,7 @@ TIMEOUT_S: Final = 180.0
 SWITCH_TIMEOUT_S: Final = 15.0
 _ROTATION_HINT: Final = (
     "If you have replaced the admin token, the peers still expect the old one. Run `watchtower apply` once "
-    "with the old token in WATCHTOWER_TOKEN, or with one from `watchtower cluster token`."
+    "on a peer's host, or with the old token in WATCHTOWER_TOKEN."
 )
 _LINE_MAX: Final = 2000
 _COLORS: Final = {"+": "green", "~": "yellow", "-": "red"}
@@ -86,19 +90,58 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     name = _cluster_name(tree)
     if file.is_file() and not PLACEHOLDER.search(text):
         client.fall_back_to(file, names_cluster=bool(name))
-    with admin_peers(client) as peers:
+    with admin_peers(client, _own_peer(client)) as peers:
         # The peers would ignore the name, like every local key, and run staging's file in production.
         _require_cluster(peers, file, name)
         is_joined = (
             file.is_file() and INCLUDE in parsed(file.read_text("utf-8"), parse_short_sections).entries
         )
-        _change(
+        revision = _change(
             peers,
             {"text": text},
             file=file.name,
+            pulled=revisions_origin.recall(peers, file, "pulled"),
             source=f"{file}{' with its includes' * is_joined}",
             **options,
         )
+    if revision:
+        with suppress(OSError):  # a CI job may have no home folder, and never pulls
+            revisions_origin.remember(file, "applied", revision)
+
+
+def _own_peer(client: Client) -> Peers | None:
+    """The peer on this host, if a changed or unusable secret file keeps `apply` from authenticating."""
+    if not client.has_only_file or (path := client.file) is None:
+        return None
+    try:
+        stand_ins = credential_stand_ins(path, os.environ)
+        own = peers_on_host(path, load_access(path, os.environ, None, stand_ins)) if stand_ins else []
+    except ConfigError:
+        return None
+    for settings in own if own and _is_locked_out(client) else ():
+        token = HostTokenFile(settings).valid(time.time()).token
+        peer = Peers([peer_url(settings, settings.me)], token, base_path=settings.http.base_path)
+        with suppress(NoAnswerError):
+            peer.get(REVISIONS)
+            note(f"the credentials of {path} are not those in force, so this uses `watchtower cluster token`")
+            return peer
+    return None
+
+
+def _is_locked_out(client: Client) -> bool:
+    try:
+        if (peers := client.peers("admin")).token:
+            peers.find_quorum()
+            peers.only(peers.urls[0]).get(REVISIONS)
+    except ConfigError:
+        return True
+    except NoAnswerError as error:
+        return _is_unknown_token(error)
+    return False
+
+
+def _is_unknown_token(error: NoAnswerError) -> bool:
+    return isinstance(error, RefusedError) and error.status == 401 and str(error) != NO_LEDGER
 
 
 def _cluster_name(tree: Table) -> str | None:
@@ -215,8 +258,15 @@ def pull(*, client: Client, dry_run: bool, discard_edits: bool, as_json: bool) -
     with admin_peers(client) as peers:
         peers.find_quorum()
         _require_cluster(peers, file, _cluster_name(tree))
-        found = revisions_pull.compare(peers, files, TIMEOUT_S)
+        since = max(revisions_origin.recall(peers, file, one) for one in ("pulled", "applied"))
+        found = revisions_pull.compare(peers, files, TIMEOUT_S, since)
+        revision = peers.get(f"{REVISIONS}/{found.revision}") if found.revision else None
     written = revisions_pull.update(files, found, discard_edits=discard_edits, dry_run=dry_run)
+    if revision and not dry_run:
+        try:
+            revisions_origin.remember(file, "pulled", revision)
+        except OSError as error:
+            note(f"this pull cannot be remembered ({error_text(error)}): apply your edits before the next")
     names = list(map(str, written))
     what = f"revision {found.revision}" if found.revision else f"the file that peer {found.peer} runs"
     if as_json:
@@ -258,20 +308,19 @@ config.add_command(
 
 
 @contextmanager
-def admin_peers(client: Client) -> Iterator[Peers]:
-    """The peers, with an admin token. A request that fails exits with 1."""
+def admin_peers(client: Client, own: Peers | None = None) -> Iterator[Peers]:
+    """The peers with an admin token, or the `own` one. A request that fails exits with 1."""
     try:
-        peers = client.peers("admin")
+        peers = own or client.peers("admin")
     except ConfigError as error:
         hint = "If only the peers have what is missing here, name one with --url and set WATCHTOWER_TOKEN."
         fail(f"{error}\n{hint}")
     try:
         yield peers
     except NoAnswerError as error:
-        tokens = client.settings.http.tokens if client.settings else ()
-        is_refused = isinstance(error, RefusedError) and error.status == 401 and str(error) != NO_LEDGER
+        tokens = client.settings.http.tokens if not own and client.settings else ()
         is_from_file = any(one.token.reveal() == peers.token for one in tokens)
-        fail(failure_text(error) + f"\n{_ROTATION_HINT}" * (is_refused and is_from_file))
+        fail(failure_text(error) + f"\n{_ROTATION_HINT}" * (is_from_file and _is_unknown_token(error)))
 
 
 def _change(
@@ -279,20 +328,24 @@ def _change(
     body: dict[str, Any],
     *,
     file: str = "",
+    pulled: int = 0,
     source: str = REVISION,
     no_overwrite: bool = False,
     dry_run: bool,
     yes: bool,
     author: str,
     as_json: bool,
-) -> None:
+) -> Any:
+    """Plan and apply a change. Returns the revision that has its text, or None after a dry run."""
     try:
         peers.find_quorum()
     except NoAnswerError as error:
         fail(f"no peer accepts changes now: {error}")
     body = body | {"author": author or user_name()}
     query = f"?file={quote(os.fsencode(file))}" * bool(file)
-    plan = peers.post(f"{CONFIG}/check{query}", body, timeout_s=TIMEOUT_S)
+    plan = peers.post(
+        f"{CONFIG}/check{query}" + f"&pulled={pulled}" * bool(pulled), body, timeout_s=TIMEOUT_S
+    )
     _print_plan(plan, source, err=as_json)
     # A peer of an earlier release cannot tell.
     if no_overwrite and plan.get("may_overwrite", bool(plan["changes"])) and not plan["refusal"]:
@@ -305,7 +358,7 @@ def _change(
         _exit_if_refused(plan)
         unchanged = f"Nothing to change: this text is in force as revision {plan['base']}."
         click.echo(safe_line(plan["summary"] if plan["is_needed"] else unchanged), err=as_json)
-        return
+        return None if dry_run else peers.get(f"{REVISIONS}/{plan['base']}")
     confirm("Apply?", safe_line(plan["summary"]), yes=yes)
     started = time.monotonic()
     revision = await_outcome(peers, _propose(peers, query, body | {"base": plan["base"]}))
@@ -314,6 +367,7 @@ def _change(
     _exit_if_refused(revision)
     for line in outcome_lines(revision, time.monotonic() - started):
         click.echo(safe_line(line), err=as_json)
+    return revision
 
 
 def _exit_if_refused(doc: dict[str, Any]) -> None:

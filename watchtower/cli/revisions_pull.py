@@ -13,7 +13,7 @@ import msgspec
 
 from watchtower.cli.client import BACKUP_TIMEOUT_S, NoAnswerError, Peers, RefusedError
 from watchtower.cli.files import NewFile, in_place_of, write_files
-from watchtower.cli.revisions_stored import stored_text
+from watchtower.cli.revisions_stored import data_owner, stored_text
 from watchtower.config.document import path_text
 from watchtower.config.placeholders import placeholder_paths
 from watchtower.config.sources import Source, normalized
@@ -26,10 +26,11 @@ from watchtower.revisions.pull import Pulled, as_applied, pulled
 _NAMES_MAX: Final = 10
 
 
-def compare(peers: Peers, files: list[Source], timeout_s: float) -> FileComparison:
+def compare(peers: Peers, files: list[Source], timeout_s: float, since: int = 0) -> FileComparison:
     """The answer of the first of `peers`. Raises ConfigError and NoAnswerError."""
     try:
-        doc = peers.post("/api/v1/config/compare", {"text": as_applied(files)}, timeout_s=timeout_s)
+        body = {"text": as_applied(files), "since": since}
+        doc = peers.post("/api/v1/config/compare", body, timeout_s=timeout_s)
         return msgspec.convert(doc, FileComparison)
     except RefusedError as error:
         if error.status == 404:
@@ -89,6 +90,8 @@ def _write(path: Path, new: Pulled, texts: list[NewFile]) -> None:
     status = path.stat()
     is_for_group = status.st_mode & (stat.S_IRGRP | stat.S_IROTH) == stat.S_IRGRP
     mode, owner = 0o750 if is_for_group else 0o700, (status.st_uid, status.st_gid)
+    if status.st_uid == 0 and not is_for_group:  # a peer that is not root could not read them
+        owner = data_owner(path) or owner
     secrets = [NewFile(file, f"{one}\n".encode(), mode & 0o666, owner) for file, one in new.secrets.items()]
     with ExitStack() as undo:
         for folder in sorted({one for file in new.secrets for one in file.parents[:2] if not one.exists()}):
@@ -98,8 +101,16 @@ def _write(path: Path, new: Pulled, texts: list[NewFile]) -> None:
             folder.chmod(mode)
         for file in new.secrets:
             undo.callback(_remove_if_unused, file, texts)
+        for text in texts:
+            undo.callback(_put_back, in_place_of(text.path, text.path.read_bytes()), text)
         write_files([*secrets, *texts])
         undo.pop_all()
+
+
+def _put_back(old: NewFile, new: NewFile) -> None:
+    with suppress(OSError):
+        if new.path.read_bytes() == new.content:
+            write_files([old])
 
 
 def _remove_if_unused(secret: Path, texts: list[NewFile]) -> None:

@@ -95,6 +95,21 @@ def stored_text(path: Path, peer: str, number: int) -> str:
     return ""
 
 
+def peers_on_host(path: Path, local: Settings) -> list[Settings]:
+    """`local` as each peer that has its data folder on this host."""
+    peers = (located(replace(local, me=name), path) for name in local.cluster.peer_names)
+    return [one for one in peers if os.access(Path(one.storage_path, one.me), os.W_OK)]
+
+
+def data_owner(path: Path) -> tuple[int, int] | None:
+    """The user and group of a peer's data folder on this host."""
+    with suppress(ConfigError):
+        for peer in peers_on_host(path, load_access(path, os.environ, "")):
+            status = Path(peer.storage_path, peer.me).stat()
+            return status.st_uid, status.st_gid
+    return None
+
+
 def _stored_revision(path: Path, local: Settings) -> tuple[int, str]:
     """The number and text of the revision that runs on this host, or 0 and an empty text."""
     store = _newest_store(path, local)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from pathlib import Path
+from secrets import token_hex
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -23,26 +24,39 @@ from watchtower.core.settings import HttpSettings, Settings
 
 _NEEDED: Final = ("cluster", "http", "storage", "alerting", "allow")
 """No included file may have these."""
+_CREDENTIALS: Final = (("cluster", "secret"), ("http", "tokens"), ("http", "ping_key"))
 _TOP_LEVEL: Final = re.compile(r"\n(?=[^ \t#\n])")
 _LONG_SECTION: Final = re.compile(r"(services|components):(?:[ \t]+#.*|[ \t]*)\n")
 _ALIAS: Final = re.compile(r"\*([^\s,\[\]{}]+)")
 _ANCHOR: Final = re.compile(r"&(?<![^\s,:\[{]&)([^\s,\[\]{}]+)")
 
 
-def load_access(path: Path, environ: Mapping[str, str], revision: str | None = None) -> Settings:
+def load_access(
+    path: Path,
+    environ: Mapping[str, str],
+    revision: str | None = None,
+    stand_ins: Mapping[str, str] | None = None,
+) -> Settings:
     """Settings in which only `cluster`, `http`, `alerting` and the storage can be relied on.
 
     Raises ConfigError, with all errors of the file, if one of these is invalid.
     """
     sources = Sources(path, environ, revision, _needed_sections)
     if sources.tree is not None:
-        tree, expansion, _ = expand(sources, environ)
+        tree, expansion, _ = expand(sources, environ, stand_ins)
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
         values, me = FILE.read(content, (), []), own_name(content, None, faults, is_peer=False)
         if values is not None and not (sources.problems or expansion.problems or faults.problems):
             return replace(build_settings(values, me, ""), http=without_placeholders(values["http"]))
     return load(path, peer=None, environ=environ, is_peer=False, revision=revision, is_in_force=True)
+
+
+def credential_stand_ins(path: Path, environ: Mapping[str, str]) -> dict[str, str]:
+    """A random value for each file with a credential. `load_access` takes it if the file is unusable."""
+    _, expansion, _ = expand(Sources(path, environ, None, _needed_sections), environ)
+    files = (one for at, one in expansion.inserted if at[:2] in _CREDENTIALS and isinstance(one, Path))
+    return {str(file): token_hex(32) for file in files}
 
 
 def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> AccessRules:

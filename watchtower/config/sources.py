@@ -315,7 +315,7 @@ class Expansion:
 
     def expand_text(self, written: str, file: int = 0, path: KeyPath = ()) -> str:
         """Expand one value; inserted text loses its trailing line breaks. Raises InvalidValue."""
-        plain = _REFERENCE.sub(lambda match: "\0" * len(match[0]), written)
+        plain = _blanked(written)
         info = _USER_INFO.match(plain)
         escape = escaped if info and ":" in info[1] else escaped_login
 
@@ -394,6 +394,16 @@ class Expansion:
             fix = f"set it, or give a default: ${{{name}:-...}}{hint}"
             raise InvalidValue(f"the environment has no variable {name}", fix, start=start, width=width)
         return value
+
+
+def is_in_user_info(reference: re.Match[str]) -> bool:
+    """Whether this `${}` is a part of the user or password of a URL."""
+    info = _USER_INFO.match(_blanked(reference.string))
+    return bool(info and reference.end() <= info.end(1))
+
+
+def _blanked(written: str) -> str:
+    return _REFERENCE.sub(lambda match: "\0" * len(match[0]), written)
 
 
 def at_home(name: str) -> str:

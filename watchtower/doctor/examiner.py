@@ -59,12 +59,19 @@ class _Shared(Generic[_T]):
 class PeerExaminer:
     """Answers for one peer. Like its links, it keeps the secrets of the `started` settings."""
 
-    def __init__(self, started: Settings, snapshot: Callable[[], Snapshot], calls: Calls) -> None:
+    def __init__(
+        self,
+        started: Settings,
+        snapshot: Callable[[], Snapshot],
+        calls: Calls,
+        changed_pulled: Callable[[], tuple[str, ...]],
+    ) -> None:
         own, http = started.cluster.peer(started.me), started.http
         self._listens = {
             Kind.RAFT.value: endpoint_text(own.raft_host.strip("[]"), own.raft_port),
             Kind.HTTP.value: endpoint_text(http.listen_host.strip("[]"), http.listen_port),
         }
+        self._changed_pulled = changed_pulled
         self._calls = calls
         calls.handlers[_LISTENS_REQUEST] = self._reply_listens
         self._secrets = started.cluster.secrets
@@ -133,8 +140,11 @@ class PeerExaminer:
     async def _report(self) -> PeerReport:
         settings, running_s = self._snapshot().settings, time.monotonic() - self._started_s
         folder = f"{settings.storage_path}/{settings.me}"
-        tests, free, secrets = await asyncio.gather(
-            self._tests(settings), free_bytes(folder), in_thread(lambda: on_disk(settings), SecretsReport())
+        tests, free, secrets, pulled = await asyncio.gather(
+            self._tests(settings),
+            free_bytes(folder),
+            in_thread(lambda: on_disk(settings), SecretsReport()),
+            in_thread(self._changed_pulled, tuple[str, ...]()),
         )
         snap = self._snapshot()
         cluster, rows = snap.cluster, snap.state.channels
@@ -171,7 +181,7 @@ class PeerExaminer:
             listens=self._listens,
             founded_wall=snap.state.founded_wall,
             members=snap.state.members,
-            changed_secrets=secrets.changed,
+            changed_secrets=secrets.changed + pulled,
             unusable_secrets=secrets.unusable,
         )
 

@@ -140,11 +140,7 @@ def _secret_files(seen: Evidence) -> Iterator[Finding]:
     alike = grouped(((names, key.startswith("cluster.secret")), key) for key, names in changed.items())
     for (names, needs_restart), keys in alike.items():
         text = f"on {joined(names)}, the secret of {listed(keys, 5)} has changed on disk but is not in force"
-        step = (
-            "It takes effect after a restart."
-            if needs_restart
-            else "Run `watchtower apply FILE`, or reload there."
-        )
+        step = "It takes effect after a restart." if needs_restart else "Run `watchtower apply FILE` there."
         yield Finding(Status.WARN, "configuration", names, text, step)
     unusable = grouped(
         (pair, name) for name, one in seen.reports.items() for pair in one.unusable_secrets.items()

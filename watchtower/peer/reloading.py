@@ -75,6 +75,9 @@ class Reloader:
         self.waits_for_start = waiting
         for caution in settings.cautions:
             log.warning("%s", caution)
+        for one in settings.insertions:
+            if one.trouble:
+                log.warning("%s: %s. The running value is kept until a restart", one.key, one.trouble)
         log.info("configuration %s loaded", settings.config_hash)
         if waiting:
             log.warning("changes that need a restart: %s", ", ".join(waiting))

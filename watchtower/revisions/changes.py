@@ -60,7 +60,7 @@ def changes(old: str, new: str, parse: Parse = parse, *, is_whole: bool = False)
     return sorted(found, key=lambda change: (change.sign != "-", not change.removes, change.sign != "+"))
 
 
-def is_same(old: str, new: str, parse: Parse = parse) -> bool:
+def is_same(old: str, new: str, parse: Parse = parse, *, with_comments: bool = True) -> bool:
     """Whether the texts differ at most in formatting and local keys. Raises ConfigError."""
 
     def comparable(value: Any, path: KeyPath) -> Any:
@@ -73,7 +73,7 @@ def is_same(old: str, new: str, parse: Parse = parse) -> bool:
             return {key: one for key, one in kept.items() if one or key == "prometheus"}
         return list(kept.items()) if is_ordered(path) else kept
 
-    if old == new or sorted(comments(old)) != sorted(comments(new)):
+    if old == new or (with_comments and sorted(comments(old)) != sorted(comments(new))):
         return old == new
     before, after = (comparable(as_content(parsed(one, parse)), ()) for one in (old, new))
     return bool(before == after)

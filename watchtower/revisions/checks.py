@@ -61,6 +61,8 @@ class DryRun(Struct, frozen=True):
     restart: tuple[str, ...] = ()
     secrets: secret_files.SecretsReport | None = None
     """A peer of an earlier release sends None."""
+    is_outdated: bool = False
+    """Whether a local key or a logo has changed on its disk, so that even the same text has an effect."""
 
 
 class RevisionChecks:
@@ -175,7 +177,12 @@ class RevisionChecks:
         if not request.service:
             grants = tuple(new_grants(self._settings().http, new.http))
             secrets = secret_files.report(self._settings(), new, request.nonce) if request.nonce else None
-            return DryRun(grants=grants, restart=waits_for_start(self._started, new), secrets=secrets)
+            return DryRun(
+                grants=grants,
+                restart=waits_for_start(self._started, new),
+                secrets=secrets,
+                is_outdated=_from_disk(new) != _from_disk(self._settings()),
+            )
         service = next((one for one in new.allowed_for(self._me) if one.name == request.service), None)
         if service is None:
             return DryRun("it does not probe this service")
@@ -186,3 +193,7 @@ class RevisionChecks:
                 return DryRun(result=replace(await probe_once(service), facts={}))
         except TimeoutError:
             return DryRun(f"the probe takes longer than {TRY_TIMEOUT_S:.0f} s")
+
+
+def _from_disk(settings: Settings) -> object:
+    return settings.cluster.peers, settings.probe, settings.history, settings.status_pages

@@ -1,6 +1,6 @@
 """A peer's side of `config pull`: is a file merely out of date, and which secrets in force does it have?
 
-A file does not say which revision it started from, so the most similar earlier text is taken for its origin.
+A file does not say which revision it started from, so the most similar candidate is taken for its origin.
 """
 
 from __future__ import annotations

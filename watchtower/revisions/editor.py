@@ -16,7 +16,7 @@ from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, unmask, without_cluster_secret
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
-from watchtower.core.formatting import clean, joined, with_more
+from watchtower.core.formatting import clean, joined, listed, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.records.revisions import (
@@ -64,6 +64,7 @@ from watchtower.revisions.channel_edits import (
 )
 from watchtower.revisions.checks import DryRun, RevisionChecks
 from watchtower.revisions.comparison import compare
+from watchtower.revisions.flatten import PULLED, with_running_secrets
 from watchtower.revisions.overwrites import overwrites
 from watchtower.revisions.proposals import Proposer
 from watchtower.revisions.service_edits import (
@@ -81,6 +82,11 @@ _SUMMARY_LINES: Final = 4
 _SUMMARY_LINE_MAX: Final = 110
 _UNCHANGED: Final = "no setting changed"
 _REREAD: Final = f"{_UNCHANGED}; secret files were read again"
+_KEPT: Final = f"the file in {PULLED} is empty or unreadable. The running value is kept"
+_BEGINS_TO_OVERRIDE: Final = (
+    "this makes a revision, which overrides the local files until `watchtower config use-files`. "
+    "To read only the secret files again, reload each peer"
+)
 _WARNINGS_MAX: Final = 20
 
 
@@ -135,21 +141,24 @@ class ConfigEditor:
         found = await to_thread(changes, old, new, self._parse, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
-    async def compare(self, given: str) -> FileComparison:
+    async def compare(self, given: str, since: int) -> FileComparison:
         """How the text of a file differs from the one in force."""
         revision = in_force(self._state().revisions)
         current, local = await self._text(revision), await self._texts.loaded_text()
-        found = await compare(given, current, self._texts.earlier(), local=local, parse=self._parse)
-        return replace(found, peer=self._me, revision=revision.number if revision else 0)
+        found = await compare(given, current, self._texts.earlier(since), local=local, parse=self._parse)
+        _, kept = await to_thread(with_running_secrets, given, current, self._parse)
+        lost = {*kept, *(f"{key}.url" for key in kept)}  # a secret file that is gone is not an edit
+        edits = tuple(one for one in found.edits if one not in lost)
+        return replace(found, edits=edits, peer=self._me, revision=revision.number if revision else 0)
 
-    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
+    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
         """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
         state, base = self._state(), self._base(change)
         if refusal := self._refusal(change):
             return Plan(base=base, refusal=refusal)
         old = await self._current()
         try:
-            given = await self._new_text(change, old)
+            given, kept = await self._new_text(change, old, file)
             new = await to_thread(_as_stored, given)
             settings, answers = await self._load_everywhere(None if change.release else new)
         except InvalidConfig as error:
@@ -162,11 +171,12 @@ class ConfigEditor:
         changed = await to_thread(self._changes, old, new)
         history = state.revisions if file is not None and changed else ()
         overwritten, unmarked = await overwrites(
-            history, by, old, new, file=file or "", read=self._texts.text, parse=self._parse
+            history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._parse
         )
         secrets = {peer: one.secrets for peer, one in answers.items() if one and one.secrets}
         # A new revision makes every peer read its files again, even one that is away or older.
         lines = (*(one.text for one in changed), *secret_files.change_lines(secrets))
+        runs_files = in_force(state.revisions) is None
         plan = Plan(
             base=base,
             changes=lines,
@@ -174,6 +184,8 @@ class ConfigEditor:
             may_overwrite=bool(overwritten or unmarked),
             warnings=(
                 *unmarked,
+                *([_BEGINS_TO_OVERRIDE] if file and runs_files and lines and not changed else ()),
+                *([f"{listed(kept, _WARNINGS_MAX)}: {_KEPT}"] if kept else ()),
                 *secret_files.warnings(secrets),
                 *(_uncompared(answers) if settings.secret_files() else ()),
                 *_effects(answers, is_return=change.text is None),
@@ -185,9 +197,10 @@ class ConfigEditor:
             summary=summary,
             is_needed=change.release
             or bool(lines)
-            or any(one and one.grants for one in answers.values())
-            or in_force(state.revisions) is None
-            or not await to_thread(is_same, old, new, self._parse),
+            or any(one and (one.grants or one.is_outdated) for one in answers.values())
+            or runs_files
+            or (new != old and any(one and not one.secrets for one in answers.values()))  # an earlier release
+            or not await to_thread(is_same, old, new, self._parse, with_comments=pulled != base),
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
@@ -197,7 +210,8 @@ class ConfigEditor:
         if refusal := self._refusal(change):
             raise ConfigError(refusal)
         base, old = self._base(change), await self._current()
-        new = await to_thread(_as_stored, await self._new_text(change, old))
+        given, _ = await self._new_text(change, old, file)
+        new = await to_thread(_as_stored, given)
         settings, snap = await self._load(None if change.release else new), self._latest()
         local = new if change.release else None
         if in_force(snap.state.revisions) is None:
@@ -316,14 +330,15 @@ class ConfigEditor:
                 return await self._texts.text(revision)
         return await self._texts.running_text()
 
-    async def _new_text(self, change: ChangeBody, old: str) -> str:
-        """The text that the change would put in force, with its secrets."""
+    async def _new_text(self, change: ChangeBody, old: str, file: str | None) -> tuple[str, list[str]]:
+        """The text that the change would put in force, and the keys that keep a pulled secret of `old`."""
         if change.text is not None:
-            return await to_thread(self._unmask, normalized(change.text), old)
+            text = await to_thread(self._unmask, normalized(change.text), old)
+            return await to_thread(with_running_secrets, text, old, self._parse) if file else (text, [])
         if change.release:
-            return await self._texts.text(None)
+            return await self._texts.text(None), []
         if revision := by_number(self._state().revisions, change.rollback or 0):
-            return await self._texts.text(revision)
+            return await self._texts.text(revision), []
         raise ConfigError(f"revision {change.rollback} is not in the history")
 
     async def _load(self, text: str | None) -> Settings:

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import glob
 import io
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse
+from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse, path_text
 from watchtower.config.masking import InvalidConfig, parsed, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
-from watchtower.config.sources import INCLUDE, SHARED, Source, Sources, file_text, is_local
+from watchtower.config.sources import INCLUDE, SHARED, Source, Sources, file_text, is_in_user_info, is_local
+from watchtower.config.urls import escaped
 from watchtower.core.keys import InvalidValue
 
 RELATIVE_FILE: Final = re.compile(r"(?<!\$)\$\{file:(?![/~])")
@@ -31,7 +34,7 @@ def flatten(path: str | Path, environ: Mapping[str, str]) -> str:
 
     Comments are kept, except within sections that are written in flow style. Raises ConfigError.
     """
-    return flatten_files([with_pulled_secrets(one) for one in read_files(path, environ, _parse_if_joined)])
+    return flatten_files(with_pulled_secrets(read_files(path, environ, _parse_if_joined)))
 
 
 def _parse_if_joined(text: str, file: int) -> tuple[Tree | None, list[Problem]]:
@@ -48,18 +51,26 @@ def read_files(path: str | Path, environ: Mapping[str, str], parse: Parse = pars
     return sources.files
 
 
-def with_pulled_secrets(file: Source, unwritten: Mapping[Path, str] | None = None) -> Source:
-    """`file` with the secrets in PULLED as literals, as they are in the revision: other hosts lack the files.
+def with_pulled_secrets(files: Sequence[Source], unwritten: Mapping[Path, str] | None = None) -> list[Source]:
+    """`files` with the secrets in PULLED as literals, as they are in the revision: other hosts lack them.
 
-    A reference to an empty or unreadable file stays, so that the peers report it.
+    Nothing outside that folder is read. A reference to an empty or unreadable file stays.
     """
+    return [_with_literals(one, files[0].folder, unwritten or {}) for one in files]
+
+
+def _with_literals(file: Source, main: Path, unwritten: Mapping[Path, str]) -> Source:
     if PULLED not in file.text:
         return file
 
     def secret(match: re.Match[str]) -> str:
         path = Path(os.path.normpath(file.folder.resolve() / match[1]))
+        if not Path(os.path.realpath(path)).is_relative_to(os.path.realpath(main / PULLED)):
+            return match[0]
         with suppress(InvalidValue):
-            found = (unwritten or {}).get(path) or file_text(path).removeprefix("\ufeff")
+            found = unwritten.get(path) or file_text(path).removeprefix("\ufeff")
+            if is_in_user_info(match):  # these would end it, and show the rest as a path
+                found = re.sub("[/?#]", lambda one: escaped(one[0]), found)
             return found.replace("${", "$${") if found.strip() else match[0]
         return match[0]
 
@@ -69,6 +80,26 @@ def with_pulled_secrets(file: Source, unwritten: Mapping[Path, str] | None = Non
         if count and not is_local(path) and secret_ranges(path, value):  # elsewhere it would not be masked
             rewriter.set(scalar, value)
     return replace(file, text=rewriter.text(), tree=parsed(rewriter.text()))
+
+
+def with_running_secrets(new: str, old: str, parse: Parse = parse) -> tuple[str, list[str]]:
+    """`new` with the values of `old` where a file in PULLED could not be sent, and the keys of those."""
+    if PULLED not in new:
+        return new, []
+    running = {path: one.written or "" for path, one in scalars(parsed(old, parse))}
+    rewriter, keys = Rewriter(new), []
+    for path, scalar in scalars(parsed(new, parse)):
+        parts, value = _PULLED_FILE.split(scalar.written or ""), running.get(path, "")
+        if (
+            {Path(os.path.normpath(name)).parent for name in parts[1::2]} == {Path(PULLED)}
+            and not is_local(path)
+            and PULLED not in value
+            and secret_ranges(path, value)
+            and fnmatchcase(value, "*".join(map(glob.escape, parts[::2])))
+        ):
+            rewriter.set(scalar, value)
+            keys.append(path_text(path))
+    return rewriter.text(), keys
 
 
 def flatten_files(files: list[Source], parse: Parse = parse) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import threading
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -136,6 +136,9 @@ class HostFile:
     def reload(self, text: str | None, running: Settings) -> Settings:
         """As `load`. An error that the peer has started with does not block other changes of its file."""
         new = self.load(text, is_in_force=True)
+        # An unreadable file has refused the reload by now, but an empty password is valid.
+        if not all(value.removeprefix("\ufeff").strip() for value in new.secret_files().values()):
+            new = self.load(text, is_in_force=True, running=running)
         return new if text is not None or set(new.errors) <= set(running.errors) else self.load(None)
 
     def local_keys(self) -> Settings:
@@ -207,8 +210,8 @@ class HostFile:
         return replace(start, settings=settings, trouble=cannot_run(number, why), rules=rules)
 
 
-def _texts(files: Iterable[Source]) -> tuple[Source, ...]:
-    return tuple(replace(with_pulled_secrets(one), tree=None) for one in files)
+def _texts(files: Sequence[Source]) -> tuple[Source, ...]:
+    return tuple(replace(one, tree=None) for one in with_pulled_secrets(files))
 
 
 def _unusable_channels(settings: Settings) -> Iterator[Fault]:

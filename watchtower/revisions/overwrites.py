@@ -38,10 +38,14 @@ async def overwrites(
     new: str,
     *,
     file: str,
+    pulled: int = 0,
     read: Callable[[Revision], Awaitable[str]],
     parse: Parse = parse,
 ) -> tuple[tuple[Overwrite, ...], tuple[str, ...]]:
-    """What `new` from the author `by` overwrites in `old`, and a warning if the history cannot tell all."""
+    """What `new` from the author `by` overwrites in `old`, and a warning if the history cannot tell all.
+
+    Up to the revision that was `pulled`, only undoing counts: an older copy may have replaced the file since.
+    """
     unseen = _unseen(revisions, by, file)
     planned = await to_thread(_planned, old, new, parse) if unseen else {}
     found: list[Overwrite] = []
@@ -51,16 +55,18 @@ async def overwrites(
             break
         step.append(revision)
         replaced = _replaced(revisions, revision)
-        can_skip = count < len(unseen) and _replaced(revisions, unseen[count])
+        can_skip = (
+            count < len(unseen) and _replaced(revisions, unseen[count]) and unseen[count].number != pulled
+        )
         if replaced is None or (can_skip and count * len(old) > COMPARED_CHARACTERS_MAX):
             continue
         try:
-            found += await to_thread(_overwritten, planned, await read(replaced), step)
+            found += await to_thread(_overwritten, planned, await read(replaced), step, pulled)
         except ConfigError:  # the text is lost, but an older one may not be
             continue
         step, marked = [], {one.path for one in found}
         planned = {path: values for path, values in planned.items() if _entry(path) not in marked}
-    if not step:
+    if not step or step[0].number <= pulled:
         return tuple(found), ()
     warning = f"the history is too short to tell whether this undoes revision {step[0].number} or earlier"
     return tuple(found), (warning,)
@@ -112,14 +118,14 @@ def _entry(path: KeyPath) -> str:
     return path_text(path[: 2 if path[0] in NAMED else 1])
 
 
-def _overwritten(planned: _Planned, text: str, step: Sequence[Revision]) -> list[Overwrite]:
+def _overwritten(planned: _Planned, text: str, step: Sequence[Revision], pulled: int) -> list[Overwrite]:
     """The entries in which the plan loses something that the revisions of `step` changed in `text`."""
     content = long_content(text)  # not cached: it would displace the texts that the revision needs
     verbs: dict[str, str] = {}
     for path, (current, new) in planned.items():
         if (before := value_at(content, path)) == new:
             verbs[_entry(path)] = "undoes"
-        elif _is_lost(before, current, new):
+        elif step[0].number > pulled and _is_lost(before, current, new):
             verbs.setdefault(_entry(path), "overwrites")
     numbers = tuple(one.number for one in reversed(step))
     which = f"one of revisions {numbers[0]} to {numbers[-1]}" if step[1:] else f"revision {numbers[0]}"

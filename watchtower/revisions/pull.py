@@ -51,13 +51,13 @@ class Pulled(Struct, frozen=True):
 
 def as_applied(files: list[Source], unwritten: dict[Path, str] | None = None) -> str:
     """The text that `apply` would send for these files."""
-    return flatten_files([with_pulled_secrets(one, unwritten=unwritten) for one in files])
+    return flatten_files(with_pulled_secrets(files, unwritten))
 
 
 def pulled(files: list[Source], found: FileComparison, stored: str) -> Pulled:
     """What to write. `stored` is the text in force from a data folder, or "". Raises ConfigError."""
     main, whole = files[0], _with_secrets(found, as_applied(files), stored)
-    joined = [_parsed(one, rebased(with_pulled_secrets(one), main.folder)) for one in files]
+    joined = [_parsed(one, rebased(one, main.folder)) for one in with_pulled_secrets(files)]
     contents = [_content(one.tree) for one in joined]
     own = {path_text(key): value_at(contents[0], key) for key in LOCAL_KEYS}
     if not contents[0] and PLACEHOLDER.search(str(own := found.local_keys)):

@@ -7,15 +7,20 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 
-from watchtower.config.sources import file_text_or
+from watchtower.config.masking import parsed
+from watchtower.config.rewriting import scalars
+from watchtower.config.sources import file_text, file_text_or
 from watchtower.core.formatting import clean, joined, listed
+from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import Settings
+from watchtower.revisions.flatten import PULLED
 
 NAMED_MAX: Final = 100
 """With this many, a report fits into one reply to a peer."""
@@ -60,6 +65,21 @@ def on_disk(running: Settings) -> SecretsReport:
             elif value != one.value.reveal():
                 changed.append(name)
     return SecretsReport(tuple(changed[:NAMED_MAX]), dict(islice(unusable.items(), NAMED_MAX)))
+
+
+def changed_pulled(folder: Path, text: str | None, since_wall: float) -> tuple[str, ...]:
+    """The files of `config pull` that were given a secret which the revision `text` lacks. Blocks.
+
+    The revision has their content and not their names. A file from before `since_wall` is only out of date.
+    """
+    changed = {}
+    for file in (folder / PULLED).glob("[!.]*") if text else ():
+        with suppress(OSError, InvalidValue):
+            if file.stat().st_mtime > since_wall and (secret := file_text(file)) not in (text or ""):
+                changed[f"{PULLED}/{file.name}"] = secret
+    # Quoting may hide a secret in the text, but parsing is slow.
+    values = "\n".join(one.written or "" for _, one in scalars(parsed(text))) if text and changed else ""
+    return tuple(sorted(name for name, secret in changed.items() if secret not in values))[:NAMED_MAX]
 
 
 def change_lines(reports: Mapping[str, SecretsReport]) -> Iterator[str]:

@@ -29,6 +29,7 @@ from watchtower.core.settings import (
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import changes
 from watchtower.revisions.host_file import HostFile
+from watchtower.revisions.secret_files import changed_pulled
 
 PART_BYTES: Final = CALL_BYTES_MAX
 """A text is sent one part at a time, so that Raft's messages can pass between the parts."""
@@ -78,15 +79,26 @@ class RevisionTexts:
         """The local file as it was last loaded, even if a revision overrides it."""
         return await asyncio.to_thread(self._file.text_as_loaded)
 
-    async def earlier(self) -> AsyncGenerator[str]:
-        """The texts that a file may stem from: this peer's unedited file, then the history, newest first."""
-        own = await asyncio.to_thread(self._store.current)
-        history = reversed(self._cluster.state.revisions or ())
-        applied = (one for one in history if one.stage is RevisionStage.APPLIED)
-        hashes = (text_hash for one in applied for text_hash in (one.text_hash, one.local_hash or ""))
-        for text_hash in filter(None, dict.fromkeys((own.local_hash, *hashes))):
+    async def earlier(self, since: int) -> AsyncGenerator[str]:
+        """The texts that a file may stem from: this peer's unedited file, then the history, newest first.
+
+        A file that has had revision `since` stems from nothing older.
+        """
+        revisions = self._cluster.state.revisions
+        if in_force(revisions) is None:  # edits of the local files leave no history
+            return
+        hashes = [] if since else [(await asyncio.to_thread(self._store.current)).local_hash]
+        for one in reversed(revisions or ()):
+            if one.stage is RevisionStage.APPLIED and one.number >= since:
+                hashes += (one.text_hash, (one.local_hash or "") if one.number > since else "")
+        for text_hash in filter(None, dict.fromkeys(hashes)):
             with suppress(MissingTextError):
                 yield await self.fetch(text_hash, self._me)
+
+    def changed_pulled(self, text: str | None) -> tuple[str, ...]:
+        """The files of `config pull` that have changed since `text` came into force. Blocks."""
+        revision = in_force(self._cluster.state.revisions)
+        return changed_pulled(self._file.path.parent, text, revision.at_wall) if revision else ()
 
     async def backup(self) -> bytes:
         """A backup of the state, with the masked text of the revision in force."""

@@ -18,7 +18,7 @@ from watchtower.config.loader import load
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_same
 from watchtower.revisions.comparison import compare
-from watchtower.revisions.flatten import flatten, read_files
+from watchtower.revisions.flatten import flatten, read_files, with_running_secrets
 
 FIRST = """\
 # Ours
@@ -194,3 +194,37 @@ def test_a_full_disk_or_a_mounted_file_leaves_everything_as_it_was(
     with pytest.raises(OSError, match=r"watchtower\.yaml"):
         host.pull(FIRST, host.stored)
     assert host.contents() == before
+
+
+def test_an_include_that_cannot_be_replaced_undoes_the_pull(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host.file.write_text(FIRST + "include: more.yaml\n")
+    (host.folder / "more.yaml").write_text("services:\n" + BLOG)
+    old, before = flatten(host.file, {}), host.contents()
+    host.stored = old.replace("db.test", "pg.test") + LOGIN
+    outcomes = [DEFAULT, DEFAULT, OSError(errno.EBUSY, "busy"), DEFAULT]
+    monkeypatch.setattr(os, "replace", Mock(wraps=os.replace, side_effect=outcomes))
+    with pytest.raises(OSError, match=r"more\.yaml"):
+        host.pull(old, host.stored)
+    assert host.contents() == before
+
+
+@pytest.mark.parametrize(
+    ("name", "is_sent"),
+    [("secrets/pulled/word", True), ("other/secrets/pulled/word", False), ("secrets/pulled/link", False)],
+)
+def test_apply_sends_only_the_files_in_its_own_pulled_folder(host: Host, name: str, *, is_sent: bool) -> None:
+    for folder in (host.folder / "secrets/pulled", host.folder / "other/secrets/pulled"):
+        folder.mkdir(parents=True)
+        (folder / "word").write_text("a/b")
+        (folder / "link").symlink_to(host.folder / "other/secrets/pulled/word")
+    host.file.write_text(text := FIRST + LOGIN.replace("hunter3", f"${{file:{name}}}"))
+    assert is_same(flatten(host.file, {}), FIRST + LOGIN.replace("hunter3", "a%2Fb") if is_sent else text)
+
+
+def test_a_lost_pulled_secret_is_kept_only_in_an_unchanged_value() -> None:
+    text = FIRST + LOGIN.replace("hunter3", "${file:secrets/pulled/word}")
+    assert is_same(with_running_secrets(text, FIRST + LOGIN)[0], FIRST + LOGIN)
+    moved = text.replace("intranet.test", "other.test")
+    assert with_running_secrets(moved, FIRST + LOGIN) == (moved, [])

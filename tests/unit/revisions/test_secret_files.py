@@ -56,3 +56,12 @@ def test_variables_are_compared_only_where_they_are_secret(tmp_path: Path) -> No
     assert list(secret_files.warnings(reports)) == [
         "the secrets of services.web differ between hosts: one value on b and c, another on a"
     ]
+
+
+def test_a_reload_keeps_an_emptied_password(tmp_path: Path) -> None:
+    file = host(tmp_path)
+    file.path.write_text(TEXT.replace("${PASSWORD}", "${file:word}"))
+    (tmp_path / "word").write_text("hunter2")
+    running = file.load(None)
+    (tmp_path / "word").write_text("")
+    assert file.reload(None, running).services == running.services

@@ -21,6 +21,7 @@ from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError
 
 VALID_S: Final = 3600.0
+_SOON_S: Final = 600.0
 _READ_S: Final = 1.0
 _BYTES_MAX: Final = 1024
 
@@ -49,6 +50,11 @@ class HostTokenFile:
                 "started, as its user or as root"
             ) from error
         return made
+
+    def valid(self, now_wall: float) -> HostToken:
+        """The present token, which somebody may be using, unless it ends soon. Raises ClusterError."""
+        found = self._read()
+        return found if found and found.until_wall > now_wall + _SOON_S else self.make(now_wall)
 
     async def read(self) -> HostToken | None:
         """Return the token, if any. Anybody can trigger this read, so all requests share one thread."""

@@ -188,10 +188,10 @@ class Editor(Protocol):
     async def difference(self, revision: Revision, since: Revision | None) -> Difference:
         """What a revision changes against another; by default against what it replaced."""
 
-    async def compare(self, given: str) -> FileComparison:
+    async def compare(self, given: str, since: int) -> FileComparison:
         """How the text of a file differs from the one in force."""
 
-    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
+    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
         """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
 
     async def propose(self, change: ChangeBody, by: str, *, file: str | None = None) -> Revision:

@@ -41,6 +41,7 @@ _FILE: Final = Param(
     "file", "The name of the file that `text` is from, to find the changes that it lacks.", str
 )
 """This is not in the body, where earlier releases would refuse it."""
+_PULLED: Final = Param("pulled", "The revision that was last pulled into that file.", Positive)
 
 
 class ConfigText(Struct, frozen=True):
@@ -52,9 +53,10 @@ class ConfigText(Struct, frozen=True):
 
 
 class FileBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The text of a configuration file, joined with its includes."""
+    """A configuration file, joined with its includes. It is known to have had revision `since`."""
 
     text: str
+    since: int = 0
 
 
 class RevisionDoc(Struct, frozen=True, kw_only=True):
@@ -103,7 +105,7 @@ class ConfigApi(Resource):
         "POST",
         CONFIG + "/check",
         Scope.ADMIN,
-        query=(_FILE,),
+        query=(_FILE, _PULLED),
         body=ChangeBody,
         errors=(404, 409),
         bytes_max=ESCAPED_BYTES_MAX,
@@ -111,7 +113,8 @@ class ConfigApi(Resource):
     async def check_config(self, request: web.Request) -> Plan:
         """What a change would do, and whether every peer can run it. Changes nothing."""
         change = await json_body(request, ChangeBody)
-        return await self.plan(change, author(request, change.author), _file(request, change))
+        pulled = parse_number(request.query["pulled"], "pulled") if "pulled" in request.query else 0
+        return await self.plan(change, author(request, change.author), _file(request, change), pulled)
 
     @route(
         "POST",
@@ -126,7 +129,7 @@ class ConfigApi(Resource):
         body = await json_body(request, FileBody)
         await self.validate(ChangeBody(text=body.text))
         with self.editor() as editor:
-            return await editor.compare(body.text)
+            return await editor.compare(body.text, body.since)
 
     @route("GET", REVISIONS, Scope.READ, query=_HISTORY.params)
     async def list_revisions(self, request: web.Request) -> RevisionList:
@@ -167,11 +170,11 @@ class ConfigApi(Resource):
         with self.editor() as editor:
             return await editor.difference(revision, earlier)
 
-    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None) -> Plan:
+    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
         """Check a change on every peer. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            return await editor.plan(change, by, file)
+            return await editor.plan(change, by, file, pulled)
 
     async def propose(
         self, request: web.Request, change: ChangeBody, *, file: str | None = None
