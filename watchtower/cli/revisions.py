@@ -352,6 +352,8 @@ def _change(
         plan["refusal"] = (
             "it may undo changes that were made meanwhile; if the plan is right, omit --no-overwrite"
         )
+    # A peer of an earlier release shows the new address in a secret file, but compares only the texts.
+    plan["is_needed"] |= bool(plan.get("rerouted"))
     if plan["refusal"] or dry_run or not plan["is_needed"]:
         if as_json:
             print_json({"plan": plan, "revision": None})
