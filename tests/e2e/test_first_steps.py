@@ -133,4 +133,5 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
         assert "My Blog" in cluster.file("a").read_text()
         assert "Nothing to change" in _command(tmp_path, "apply", "watchtower.yaml", "--yes")
         assert cluster.status("a")["config"]["revision"] == 5
+        assert cluster.log("a").count("channel hook tried by") == 1
         assert "hunter" not in pulled + cluster.log("a")

@@ -188,7 +188,7 @@ def cautions(channel: Channel) -> Iterator[str]:
     yield from urgency.cautions(plugin, arguments)
     if pagers.is_joined(plugin) and "action" in arguments["qsd"]:
         yield "the option action= has no effect: an incident opens an alert, and its recovery closes it"
-    if proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail | Placeholder):
+    if is_unconfirmed(plugin):
         name = plugin.service_name
         yield f"{name} does not confirm deliveries; a message counts as accepted once it is sent"
 
@@ -197,6 +197,11 @@ def addressing(channel: Channel) -> str:
     """Who gets the channel's messages, and from whom, without secrets. Raises DeliveryError."""
     plugin, arguments = _built(channel)
     return plugin.addressing() if isinstance(plugin, Plugin) else recipients.addressing(plugin, arguments)
+
+
+def is_unconfirmed(plugin: NotifyBase) -> bool:
+    """True if nothing shows whether the receiver has taken a message."""
+    return proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail | Placeholder)
 
 
 def proof_of(plugin: Any) -> Proof:

@@ -24,6 +24,7 @@ from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.decide import is_as_before
 from watchtower.core.formatting import plural
 from watchtower.core.model import Instant, NoticeKind, Notification, Outcome, State
+from watchtower.core.revisions.editing import ChannelTest
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import (
     WRITE_S,
@@ -35,11 +36,11 @@ from watchtower.core.status import (
     Outgoing,
     Submit,
 )
-from watchtower.notify import amendments, plain_form, quorum_loss
+from watchtower.notify import amendments, pagers, plain_form, quorum_loss
 from watchtower.notify.amendment_queue import AmendmentQueue, Job
-from watchtower.notify.channels import Redactor, redacting, restrict_library_logs
+from watchtower.notify.channels import Redactor, build, is_unconfirmed, redacting, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
-from watchtower.notify.message import Message, direct
+from watchtower.notify.message import Message, Tone, direct
 from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
 from watchtower.notify.render import opened, render
 from watchtower.notify.slack.channel import is_receipt
@@ -56,6 +57,8 @@ _BREAKER_EVENTS: Final = {
 _UNSAVED: Final = "(test)"
 _UNRENDERED: Final = "internal error while rendering notification %s; sending it in its plain form"
 
+TEST_MAX_S: Final = 40.0
+"""A browser waits for the test, and a proxy in between gives up after two minutes."""
 STEP_AT_LEAST_S: Final = 1.0
 
 _Result = TypeVar("_Result", Ending, Found)
@@ -163,16 +166,32 @@ class Dispatcher:
         ending = await self._direct(channel, self._notice(title, lines))
         return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
 
-    async def send_test(self, channel: Channel) -> Ending:
-        """Test a channel that need not be configured. No breaker, counter or thread of the others is used."""
+    async def send_test(self, channel: Channel) -> ChannelTest:
+        """Test a valid channel that need not be configured, and close the page that this opens."""
+        plugin = await asyncio.to_thread(build, channel)
+        text = f"This is a test of channel {channel.name}. Nothing is wrong, and nothing needs to be done."
+        message = replace(self._notice("Test message", (text,)), root=f"test-{self._new_id()}")
+        ending = await self._send_unsaved(channel, message)
+        test = ChannelTest(ending.outcome, ending.detail, channel.schema)
+        if ending.outcome is Outcome.ACCEPTED and is_unconfirmed(plugin):
+            return replace(test, outcome=Outcome.AMBIGUOUS, detail="this kind of channel confirms nothing")
+        if ending.outcome not in (Outcome.ACCEPTED, Outcome.AMBIGUOUS) or not pagers.opens_pages(plugin):
+            return test
+        if pagers.can_close_one(plugin):
+            closing = await self._send_unsaved(channel, replace(message, tone=Tone.SUCCESS))
+            # A request that was not answered may still arrive after the one that closes its page.
+            if ending.outcome is closing.outcome is Outcome.ACCEPTED:
+                return replace(test, page="closed")
+        return replace(test, page="open")
+
+    async def _send_unsaved(self, channel: Channel, message: Message) -> Ending:
+        """One attempt that uses no breaker, counter or thread of the configured channels."""
         if _UNSAVED in self._transport.full:
             return Ending(outcome=Outcome.NOT_SENT, detail="earlier tests are still waiting for an answer")
-        text = f"This is a test of channel {channel.name}. Nothing is wrong, and nothing needs to be done."
         with redacting(channel) as redactor:
             recorder = Recorder(lambda: True, redact=redactor.redact)
-            message = self._notice("Test message", (text,))
             future = self._transport.post(replace(channel, name=_UNSAVED), message, recorder)
-            ending = await self._within(hold_s(channel), future, recorder)
+            ending = await self._within(min(hold_s(channel), TEST_MAX_S), future, recorder)
         return replace(ending, detail=redactor.redact(ending.detail))
 
     def _notice(self, title: str, lines: tuple[str, ...]) -> Message:

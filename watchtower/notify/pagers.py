@@ -51,6 +51,16 @@ def is_joined(plugin: NotifyBase) -> bool:
     return bool(_attribute(plugin))
 
 
+def opens_pages(plugin: Any) -> bool:
+    """True if a message opens a page that stays open until it is closed."""
+    return is_joined(plugin) or (bool(plugin.schemas() & _KEYLESS) and getattr(plugin, "mode", "") != "logs")
+
+
+def can_close_one(plugin: NotifyBase) -> bool:
+    """True if a page can be closed without closing those of other incidents."""
+    return is_joined(plugin) and not _has_own_key(plugin)
+
+
 def event_of(message: Message) -> NotifyType:
     """The event type: SUCCESS closes the alert, INFO does not page."""
     if message.kind == NoticeKind.RESOLVED or message.tone is Tone.SUCCESS:
@@ -77,7 +87,7 @@ def join(plugin: Any, message: Message, thread: str = "") -> None:
 def cautions(plugin: Any) -> Iterator[str]:
     """Warnings about the configuration of an on-call channel."""
     name = plugin.service_name
-    if plugin.schemas() & _KEYLESS and getattr(plugin, "mode", "") != "logs":
+    if opens_pages(plugin) and not is_joined(plugin):
         yield (
             f"{name} cannot close its alerts: every message pages people again, and each alert must be "
             "closed by hand; it gets recoveries only with `resolved: true`"

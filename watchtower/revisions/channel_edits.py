@@ -19,6 +19,7 @@ from watchtower.core.addresses import parse_endpoint
 from watchtower.core.alerting import routing
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import CHANNELS, KEPT, MAIL_SERVER, Alerts
+from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.notify import channels
@@ -132,24 +133,28 @@ def _server(server: str, port: str) -> tuple[str, int]:
 def with_alerts(content: Content, name: str, alerts: Alerts, settings: Settings) -> Content:
     """`content` with the channel added to, or taken off, the lists of who is notified.
 
-    An empty list mutes alerts on purpose, so a route or service neither loses nor gets one.
+    A route or service that notifies no person is meant that way, and no other is left without a person.
     """
+    people = read_by_people(settings)
+    unread = settings.channels.keys() - {name, *people}
 
     def changed(names: list[str]) -> list[str]:
-        others = [one for one in names if one != name]
-        return others if alerts is Alerts.NONE else list(dict.fromkeys((*names, name)))
+        new = [one for one in names if one != name] if alerts is Alerts.NONE else [*names, name]
+        return names if unread.issuperset(new) else list(dict.fromkeys(new))
 
     def rule(entry: Any, key: str) -> Any:
         names = _names(entry.get(key)) if isinstance(entry, dict) else []
-        if all(map(settings.is_switch, names)) or changed(names) in ([], names):
-            return entry
-        return entry | {key: changed(names)}
+        return entry if unread.issuperset(names) or changed(names) == names else entry | {key: changed(names)}
 
     content, defaults = dict(content), dict(content.get("defaults") or {})
     is_written = "alert" in defaults
     names = _names(defaults.pop("alert")) if is_written else list(routing.by_default(settings))
+    new = changed(names)
+    if name in new and name not in content[CHANNELS]:
+        # The next channel of the file would take over by itself, but it may be a dead man's switch.
+        new = [one for one in new if one != name] + [one for one in people if one != name][:1]
     # The first channel gets the alerts without being named.
-    if (new := changed(names)) != names and (is_written or len(new) > 1):
+    if new != names and (is_written or (new and new != list(content[CHANNELS])[:1])):
         content["defaults"] = defaults | ({"alert": new} if new else {})
     if alerts is not Alerts.DEFAULT:
         if routes := content.get("routes"):

@@ -52,7 +52,6 @@ from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
-from watchtower.notify.recorder import Ending
 from watchtower.revisions import secret_files
 from watchtower.revisions.changes import Change, changes, ignored, is_same
 from watchtower.revisions.channel_edits import (
@@ -102,7 +101,7 @@ class ConfigEditor:
         texts: RevisionTexts,
         checks: RevisionChecks,
         proposer: Proposer,
-        send_test: Callable[[Channel], Awaitable[Ending]],
+        send_test: Callable[[Channel], Awaitable[ChannelTest]],
     ) -> None:
         self._me = me
         self._state = state
@@ -280,9 +279,7 @@ class ConfigEditor:
     async def try_channel(self, text: str, name: str) -> ChannelTest:
         """Send a test message from this peer, if it could run `text`."""
         settings = await self._load(await to_thread(self._unmask, text, await self._current()))
-        channel = settings.channels[name]
-        ending = await self._send_test(channel)
-        return ChannelTest(ending.outcome, ending.detail, channel.schema)
+        return await self._send_test(settings.channels[name])
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""

@@ -29,7 +29,7 @@ _MAIL: Final = (
     FormKey(name="port", doc="", default="587, with TLS 465, unencrypted 25"),
     FormKey(name="encryption", doc="", default="STARTTLS, on port 465 TLS", choices=tuple(MAIL_MODES)),
     FormKey(name="user", doc="leave it empty if the server needs no login"),
-    FormKey(name="password", doc="type it as it is, without escapes. It is not shown again"),
+    FormKey(name="password", doc="type it as it is, without escapes. It is not shown again", is_secret=True),
     FormKey(name="to", doc="one address. For several people, use a mailing list or a channel for each"),
     FormKey(name="from", doc="an address that this server lets you send from", default="the user"),
 )
@@ -58,7 +58,8 @@ def channel_forms() -> tuple[KindForm, ...]:
             own=tuple(one.name for one in own),
         )
 
-    return form("url", (FormKey(name="url", doc=""),), "login", "headers"), form("mail", _MAIL)
+    url = FormKey(name="url", doc="", is_secret=True)
+    return form("url", (url,), "login", "headers"), form("mail", _MAIL)
 
 
 def page_forms() -> tuple[KindForm, ...]:
@@ -103,6 +104,7 @@ def _keys(name: str, key: Key, default: Any) -> Iterator[FormKey]:
             doc=_plain(key.doc),
             default=default if default and isinstance(default, str) else _plain(key.unset).replace("`", ""),
             choices=_choices(key),
+            is_secret=key.secret,
         )
 
 

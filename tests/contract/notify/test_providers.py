@@ -7,10 +7,14 @@ key that an alert is known by, and whether the request opens or closes it.
 
 from __future__ import annotations
 
+import asyncio
 import json
+import socket
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from secrets import token_hex
 from typing import Any, Final
+from unittest.mock import AsyncMock
 from urllib.parse import unquote
 
 import pytest
@@ -26,15 +30,19 @@ from support.sinks.mail import MailSink
 from support.sinks.records import Received
 
 from watchtower.cli.main import main
+from watchtower.clock import SystemClock
 from watchtower.config.loader import load
 from watchtower.core.ledger.outbox import extra_page
 from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import NoticeKind, Notification, Outcome
+from watchtower.core.revisions.editing import ChannelTest
 from watchtower.core.settings import PAGERS, Channel, Settings
 from watchtower.notify import pagers, recorder, transport
+from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.recorder import Ending, Recorder
 from watchtower.notify.render import render
+from watchtower.revisions.channel_edits import pasted_url
 
 HEX: Final = "0123456789abcdef0123456789abcdef"
 UUID: Final = "01234567-0123-0123-0123-0123456789ab"
@@ -47,7 +55,8 @@ HOSTS: Final = (
     "api.pushover.net", "api.twilio.com", "prod-01.westus.logic.azure.com", "events.pagerduty.com",
     "api.opsgenie.com", "api.atlassian.com", "alert.victorops.com", "api.ilert.com", "api.pagertree.com",
     "api.squadcast.com", "api.incident.io", "signals.firehydrant.com", "connect.signl4.com",
-    "rest.nexmo.com", "gateway.seven.io", "api.onesignal.com",
+    "rest.nexmo.com", "gateway.seven.io", "api.onesignal.com", "ntfy.sh", "*.example.com",
+    "a.b.environment.api.powerplatform.com",
 )  # fmt: skip
 
 CHATS: Final = {
@@ -226,6 +235,60 @@ def test_an_extra_page_is_opened_and_closed_under_its_whole_key(providers: Provi
         _send(providers.settings.channels[name], replace(_notified(kind)[1], root=key))
     events = [ON_CALL[name][1](item) for item in providers.sink.received[before:]]
     assert events == [(f"prod/{key}", OPENS), (f"prod/{key}", CLOSES)]
+
+
+def _press_test(providers: Providers, url: str) -> tuple[ChannelTest, list[Received]]:
+    (channel,) = settings({"new": pasted_url(url.format(port=providers.plain.port))}).channels.values()
+    before, threads = len(providers.sink.received), transport.ThreadTransport()
+    dispatcher = Dispatcher(
+        settings(), "a", SystemClock(), AsyncMock(), token_hex, transport=threads, has_lost_lease=bool
+    )
+    return asyncio.run(dispatcher.send_test(channel)), providers.sink.received[before:]
+
+
+@pytest.mark.parametrize("name", ON_CALL)
+def test_the_test_of_a_form_closes_its_page(providers: Providers, name: str) -> None:
+    url, read = ON_CALL[name]
+    test, received = _press_test(providers, url)
+    key = read(received[0])[0]
+    assert key.startswith("prod/test-")
+    assert (test.page, [read(one) for one in received]) == ("closed", [(key, OPENS), (key, CLOSES)])
+
+
+def test_a_test_closes_no_page_that_incidents_share(providers: Providers) -> None:
+    test, received = _press_test(providers, f"opsgenie://{UUID}?alias=all")
+    assert (test.page, [_alias(one) for one in received]) == ("open", [("all", OPENS)])
+
+
+def test_a_test_is_not_accepted_without_an_answer(providers: Providers) -> None:
+    with socket.socket(type=socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 0))
+        test, _ = _press_test(providers, f"rsyslog://127.0.0.1:{silent.getsockname()[1]}")
+    assert test.outcome is Outcome.AMBIGUOUS
+
+
+_FLOW: Final = (
+    f"workflows/{HEX}/triggers/manual/paths/invoke?api-version=1&sp=/triggers/manual/run&sv=1.0&sig=Ab-c_d"
+)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        f"https://hooks.slack.com/services/T1JJ3T3L2/A1BRTD4JD/{HEX[:24]}",
+        f"https://discord.com/api/webhooks/4174216298/{HEX}-_X",
+        f"https://discord.com/api/webhooks/4174216298/{HEX}?thread_id=5",
+        f"https://prod-01.westus.logic.azure.com/{_FLOW}",
+        f"https://a.b.environment.api.powerplatform.com/powerautomate/automations/direct/{_FLOW}",
+        "https://ntfy.sh/My_topic-1",
+        "https://ntfy.example.com/My_topic-1",
+        "https://hook.example.com/a/b/?code=x%2By%3D&c=d",
+    ],
+)
+def test_a_pasted_url_is_the_one_that_gets_the_message(providers: Providers, url: str) -> None:
+    test, (one,) = _press_test(providers, url)
+    assert test.outcome is Outcome.ACCEPTED
+    assert unquote(f"https://{one.headers['Host']}{one.path}{one.json.get('topic', '')}") == unquote(url)
 
 
 @pytest.mark.parametrize("name", CHATS)

@@ -139,11 +139,12 @@ class Alerts(StrEnum):
 
 
 class ChannelTest(Struct, frozen=True):
-    """What became of a test message. `schema` is that of the plugin that sent it."""
+    """What became of a test message, and of the `page` that it opened. `schema` is that of its plugin."""
 
     outcome: Outcome
     detail: str
     schema: str
+    page: Literal["", "open", "closed"] = ""
 
 
 class FormKey(Struct, frozen=True, kw_only=True):
@@ -154,6 +155,7 @@ class FormKey(Struct, frozen=True, kw_only=True):
     doc: str
     default: str = ""
     choices: tuple[str, ...] = ()
+    is_secret: bool = False
 
 
 class KindForm(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import product
 from typing import Annotated, Any, Final, Literal
@@ -62,6 +62,7 @@ from watchtower.web.routes import (
 SILENCE_MAX_S: Final = 366 * 86_400.0
 STARTS_WITHIN_S: Final = 366 * 86_400.0
 SILENCE_BYTES_MAX: Final = 24_576
+_TICKS_MAX: Final = 200
 _WORD: Final = re.compile(r'\{.*\}|(?:"(?:\\.|[^"\\])*"|\S)+')
 """A space separates the matchers of a form, but not within quotes or braces."""
 _STATES: Final = ("active", "waits", "over")
@@ -465,18 +466,31 @@ def timed_silence(
     )
 
 
+def for_services(body: SilenceBody, names: Sequence[str]) -> list[SilenceBody]:
+    """`body` limited to these services, if any, in as many silences as their names need. Raises BadBody."""
+    if len(names) > _TICKS_MAX:
+        raise BadBody(f"tick at most {_TICKS_MAX} services, or use a matcher like group=web")
+    parts = (names[at : at + matching.PATTERNS_MAX] for at in range(0, len(names), matching.PATTERNS_MAX))
+    return [replace(body, matchers=[f"service={','.join(one)}", *body.matchers]) for one in parts] or [body]
+
+
+def as_one(silences: Sequence[Silence]) -> Silence:
+    """The silences of `for_services` together, for a preview."""
+    matchers = (
+        replace(alike[0], patterns=tuple(dict.fromkeys(text for one in alike for text in one.patterns)))
+        for alike in zip(*(one.matchers for one in silences), strict=False)
+    )
+    return replace(silences[0], matchers=tuple(matchers))
+
+
 def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
     """Convert the fields of a form, where times default to UTC. Raises BadBody."""
     text = {key: value.strip() for key, value in values.items() if isinstance(value, str)}
-    ticked = text.pop("services", "").split()
-    if len(ticked) > matching.PATTERNS_MAX:
-        raise BadBody(f"tick at most {matching.PATTERNS_MAX} services, or use a matcher like group=web")
-    picked = [f"service={','.join(ticked)}"] if ticked else []
     if any(len(value) > REASON_MAX * 5 for value in text.values()):
         raise BadBody("one of the fields is too long")
     starts, until = text.get("starts", ""), text.get("until", "")
     body = SilenceBody(
-        matchers=picked + _WORD.findall(text.get("matchers", ""))[: MATCHERS_MAX + 1],
+        matchers=_WORD.findall(text.get("matchers", ""))[: MATCHERS_MAX + 1],
         for_="" if until else text.get("for", ""),
         until=_form_time(until, "until") if until else None,
         starts=_form_time(starts, "starts") if starts else None,

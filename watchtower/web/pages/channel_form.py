@@ -54,7 +54,6 @@ class ChannelForm(EntryForm):
     """The form of a channel. The `own` fields of its kind become the key `url`."""
 
     section, noun, template = CHANNELS, "channel", "revisions_channel.html"
-    secret_keys = ("url", "password", "login")
 
     @classmethod
     async def read(cls, editor: Editor, name: str) -> ServiceKeys | None:

@@ -53,7 +53,6 @@ class EntryForm(ABC):
     section: ClassVar[str]
     noun: ClassVar[str]
     template: ClassVar[str]
-    secret_keys: ClassVar[tuple[str, ...]] = ("password", "bearer", "client_secret")
 
     def __init__(
         self,
@@ -65,7 +64,8 @@ class EntryForm(ABC):
     ) -> None:
         self._settings, self.name, self._written = settings, name, written
         self._sent = typed_secrets.restored(sent, settings)
-        self.shown = typed_secrets.hidden(self._sent, self.secret_keys, settings)
+        keys = (key for one in forms for key in one.keys.values())
+        self.shown = typed_secrets.hidden(self._sent, keys, settings)
         # If a kind has two forms, the later one is offered, because it has all of the kind's keys.
         self.kinds = {one.kind: one for one in forms}
         self._before = self._written_kind(forms)
@@ -124,7 +124,7 @@ class EntryForm(ABC):
     def new_name(self) -> str:
         """The typed name if it is valid, else a free one that is derived from it. Raises BadBody."""
         typed, titles = self._typed_name, self._titles()
-        if not typed or "://" in typed:
+        if not typed or "://" in typed or typed_secrets.HIDDEN in typed:
             raise BadBody(f"name: write what you call this {self.noun}")
         if NAME.fullmatch(typed):
             return typed
@@ -146,7 +146,7 @@ class EntryForm(ABC):
         keys: ServiceKeys = dict.fromkeys(self.dropped, "")
         for key in filter(self._is_changed, self.kind.keys.values()):
             if typed_secrets.HIDDEN in self._sent.get(key.name, ""):
-                raise BadBody(f"{key.name}: type the secret again; it is kept only while the address stays")
+                raise BadBody(f"{key.name}: type the hidden part again, because it or the address changed")
             value = self._typed(key) if self._sent.get(key.name, "").strip() else ""
             if kept := self._kept(key):
                 value = [*kept, *value]

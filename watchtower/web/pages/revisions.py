@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 from asyncio import to_thread
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -12,13 +13,14 @@ from urllib.parse import urlencode
 from aiohttp import web
 from msgspec.structs import replace
 
+from watchtower.core.formatting import clean
 from watchtower.core.records.revisions import base_of
 from watchtower.core.revisions.editing import ChangeBody, Plan
 from watchtower.core.revisions.service_keys import SWITCHES
 from watchtower.core.status import Snapshot
 from watchtower.web.api.revisions import ESCAPED_BYTES_MAX, ConfigApi
 from watchtower.web.api.revisions_service import SERVICE_BYTES_MAX
-from watchtower.web.auth import Scope
+from watchtower.web.auth import Scope, author
 from watchtower.web.pages.channel_form import ChannelForm, Reach, reach
 from watchtower.web.pages.entry_form import EntryForm, sent_texts
 from watchtower.web.pages.service_form import ServiceForm
@@ -26,6 +28,9 @@ from watchtower.web.pages.statuspage_form import StatusPageForm
 from watchtower.web.pages.views import HTML, Templates, form_fields
 from watchtower.web.routes import BadBody, HttpError, NotFound, parse_number, route, whole_number
 
+log = logging.getLogger(__name__)
+
+_LOGGED_MAX: Final = 500
 _APPLYING: Final = ("save", "pause", "resume", "remove")
 _STALE: Final = (
     "Somebody else has changed the configuration meanwhile. Check that your changes do not undo theirs"
@@ -166,7 +171,11 @@ class ConfigPages:
                 text = await form.edited(editor, name, keys)
                 change = ChangeBody(text=text, base=base)
                 plan = await self._api.plan(change)
-                if act == "try" and not plan.error:
+                # Each peer decides for itself whether it probes, but a test message stands for all of them.
+                if act == "try" and not (plan.refusal if isinstance(form, ChannelForm) else plan.error):
+                    # A try can use the host's secrets as a revision can, but is not in the history.
+                    what = clean("; ".join(plan.changes), _LOGGED_MAX) or "unchanged"
+                    log.info("%s %s tried by %s: %s", form.noun, name, author(request), what)
                     return page(plan=plan, results=await form.tried(editor, name, text))
             if act in _APPLYING and plan.is_needed and not plan.refusal:
                 # A script that posts the fields of an earlier release is redirected as it was then.

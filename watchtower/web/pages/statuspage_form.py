@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
+from watchtower.core.alerting import routing
 from watchtower.core.revisions.editing import STATUS_PAGES, Editor, FormKey, ServiceKeys
+from watchtower.core.rules.channels import first_channel
 from watchtower.core.schema.statuspage import ROWS_MAX
 from watchtower.web.pages.entry_form import EntryForm, lines_of, literal
 from watchtower.web.pages.service_picker import Picker, picker, title_of
@@ -41,8 +45,23 @@ class StatusPageForm(EntryForm):
         return keys
 
     async def edited(self, editor: Editor, name: str, keys: ServiceKeys | None) -> str:
-        """The whole text with these keys set, or for None without the page."""
+        """The whole text with these keys set, or for None without the page. Raises BadBody."""
+        if keys is None or "notify" in keys:
+            self._check_channels(name, tuple(keys["notify"]) if keys else ())
         return await editor.with_page(name, keys)
+
+    def _check_channels(self, name: str, notify: tuple[str, ...]) -> None:
+        """The first channel that no page has gets alerts without being named, so a page can divert them."""
+        before = self._settings
+        if taken := [one for one in routing.by_default(before) if one in notify]:
+            raise BadBody(f"notify: {taken[0]} would get no more alerts; add another channel for customers")
+        if page := before.status_pages.get(name):
+            after = replace(before, status_pages=before.status_pages | {name: replace(page, notify=notify)})
+            if freed := [one for one in first_channel(after) if one in page.notify]:
+                raise BadBody(
+                    f"customers would get your alerts on {freed[0]}, which is the first channel; "
+                    "edit the file to remove that channel too"
+                )
 
     def _new_rows(self) -> dict[str, str]:
         """Only the ticks that were changed count, so that those of others in the meantime stay."""

@@ -56,6 +56,8 @@ from watchtower.web.api.silences import (
     PreviewDoc,
     SilenceBody,
     SilencesApi,
+    as_one,
+    for_services,
     is_active,
     parse_silence,
     preview_doc,
@@ -260,13 +262,16 @@ class Pages:
             error = f"Not set: tick a service, or write 1 to {MATCHERS_MAX} matchers like team=shop."
             return self._silences_page(request, form, status=400, error=error)
         try:
-            body = silence_from_form(form)
-            silence = parse_silence(body, _silence_kind(form), author(request, body.author), snap)
+            bodies = for_services(silence_from_form(form | {"services": ""}), form["services"].split())
+            kind, by = _silence_kind(form), author(request, bodies[0].author)
+            silences = [parse_silence(body, kind, by, snap) for body in bodies]
             if form.get("confirmed") == "yes":
-                await self._silences.save(silence)
+                for silence in silences:
+                    await self._silences.save(silence)
                 return self._templates.redirect("/silences")
         except HttpError as error:
             return self._silences_page(request, form, status=error.status, error=f"Not set: {error}.")
+        silence = as_one(silences)
         hits = preview_doc(snap, silence.matchers)
         return self._silences_page(request, form, hits=hits, draft=silence_doc(snap, silence))
 

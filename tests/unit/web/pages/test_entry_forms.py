@@ -14,17 +14,19 @@ from support.web.world import http_service, settings
 
 from watchtower.config.document import parse
 from watchtower.config.placeholders import unmask
+from watchtower.core.alerting.routing import by_default
 from watchtower.core.model import State
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.notify import channels
 from watchtower.revisions.editor import ConfigEditor
-from watchtower.web.api.silences import silence_from_form
+from watchtower.web.api.silences import for_services, silence_from_form
 from watchtower.web.pages.channel_form import ChannelForm, reach
 from watchtower.web.pages.entry_form import EntryForm
 from watchtower.web.pages.service_form import ServiceForm
 from watchtower.web.pages.service_picker import picker
 from watchtower.web.pages.statuspage_form import StatusPageForm
+from watchtower.web.pages.typed_secrets import restored
 from watchtower.web.routes import BadBody
 
 FILE = """\
@@ -51,9 +53,9 @@ TEAMS = (
 class Browser:
     """Sends forms as a browser would, and keeps the text that results."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder, self.text = folder, FILE
-        self.settings = load_text(folder, FILE, peer=None)
+    def __init__(self, folder: Path, text: str = FILE) -> None:
+        self._folder, self.text = folder, text
+        self.settings = load_text(folder, text, peer=None)
 
     def _editor(self) -> ConfigEditor:
         rest: Any = SimpleNamespace(
@@ -198,6 +200,68 @@ def test_a_new_channel_gets_the_chosen_alerts_and_takes_none_away(
     assert "  - match: {service: db}  # ask Jane\n" in browser.text
 
 
+@pytest.mark.parametrize(
+    ("kind", "key", "typed"),
+    [
+        ("http", "body", '{\n  "pin": "hunter3"\n}\n'),
+        ("http", "headers", "X-Session: hunter3\nX-Other: hunter4"),
+        ("http", "proxy", "http://ann:hunter3@proxy.test"),
+        ("http", "auth.basic.user", "hunter3"),
+        ("http", "auth.oauth2.client_secret", "hunter3"),
+        ("http", "url", "https://hunter3hunter3hunter3@a.test/?code=hunter4hunter4hunter4"),
+        ("tcp", "send", "AUTH hunter3"),
+        ("redis", "password", "hunter3"),
+        ("redis", "sentinel_password", "hunter3"),
+        ("amqp", "management", "https://ann:hunter3@a.test"),
+        ("postgres", "query", "select dblink('password=hunter3')"),
+        ("exec", "exec", "/bin/check\n-p\nhunter3\nhunter4"),
+        ("exec", "env", "DSN=hunter3"),
+        ("http", "name", "https://hook.test/hunter3"),
+    ],
+)
+def test_a_typed_secret_is_hidden_and_comes_back(browser: Browser, kind: str, key: str, typed: str) -> None:
+    shown = browser.fields(ServiceForm, "", {"kind": kind, key: typed})
+    assert restored(shown, browser.settings)[key] == typed
+
+
+def test_hidden_arguments_do_not_shift(browser: Browser) -> None:
+    shown = browser.fields(ServiceForm, "", {"name": "a", "kind": "exec", "exec": "/bin/check\n-v\nhunter3"})
+    with pytest.raises(BadBody, match="again"):
+        browser.save(ServiceForm, "", shown | {"exec": shown["exec"].rpartition("\n")[0]})
+
+
+def test_a_dead_mans_switch_neither_shares_nor_inherits_alerts(tmp_path: Path) -> None:
+    text = """\
+notify: {chat: 'json://a.test', ping: 'json://b.test', beat: 'ntfy://c.test/a', ann: 'json://d.test'}
+prometheus: {}
+routes: [{match: {alertname: Watchdog}, notify: [ping, beat]}]
+services: {db: 'tcp://db.test:1'}
+"""
+    removed = Browser(tmp_path, text).save(ChannelForm, "chat", None)
+    assert (by_default(removed), removed.is_switch("ping")) == (("ann",), True)
+    added = Browser(tmp_path, text).save(ChannelForm, "", HOOK | {"alerts": "all"})
+    assert added.routes[0].notify == ("ping", "beat")
+
+
+def test_a_channel_keeps_the_alerts_that_no_other_gets_and_its_other_keys(tmp_path: Path) -> None:
+    text = FILE.replace("routes:", "  ann: {url: 'json://a.test', rate: {hour: 7}}\nroutes:")
+    browser = Browser(tmp_path, text + "defaults: {alert: ann}\n")
+    saved = browser.save(ChannelForm, "ann", HOOK | {"alerts": "none"})
+    assert (by_default(saved), saved.channels["ann"].rate.hour) == (("ann",), 7)
+    assert by_default(browser.save(ChannelForm, "ann", None)) == ("chat",)
+
+
+@pytest.mark.parametrize("typed", [None, {"notify": ""}, {"notify": "news\nchat"}])
+def test_a_status_page_does_not_divert_alerts(tmp_path: Path, typed: dict[str, str] | None) -> None:
+    text = """\
+notify: {news: 'json://a.test', chat: 'json://b.test'}
+services: {db: 'tcp://db.test:1'}
+status_pages: {public: {title: Public, services: {db: Data}, notify: news}}
+"""
+    with pytest.raises(BadBody, match="alerts"):
+        Browser(tmp_path, text).save(StatusPageForm, "public", typed)
+
+
 def test_the_only_channel_of_a_route_stays(browser: Browser) -> None:
     with pytest.raises(ConfigError, match="no such channel"):
         browser.save(ChannelForm, "chat", None)
@@ -229,7 +293,9 @@ def test_any_of_many_services_can_be_picked() -> None:
     assert len(picker(many, ["s1"], "", tick_up_to=2_000).ticked) == 2_000
 
 
-def test_ticked_services_are_one_matcher() -> None:
-    assert silence_from_form({"services": "a b", "matchers": "team=x"}).matchers == ["service=a,b", "team=x"]
-    with pytest.raises(BadBody, match="at most 20"):
-        silence_from_form({"services": "a " * 21})
+def test_every_twenty_ticks_are_one_silence() -> None:
+    body = silence_from_form({"matchers": "team=x"})
+    _, second = for_services(body, [f"s{at}" for at in range(22)])
+    assert second.matchers == ["service=s20,s21", "team=x"]
+    with pytest.raises(BadBody, match="at most 200"):
+        for_services(body, ["a"] * 201)
