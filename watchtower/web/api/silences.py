@@ -442,10 +442,11 @@ def timed_silence(
 ) -> Silence:
     """Like `parse_silence`, but with the given matchers instead of the body's."""
     now_wall, known = snap.now.wall, snap.state.silences.get(body.id)
-    starts_wall = _wall(body.starts, "starts") if body.starts else now_wall
+    # Rounded up, "now" would be in the future, and the silence would be shown as planned.
+    starts_wall = _wall(body.starts, "starts") if body.starts else math.floor(now_wall * 1000) / 1000
     if starts_wall > now_wall + STARTS_WITHIN_S:
         raise BadBody("starts: must be at most a year from now")
-    ends_wall = _ends_wall(body, max(starts_wall, now_wall))
+    ends_wall = _ends_wall(body, max(starts_wall, now_wall) if body.starts else starts_wall)
     if starts_wall < ends_wall <= now_wall:
         raise BadBody("this period is in the past: check the date")
     if ends_wall <= max(starts_wall, now_wall):
