@@ -68,7 +68,7 @@ class ProbeCommand(NagiosCommand):
 
 
 @click.command(cls=ProbeCommand)
-@click.argument("url", metavar="URL|SERVICE")
+@click.argument("url")
 @click.option(
     "--set",
     "options",
@@ -96,7 +96,7 @@ class ProbeCommand(NagiosCommand):
     envvar=CONFIG_VARIABLE,
     show_default=True,
     show_envvar=True,
-    help="Configuration file, for a SERVICE.",
+    help="Configuration file, if URL is the name of a service.",
 )
 @dns_options
 @json_option
