@@ -16,7 +16,7 @@ from compat import stored
 from compat.mixed import Mixed
 from compat.release import RELEASES, Release
 from support.cluster.busy_day import on_terminal
-from support.cluster.processes import Cluster, Target, wait_for
+from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, wait_for
 from support.ports import free_port
 from support.sinks.http import HttpSink
 
@@ -67,6 +67,8 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
             wait_for(lambda: cluster.status("a")["incidents"], 30, "the incident")
             url = f"127.0.0.1:{cluster.http['a']}"
             result = CliRunner().invoke(main, ["status", "--url", url])
+            backup = ["cluster", "backup", str(tmp_path / "saved"), "--url", url, "--token", ADMIN_TOKEN]
+            assert CliRunner().invoke(main, backup).exit_code == 0  # the peer is recognized as one
             for command in ("status", "incidents"):
                 assert "#1, critical" in on_terminal(80, command, "--url", url)
     assert result.exit_code == 2

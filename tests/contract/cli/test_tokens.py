@@ -8,9 +8,11 @@ import secrets
 import threading
 from contextlib import ExitStack, closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlsplit
 
 import pytest
 from support.cli.commands import asked, in_process
+from support.web.proxies import documented_proxy
 from support.web.world import ADMIN, READ, http_service, world
 
 from watchtower.cli.client import NoAnswerError, Peers
@@ -148,6 +150,19 @@ def test_another_base_path_is_checked_too():
     with site(answer) as (url, seen), pytest.raises(NoAnswerError, match="not a watchtower peer"):
         Peers([f"{url}/watch"], ADMIN, base_path="/watch").get("/x")
     assert [request.split()[1] for request in seen if ADMIN in request] == ["/watch/x"]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("program", ["nginx", "haproxy"])
+def test_the_proxies_of_the_manual_work(program, tmp_path, monkeypatch):
+    def arguments(url):
+        address = stack.enter_context(documented_proxy(program, tmp_path, [urlsplit(url).port] * 3))
+        return ("silence", "add", "shop", "--token", ADMIN, "--url", address)
+
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
+    with ExitStack() as stack:
+        (done,) = asked(world(applies=True, anonymous_read=False), arguments)
+    assert (done.returncode, "matches 1 service" in done.stdout) == (0, True), done.stderr
 
 
 def test_a_proxy_that_passes_on_only_the_api_works():
