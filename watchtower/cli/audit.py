@@ -40,8 +40,8 @@ from watchtower.cli.client import (
     peer_url,
 )
 from watchtower.cli.files import state_file, write_state
-from watchtower.cli.in_force import InForce, is_typed
-from watchtower.cli.options import FILE, read_settings
+from watchtower.cli.in_force import InForce
+from watchtower.cli.options import FILE, is_typed, read_settings
 from watchtower.cli.output import print_json
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.cli.route53 import from_plan_file

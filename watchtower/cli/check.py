@@ -17,8 +17,14 @@ from urllib.parse import urlsplit
 import click
 
 from watchtower.cli import lint
-from watchtower.cli.in_force import is_typed
-from watchtower.cli.options import FILE, config_option, json_option, peer_option, with_installed_variables
+from watchtower.cli.options import (
+    FILE,
+    config_option,
+    is_typed,
+    json_option,
+    peer_option,
+    with_installed_variables,
+)
 from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.revisions_stored import note_only_file, stored_number
 from watchtower.clock import SystemClock

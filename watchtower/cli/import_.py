@@ -12,8 +12,8 @@ import click
 from msgspec import Struct
 
 from watchtower.cli.client import Client, file_or_client_options
-from watchtower.cli.in_force import InForce, is_typed
-from watchtower.cli.options import read_settings
+from watchtower.cli.in_force import InForce
+from watchtower.cli.options import is_typed, read_settings
 from watchtower.cli.output import print_json
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.clock import SystemClock

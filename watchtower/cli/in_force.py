@@ -13,10 +13,9 @@ from typing import Final, TypeVar
 
 import click
 import msgspec
-from click.core import ParameterSource
 
 from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, failure_text
-from watchtower.cli.options import DEFAULT_CONFIG
+from watchtower.cli.options import DEFAULT_CONFIG, is_typed
 from watchtower.cli.output import note
 from watchtower.core.rules.outline import Outline, key_hash
 from watchtower.core.secret import Secret
@@ -27,11 +26,6 @@ _CONFIG: Final = "/api/v1/config"
 _OUTLINE_TIMEOUT_S: Final = 2.0
 _ANSWER_TIMEOUT_S: Final = 60.0
 _T = TypeVar("_T")
-
-
-def is_typed(parameter: str) -> bool:
-    """Whether an option is on the command line, and not a default or a variable."""
-    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.COMMANDLINE
 
 
 class InForce:

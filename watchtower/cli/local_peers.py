@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from watchtower.cli.client import peer_url
 from watchtower.config.access import load_access
 from watchtower.core.formatting import endpoint_text, joined
 from watchtower.errors import ConfigError
@@ -61,9 +62,8 @@ class LocalPeers:
         loop.add_signal_handler(signal.SIGTERM, self._stop)
         loop.add_signal_handler(signal.SIGINT, self._stop)
         loop.add_signal_handler(signal.SIGHUP, self._send, signal.SIGHUP)
-        for peer, process in zip(cluster.peers, self._processes, strict=True):
-            page = f"{peer.http_url.rstrip('/')}{self._settings.http.base_path.rstrip('/')}/"
-            log.info("peer %s is process %d, at %s", peer.name, process.pid, page)
+        for name, process in zip(cluster.peer_names, self._processes, strict=True):
+            log.info("peer %s is process %d, at %s/", name, process.pid, peer_url(self._settings, name))
         log.warning("all peers are on this machine: if it fails, nobody is alerted")
         codes = await asyncio.gather(*map(self._follow, cluster.peer_names, self._processes))
         return 0 if self._is_stopping and max(codes) <= 0 else 1

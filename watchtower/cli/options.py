@@ -101,6 +101,11 @@ limit_option = click.option(
 )
 
 
+def is_typed(parameter: str) -> bool:
+    """Whether an option is on the command line, and not a default or a variable."""
+    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.COMMANDLINE
+
+
 def combine(*decorators: Callable[[Callback], Callback]) -> Callable[[Callback], Callback]:
     """One decorator that has the effect of `decorators` written one above the other."""
 

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-from click.core import ParameterSource
 from msgspec.structs import replace
 
 from watchtower.cli.options import (
@@ -22,6 +21,7 @@ from watchtower.cli.options import (
     DEFAULT_CONFIG,
     Duration,
     dns_options,
+    is_typed,
     json_option,
     or_installed,
 )
@@ -141,8 +141,7 @@ def probe(
 def _configured(name: str, path: Path) -> Service | None:
     """The service of this name, or None if a host is meant. Raises ConfigError."""
     context = click.get_current_context()
-    source = context.get_parameter_source
-    has_file = source("config_path") is ParameterSource.COMMANDLINE
+    has_file = is_typed("config_path")
     if not (NAME.fullmatch(name) if has_file else _WORD.fullmatch(name)):
         return None
     option = next(one for one in context.command.params if one.name == "config_path")
@@ -164,7 +163,7 @@ def _configured(name: str, path: Path) -> Service | None:
                 f"{path} has no such service; {suggestion(name, (one.name for one in settings.watched))}"
             )
         return None
-    if any(source(one) is ParameterSource.COMMANDLINE for one in _OPTIONS_OF_A_URL):
+    if any(map(is_typed, _OPTIONS_OF_A_URL)):
         if has_file:
             raise ConfigError("a service is probed with its own keys: give a URL to try others")
         note(f"these options describe a URL, so {name} is taken for a host, not for the service")
@@ -172,8 +171,7 @@ def _configured(name: str, path: Path) -> Service | None:
     if isinstance(service.target, HeartbeatTarget):
         raise ConfigError(f"{name} cannot be probed from here: see `watchtower status {name}`")
     note(f"probing the service {service.name} from this machine")
-    has_timeout = source("timeout") is ParameterSource.COMMANDLINE
-    return replace(service, timeout_s=context.params["timeout"]) if has_timeout else service
+    return replace(service, timeout_s=context.params["timeout"]) if is_typed("timeout") else service
 
 
 def build_service(

@@ -15,7 +15,7 @@ from watchtower.cli.client import BACKUP_TIMEOUT_S, NoAnswerError, Peers, Refuse
 from watchtower.cli.files import NewFile, in_place_of, write_files
 from watchtower.cli.revisions_stored import data_owner, stored_text
 from watchtower.config.document import path_text
-from watchtower.config.placeholders import placeholder_paths
+from watchtower.config.placeholders import placeholders_in
 from watchtower.config.sources import Source, normalized
 from watchtower.core.formatting import clean, listed
 from watchtower.core.revisions.editing import FileComparison
@@ -42,7 +42,7 @@ def compare(peers: Peers, files: list[Source], timeout_s: float, since: int = 0)
 
 def secrets_in_no_file(peers: Peers, file: Path | None, masked: str) -> tuple[list[str], str]:
     """The keys of the `masked` text in force whose secrets `file` is not known to have, and a warning."""
-    paths, where = placeholder_paths(masked), "may be in no file"
+    paths, where = [path for path, _ in placeholders_in(masked)], "may be in no file"
     if paths and file:
         with suppress(ConfigError, NoAnswerError):
             held = dict.fromkeys(

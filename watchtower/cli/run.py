@@ -18,10 +18,9 @@ from pathlib import Path
 from typing import Final
 
 import click
-from click.core import ParameterSource
 
 from watchtower import log_output
-from watchtower.cli.options import config_option, peer_option
+from watchtower.cli.options import config_option, is_typed, peer_option
 from watchtower.core.addresses import parse_listen
 from watchtower.core.formatting import clean, redact
 from watchtower.core.keys import InvalidValue
@@ -87,8 +86,7 @@ def run(
     SIGTERM and SIGINT stop it, SIGHUP reloads the configuration file.
     """
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # it would end the process, which reads its file anyway
-    is_named = click.get_current_context().get_parameter_source("peer") is ParameterSource.COMMANDLINE
-    if is_all and (is_named or listen):
+    if is_all and (is_typed("peer") or listen):
         raise click.UsageError("--peer and --listen are for one peer: leave them out, or --all")
     log_format = log_to_stderr(log_level, log_format)
     if end_with_parent:

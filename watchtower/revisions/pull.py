@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from watchtower.config.document import Tree, as_content, path_text
 from watchtower.config.masking import parsed, secret_ranges
-from watchtower.config.placeholders import PLACEHOLDER, mask
+from watchtower.config.placeholders import PLACEHOLDER, mask, placeholders_in
 from watchtower.config.rewriting import Rewriter, comments, scalars
 from watchtower.config.sources import INCLUDE, LOCAL_KEYS, SHARED, Source, is_local
 from watchtower.core.formatting import listed
@@ -103,11 +103,7 @@ def _with_secrets(found: FileComparison, local: str, stored: str) -> str:
     own = _values(parsed(local))
     known = _values(parsed(stored)) if stored and not changes(mask(stored), found.text) else {}
     known |= {path: own[place] for path, place in found.secrets if place in own}
-    masked = [
-        (path, one)
-        for path, one in scalars(parsed(found.text))
-        if PLACEHOLDER.search(one.written or "") and not is_local(path)
-    ]
+    masked = placeholders_in(found.text)
     values = {one: known[path] for path, one in masked if path in known}
     if lost := [path_text(path) for path, one in masked if one not in values]:
         raise ConfigError(

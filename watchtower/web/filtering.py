@@ -18,7 +18,7 @@ from functools import cached_property, partial
 from itertools import filterfalse
 from typing import Any, Final, Generic, TypeVar
 
-from watchtower.core.formatting import listed, shown_key, suggestion
+from watchtower.core.formatting import listed, shown_key, suggestion, with_more
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Level, Severity
 from watchtower.core.records.prometheus import Alert
@@ -356,7 +356,7 @@ class Query(Generic[_T]):
 
     def _read_field(self, key: str, values: Sequence[str], value: Field[_T]) -> None:
         words = dict(_words(key, values))
-        known = {one.casefold(): one for one in value.known(self.snap)} if value.known else None
+        known = {one.casefold() for one in value.known(self.snap)} if value.known else None
         for word in [one for one in words if known is not None and one not in known][:HINTS_MAX]:
             hint = f"no {key} is called `{shown_key(word)}`; {suggestion(word, sorted(known or ()))}"
             if self._is_strict(key, word):
@@ -443,8 +443,7 @@ def _repeated(by_key: Mapping[str, list[str]], known: Sequence[Param]) -> list[s
 
 def _joined(hints: Iterable[str]) -> str:
     distinct = [one for one in dict.fromkeys(hints) if one]
-    more = [f"and {len(distinct) - HINTS_MAX} more"] if len(distinct) > HINTS_MAX else []
-    return "; ".join([*distinct[:HINTS_MAX], *more])
+    return "; ".join(with_more(distinct[:HINTS_MAX], len(distinct)))
 
 
 def _by_key(params: Mapping[str, str]) -> dict[str, list[str]]:

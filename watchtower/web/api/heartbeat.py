@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
@@ -47,6 +48,9 @@ _QUERY: Final = (
 )
 _FAILURES: Final = {"status": ("down", "error", "fail", "failed"), "success": ("false",)}
 """How jobs that were written for Uptime Kuma or Gatus report a failure in the query."""
+_ping_route = partial(
+    route, scope=None, answer="text/plain", is_priority=True, query=_QUERY, bytes_max=PING_BYTES_MAX
+)
 
 
 class Heartbeats:
@@ -60,36 +64,10 @@ class Heartbeats:
         self._waiting = 0
         self.refused = RefusedPings(submit)
 
-    @route("GET", _PATH, None, "text/plain", is_priority=True, query=_QUERY, bytes_max=PING_BYTES_MAX)
-    @route(
-        "POST",
-        _PATH,
-        None,
-        "text/plain",
-        is_priority=True,
-        query=_QUERY,
-        bytes_max=PING_BYTES_MAX,
-        body="text/plain",
-    )
-    @route(
-        "GET",
-        _PATH + "/{signal}",
-        None,
-        "text/plain",
-        is_priority=True,
-        query=_QUERY,
-        bytes_max=PING_BYTES_MAX,
-    )
-    @route(
-        "POST",
-        _PATH + "/{signal}",
-        None,
-        "text/plain",
-        is_priority=True,
-        query=_QUERY,
-        bytes_max=PING_BYTES_MAX,
-        body="text/plain",
-    )
+    @_ping_route("GET", _PATH)
+    @_ping_route("POST", _PATH, body="text/plain")
+    @_ping_route("GET", _PATH + "/{signal}")
+    @_ping_route("POST", _PATH + "/{signal}", body="text/plain")
     async def ping(self, request: web.Request) -> web.Response:
         """200 `OK` once the ping is in the log, or 503 if that is uncertain. After a 503, retry on any peer.
 

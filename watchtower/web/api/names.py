@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from watchtower.core.formatting import shown_key, suggestion
+from watchtower.core.history.archive import Selection
 from watchtower.core.rules.filters import Filters
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
@@ -35,7 +36,7 @@ def incident_number(snap: Snapshot, text: str) -> int:
         return incident.number
     names = (service.name, *service.formerly)
     numbers = [one.number for one in snap.state.incidents.values() if one.service in names]
-    numbers += [one.number for one in snap.archive.summaries() if one.service in names]
+    numbers += snap.archive.select(Selection(services=names))
     if not numbers:
         raise NotFound(f"{service.name} has no incident")
     return max(numbers)
