@@ -181,14 +181,15 @@ class Layout:
             yield _margin(Cell("up", "up")), Cell(name), Cell(f"{gap}  {rest}", "dim")
 
     def _problem(self, problem: Problem) -> Iterator[Line]:
-        report, votes = self._report, self._report.votes(problem)
+        report = self._report
         since = time_text(report.source(problem).since)
         facts = (f"#{problem.number}, {problem.severity}" * bool(problem.number), since and f"since {since}")
         name = Cell(report.name(problem), "strong" if problem.urgency is Urgency.OPEN else "")
         service = report.services.get(problem.subject)
         target = service.instance if service else ""
         yield from self._title(status_cell(problem), name, ", ".join(filter(None, facts)), target)
-        counted = [one for one in votes if one.counted]
+        # An incident keeps the votes from when it opened, and a slower peer may have agreed since.
+        counted = [one for one in service.votes if one.counted] if service else []
         if problem.kind is Kind.SERVICE and is_disputed(counted) and not self._is_brief:
             yield from self._text(report.source(problem).reason)
             for text in _by_result(counted):

@@ -15,6 +15,7 @@ from support.cli.commands import asked
 from support.web.fleet import fail, fleet
 from support.web.world import NOW, World, ask, http_service
 
+from watchtower.cli.problems import Layout, Report
 from watchtower.cli.status import Reading, screen, summarize
 from watchtower.core.alerting.incidents import GONE, PAUSED
 from watchtower.core.model import Acknowledgement, Level, Muted, MuteReason, Severity, Step
@@ -103,6 +104,18 @@ def test_without_a_majority_a_terminal_shows_what_was_last_known() -> None:
     for vote in (vote for one in doc["services"] for vote in one["votes"]):
         vote["counted"] = False
     assert re.search(r"(?s)mail .*timeout.*Last known to be up", _screen(doc))
+
+
+def test_only_current_votes_are_shown_as_a_disagreement() -> None:
+    doc = msgspec.to_builtins(status_doc(_world("mail").snap))
+    (votes,) = (one["votes"] for one in doc["services"] if one["name"] == "mail")
+    votes[0] |= {"opinion": "up", "suspect": True}
+    doc["incidents"][0]["evidence"] = votes
+    assert "a up, but the latest probe failed" in _screen(doc)
+
+    report = Report({"incidents": doc["incidents"]})
+    ((*_, title, reason),) = Layout(report, Console(width=80), dependents_max=1).problems([report.problems])
+    assert (title[1].text, reason[-1].text) == ("mail", "timeout")
 
 
 def test_one_acknowledgement_does_not_stand_for_a_bundle() -> None:

@@ -57,11 +57,17 @@ def busy_day(folder: Path) -> Iterator[Cluster]:
         number = cluster.get("a", "/api/v1/services/payments")["incident"]
         cluster.act("a", f"/api/v1/incidents/{number}/ack", {"by": "Jane", "note": "calling the provider"})
         wait_for(lambda: cluster.status("a")["summary"]["acknowledged"], 30, "the acknowledgement")
+        wait_for(lambda: _is_unanimous(cluster), 60, "the votes of the slowest peer")
         yield cluster
 
 
 def _reasons(cluster: Cluster) -> Counter[str]:
     return Counter((one["withheld"] or {}).get("why", "") for one in cluster.status("a")["incidents"])
+
+
+def _is_unanimous(cluster: Cluster) -> bool:
+    services = cluster.status("a")["services"]
+    return all(vote["opinion"] == one["verdict"] for one in services for vote in one["votes"])
 
 
 def on_terminal(columns: int, *arguments: str) -> str:
