@@ -26,10 +26,10 @@ def test_what_is_pulled_survives_the_loss_of_the_data_folder(tmp_path: Path) -> 
         return done.stdout + done.stderr * (not line.startswith("config show"))
 
     @contextmanager
-    def peer() -> Iterator[None]:
+    def peer(pull_says: str = "Nothing to change") -> Iterator[None]:
         with subprocess.Popen([*COMMAND, "run"], cwd=tmp_path) as process:
             try:
-                wait_for(lambda: "Nothing to change" in run("config pull", None), 60, "a peer")
+                wait_for(lambda: pull_says in run("config pull", None), 60, pull_says)
                 yield
             finally:
                 process.terminate()
@@ -70,6 +70,9 @@ def test_what_is_pulled_survives_the_loss_of_the_data_folder(tmp_path: Path) -> 
             assert "(revision 4," in run("apply watchtower.yaml --yes")
         shutil.rmtree(tmp_path / "data")
         assert "configuration is restored." in run("cluster restore after --yes")
+        newer = file.read_text()
+        with peer("not in force: status_pages.all.title."):
+            assert file.read_text() == newer
         shutil.rmtree(tmp_path / "data")
         with peer():
             run("notify test")

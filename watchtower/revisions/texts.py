@@ -80,14 +80,15 @@ class RevisionTexts:
         return await asyncio.to_thread(self._file.text_as_loaded)
 
     async def earlier(self, since: int) -> AsyncGenerator[str]:
-        """The texts that a file may stem from: this peer's unedited file, then the history, newest first.
+        """The texts that a file may stem from, newest first. One that has had revision `since` is no older.
 
-        A file that has had revision `since` stems from nothing older.
+        Only the history counts. The file that this peer started with may be the only copy of a change, as
+        after a restore or on a new host.
         """
         revisions = self._cluster.state.revisions
         if in_force(revisions) is None:  # edits of the local files leave no history
             return
-        hashes = [] if since else [(await asyncio.to_thread(self._store.current)).local_hash]
+        hashes: list[str] = []
         for one in reversed(revisions or ()):
             if one.stage is RevisionStage.APPLIED and one.number >= since:
                 hashes += (one.text_hash, (one.local_hash or "") if one.number > since else "")
