@@ -108,7 +108,7 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
             wait_for(lambda: any("HTTP 503" in one.body for one in hook.received), WITHIN_S, "a webhook")
             async with chromium() as customer:
                 await customer.open(f"{url}/status/buro")
-                await customer.wait("/Büro.*My Blog.*Outage/s.test(document.body.innerText)")
+                await customer.wait("/Büro.*My Blog.*Outage/s.test(document.body.innerText)", WITHIN_S)
 
             await tab.open(f"{url}/silences")
             await _tick(tab, "my-blog")
