@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import json
 import os
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
-from watchtower.cli.client import NoAnswerError, Peers
+from watchtower.cli.client import Peers, RefusedError
 from watchtower.cli.files import state_file, write_state
 
 Event = Literal["pulled", "applied"]
@@ -24,12 +23,17 @@ def remember(file: Path, event: Event, revision: dict[str, Any]) -> None:
 
 
 def recall(peers: Peers, file: Path, event: Event) -> int:
-    """The number of the revision, or 0. Its time tells it from that of another cluster."""
-    with suppress(OSError, ValueError, TypeError, NoAnswerError):
+    """The revision's number, or 0. Its time tells it from that of another cluster. Raises NoAnswerError."""
+    try:
         if record := _record(file, event):
             number, at = json.loads(record.read_bytes())
             if peers.get(f"/api/v1/config/revisions/{number:d}")["at"] == at:
                 return int(number)
+    except RefusedError as error:
+        if error.status != 404:
+            raise
+    except (OSError, ValueError, TypeError):  # the record is missing or damaged
+        pass
     return 0
 
 

@@ -63,7 +63,9 @@ def update(files: list[Source], found: FileComparison, *, discard_edits: bool, d
         raise ConfigError(
             f"{path} has edits that are not in force: {clean(listed(found.edits, _NAMES_MAX), 1000)}.\n"
             f"Apply them with `watchtower apply {path}`. If its plan undoes other changes, copy the file, "
-            "pull with --discard-edits, and repeat the edits.\nNothing was written."
+            "pull with --discard-edits, and repeat the edits.\n"
+            "If the file is only older than the history, do not apply it: pull with --discard-edits.\n"
+            "Nothing was written."
         )
     try:
         new = pulled(files, found, stored_text(path, found.peer, found.revision))
