@@ -36,7 +36,9 @@ class DependencyProbes:
         self._probe_now = probe_now
         self._await_probes = await_probes
         self._priorities: Priorities | None = None
+        # The latest requests: for any reason, after any recovery, and after that of a service's own need.
         self._probed_boot: OrderedDict[str, float] = OrderedDict()
+        self._recovery_boot: OrderedDict[str, float] = OrderedDict()
         self._reprobed_boot: OrderedDict[str, float] = OrderedDict()
         # Services whose needs had been probed just before they failed. The next failure tries again.
         self._too_soon: set[str] = set()
@@ -76,7 +78,8 @@ class DependencyProbes:
                 ended.append(new.service)
         if opened or ended:
             self._probe_dependents(settings, ended, results, now)
-            self.changed(settings, opened, results, now)
+            recovered = {name: False for name in ended if name not in results}
+            self.changed(settings, recovered | opened, results, now)
 
     def suspected(
         self, settings: Settings, names: tuple[str, ...], results: Mapping[str, Result], now: Instant
@@ -90,17 +93,19 @@ class DependencyProbes:
         """Handle services that started failing (True) or recovered (False)."""
         if not settings.graph.needs:
             return
-        wanted, awaited = dict[str, None](), dict[str, tuple[str, ...]]()
+        may_fail, may_recover = dict[str, None](), dict[str, None]()
+        awaited = dict[str, tuple[str, ...]]()
         for name, is_failing in changed.items():
             needs = causes.dependencies_of(settings, name)
             if is_failing:
-                wanted.update(dict.fromkeys(needs))
+                may_fail.update(dict.fromkeys(needs))
                 if name in self._too_soon or not _is_down(results, name):
                     awaited[name] = needs
             else:
                 related = causes.dependents_of(settings, name) + needs
-                wanted.update((one, None) for one in related if _fails(results, one))
-        due = set(self._schedule(settings, _not_repeated(wanted, self._probed_boot, now), now))
+                may_recover.update((one, None) for one in related if _fails(results, one))
+        wanted = _not_repeated(may_fail, self._probed_boot, now) + self._due_after_recovery(may_recover, now)
+        due = set(self._schedule(settings, list(dict.fromkeys(wanted)), now))
         self._too_soon.update(name for name, needs in awaited.items() if not due.issuperset(needs))
         needed = dict.fromkeys(chain.from_iterable(awaited.values()))
         names = (name for name in needed if name in due and not _is_down(results, name))
@@ -116,8 +121,14 @@ class DependencyProbes:
         dependents = causes.dependents_of(settings, *recovered)
         failing = (name for name in dependents if _fails(results, name) or name in self._overdue)
         due = _not_repeated(failing, self._reprobed_boot, now)
-        _not_repeated(due, self._probed_boot, now)
+        self._due_after_recovery(due, now)
         self._await_probes(self._schedule(settings, due, now), now.boot + causes.RECONNECT_S, now.boot)
+
+    def _due_after_recovery(self, names: Iterable[str], now: Instant) -> list[str]:
+        """Record and return the `names` to probe. A probe for an earlier failure cannot show the recovery."""
+        due = _not_repeated(names, self._recovery_boot, now)
+        _not_repeated(due, self._probed_boot, now)
+        return due
 
     def _schedule(self, settings: Settings, names: list[str], now: Instant) -> list[str]:
         """Request the probes for which there is room, and return their names.

@@ -45,11 +45,12 @@ Find = Callable[[str, int], Awaitable[str]]
 """Resolves host and port to an address; "" if that fails or is slow."""
 
 
-class _RunningProbe(Struct, frozen=True):
+class _RunningProbe(Struct):
     task: asyncio.Task[None]
     number: int
     host: str
     is_extra: bool
+    has_skipped_extra: bool = False
 
 
 class Scheduler:
@@ -185,6 +186,8 @@ class Scheduler:
     def _skip(self, due: Due) -> None:
         """Skip a probe whose service is being probed. That is overload only if both probes are regular."""
         running, service = self._in_flight.get(due.name), self._schedule.service(due.name)
+        if running is not None and due.is_extra:
+            running.has_skipped_extra = True
         if service is not None and may_be_unreachable(service):
             return  # its probes are meant to use up the timeout
         self.stats.skipped_total += running is not None and not running.is_extra and not due.is_extra
@@ -261,6 +264,9 @@ class Scheduler:
                 del self._in_flight[service.name]
                 self._admission.end(number, host)
             self.stats.in_flight = len(self._in_flight)
+        if running is not None and running.has_skipped_extra and result.opinion is not Opinion.UP:
+            # The service may have recovered since this probe began.
+            self.probe_now((service.name,), service.confirm.recheck_s)
         self._hosts.note(service, result)
         self._on_result(self._discount_lag(result, service, started_boot))
         if self._admission.waiting:

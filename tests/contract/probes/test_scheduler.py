@@ -367,6 +367,27 @@ def test_an_extra_probe_comes_when_asked_for() -> None:
     run_virtually(run())
 
 
+@pytest.mark.parametrize(("opinion", "expected_s"), [(DOWN, [0, 8]), (UNKNOWN, [0, 8]), (UP, [0])])
+def test_only_a_success_stands_in_for_a_later_extra_probe(opinion: Opinion, expected_s: list[int]) -> None:
+    """A probe that began before a recovery can still time out after it."""
+    began_s = []
+
+    async def hanging(probed: Service) -> Result:
+        began_s.append(now_s())
+        await asyncio.sleep(5.0)  # noqa: TID251 - a probe takes its time
+        return result(probed.name, opinion)
+
+    async def run() -> None:
+        db = service("db", interval_s=600.0, confirm=Confirm(recheck_s=3.0))
+        async with Rig(hanging, db).running() as rig:
+            await rig.until(lambda: bool(began_s))
+            rig.scheduler.probe_now(("db",), 2.0)
+            await rig.until(lambda: now_s() > began_s[0] + 30, within_s=40.0)
+
+    run_virtually(run())
+    assert [round(at_s - began_s[0]) for at_s in began_s] == expected_s
+
+
 def test_a_reload_ends_probes_of_what_changed() -> None:
     """A probe of a service that was changed is void: its result never comes, the new one is probed."""
 

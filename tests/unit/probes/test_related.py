@@ -89,6 +89,15 @@ def test_one_cause_is_probed_once_a_second() -> None:
     assert planned.asked == [(("db", "disk"), 0.0), (("db", "disk"), 0.0)]
 
 
+def test_a_recovery_just_after_a_failure_probes_the_cause_once_more() -> None:
+    planned, here = Planned(), {"db": result("db", Opinion.DOWN)}
+    related = planned.probes()
+    related.changed(FILE, {"shop": True}, here, instant(10.0))
+    related.changed(FILE, {"shop": False}, here, instant(10.3))
+    related.changed(FILE, {"search": False}, here, instant(10.4))
+    assert planned.asked == [(("db", "disk"), 0.0), (("db",), 0.0)]
+
+
 def test_probes_of_many_dependents_are_rate_limited() -> None:
     names = [f"s{number}" for number in range(PROBES_MAX + 10)]
     big = settings(service("db"), *(service(name, needs=needs("db")) for name in names))
@@ -130,6 +139,15 @@ def test_incidents_of_what_this_peer_does_not_probe_trigger_probes() -> None:
     planned.probes().applied(FILE, State(), opened, here, instant(10.0))
     planned.probes().applied(FILE, opened, closed, here, instant(20.0))
     assert planned.awaited == {"disk": (10.0, 10.5), "shop": (23.0, 20.0)}
+
+
+def test_the_end_of_such_an_incident_probes_its_failing_needs() -> None:
+    """A job has no votes, so nothing else shows that it has recovered."""
+    planned, here = Planned(), {"db": result("db", Opinion.DOWN), "disk": result("disk", Opinion.UP)}
+    incident = Incident(number=1, service="shop", level=Level.DOWN, reason="", since_wall=1, opened_wall=1)
+    opened, closed = (State(incidents={1: one}) for one in (incident, replace(incident, closed_wall=2)))
+    planned.probes().applied(FILE, opened, closed, here, instant(20.0))
+    assert planned.asked == [(("db",), 0.0)]
 
 
 def test_a_need_that_was_probed_just_before_the_first_failure_is_probed_at_the_second() -> None:
