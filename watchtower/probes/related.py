@@ -93,17 +93,16 @@ class DependencyProbes:
         """Handle services that started failing (True) or recovered (False)."""
         if not settings.graph.needs:
             return
-        may_fail, may_recover = dict[str, None](), dict[str, None]()
-        awaited = dict[str, tuple[str, ...]]()
-        for name, is_failing in changed.items():
+        may_fail, awaited = dict[str, None](), dict[str, tuple[str, ...]]()
+        for name in filter(changed.get, changed):
             needs = causes.dependencies_of(settings, name)
-            if is_failing:
-                may_fail.update(dict.fromkeys(needs))
-                if name in self._too_soon or not _is_down(results, name):
-                    awaited[name] = needs
-            else:
-                related = causes.dependents_of(settings, name) + needs
-                may_recover.update((one, None) for one in related if _fails(results, one))
+            may_fail.update(dict.fromkeys(needs))
+            if name in self._too_soon or not _is_down(results, name):
+                awaited[name] = needs
+        recovered = [name for name, is_failing in changed.items() if not is_failing]
+        related = causes.dependents_of(settings, *recovered) + causes.dependencies_of(settings, *recovered)
+        # After an inconclusive probe, the vote may still be down.
+        may_recover = (one for one in related if one in results and results[one].opinion is not Opinion.UP)
         wanted = _not_repeated(may_fail, self._probed_boot, now) + self._due_after_recovery(may_recover, now)
         due = set(self._schedule(settings, list(dict.fromkeys(wanted)), now))
         self._too_soon.update(name for name, needs in awaited.items() if not due.issuperset(needs))

@@ -69,6 +69,7 @@ def test_the_first_success_probes_failing_dependents_and_dependencies() -> None:
         (("shop",), 0.0)
     ]
     assert probed("shop", Opinion.UP, shop=Opinion.DOWN, disk=Opinion.DEGRADED) == [(("disk",), 0.0)]
+    assert probed("shop", Opinion.UP, shop=Opinion.DOWN, db=Opinion.UNKNOWN) == [(("db",), 0.0)]
     assert probed("db", Opinion.UP) == []
 
 
