@@ -48,6 +48,7 @@ from watchtower.core.settings import Service, Settings
 from watchtower.core.status import ProbeStats, Trouble
 from watchtower.core.verdicts.observer import Observer
 from watchtower.notify import channels
+from watchtower.notify.dispatcher import Dispatcher
 from watchtower.peer.parts import ProbeScheduler
 from watchtower.probes.scheduler import Scheduler
 
@@ -140,7 +141,14 @@ class _LargeProcess(Process):
         if host.name not in world.measured:
             self.replica.apply = world.apply_once
             self.replica.continue_hash = lambda: setattr(self.replica, "_hashing", None)  # type: ignore[method-assign] # left out
-            self.peer._evaluation.run = self.dispatcher.run = _wait_forever  # type: ignore[method-assign] # left out
+            self.peer._evaluation.run = _wait_forever  # type: ignore[method-assign] # left out
+            self.dispatcher.run = self._dispatch_once_assigned  # type: ignore[method-assign] # starts late
+
+    async def _dispatch_once_assigned(self) -> None:
+        """The alerter may assign a message to any peer after the measured ones were too busy to send it."""
+        while not any(item.sender == self.name for item in self.state.queued()):  # noqa: ASYNC110 - polling is cheaper here
+            await asyncio.sleep(5.0)  # noqa: TID251 - searching every new state would cost too much
+        await Dispatcher.run(self.dispatcher)
 
     def _settings(self, text: str | None = None) -> Settings:
         return self._own
