@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 39a221d6c633662b
+# Checksum: b3195978f78bfd76
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
