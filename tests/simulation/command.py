@@ -46,6 +46,7 @@ def main(parser: argparse.ArgumentParser) -> int:
     )
     parser.add_argument("--sabotage", type=int, metavar="SEEDS", help="test the checkers on so many seeds")
     parser.add_argument("--record", type=Path, metavar="FOLDER", help="write down all that leaves the peers")
+    parser.add_argument("--messages", type=Path, metavar="FOLDER", help="write down those of the saved plans")
     parser.add_argument("--jobs", type=int, default=campaign.cores())
     arguments = parser.parse_args()
     if arguments.placed:
@@ -55,6 +56,10 @@ def main(parser: argparse.ArgumentParser) -> int:
         _say([f"the first seed is {arguments.base}; the same again: --base {arguments.base}"])
     if arguments.record:
         recording.write(arguments.record)
+        return 0
+    if arguments.messages:
+        with ProcessPoolExecutor(arguments.jobs, initializer=gc.freeze) as pool:
+            list(pool.map(partial(recording.write_messages, arguments.messages), shrink.SEEDS.glob("*.txt")))
         return 0
     if arguments.sabotage:
         return _sabotage(arguments)

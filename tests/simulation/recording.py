@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from simulation import outcome
 from simulation.network import Network
-from simulation.plans import short_plan
+from simulation.plans import load, short_plan
 from simulation.process import Process
 from simulation.world import World
 from support.raft.sim_disk import SimDisk
@@ -46,6 +47,22 @@ def write(folder: Path) -> None:
     for seed in SEEDS:
         for name, lines in record(seed).items():
             (folder / f"{seed}-{name}.txt").write_text("\n".join(lines), encoding="utf-8")
+
+
+def write_messages(folder: Path, saved: Path) -> None:
+    """Record each message of a saved plan, with its time and sender. No fault is planted."""
+    lines, let_go = [], Process.let_go
+
+    def tapped(process, channel, message):
+        lines.append(f"{process.host.clock.boot():.6f} {process.id} {channel} {message!r}")
+        let_go(process, channel, message)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Process, "let_go", tapped)
+        result = outcome.run(replace(load(saved), without=()))
+    lines += (f"VIOLATION {one.checker}: {one.text}" for one in result.violations)
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / saved.name).write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
 
 
 def record(seed: int) -> dict[str, list[str]]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec import convert, json
+from msgspec import convert
 from msgspec.structs import replace
-from support.core.builders import WALL, Book, down, instant, service, settings, view
+from support.core.builders import WALL, Book, down, instant, service, view
+from support.core.lone_peer import ALONE, DB, LOSS, WEB, WELL, Peer, announced, config, restart
 from support.walks.quorum_loss import Partitions
 
 from watchtower.core.alerting.context import Context
@@ -15,7 +16,6 @@ from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import incident_key
 from watchtower.core.model import (
     Arrival,
-    Level,
     Matcher,
     NoticeKind,
     Notification,
@@ -23,7 +23,6 @@ from watchtower.core.model import (
     Severity,
     Stage,
     State,
-    Verdict,
 )
 from watchtower.core.quorum_loss.progress import BACK_S
 from watchtower.core.quorum_loss.retraction import second_recovery
@@ -31,12 +30,11 @@ from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.quorum_loss.unconfirmed import merged
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import StatusPage
-from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
+from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Window
 from watchtower.core.status import (
     ClusterStatus,
     Content,
     Obstacles,
-    Outgoing,
     OwnVotes,
     PeerState,
     Recovery,
@@ -44,76 +42,6 @@ from watchtower.core.status import (
     UnconfirmedAlert,
 )
 from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE, RETRACTIONS_SINCE
-from watchtower.core.view import HeldVerdict
-from watchtower.peer.quorum_loss import SavedAlerts, parse_alert_file
-
-WEB, DB = service("web"), service("db")
-ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)
-WELL = ClusterStatus(leader="b", links={"b": True, "c": True}, had_quorum=True)
-
-
-def config(*services: Any, channels: dict[str, str] | None = None, **fields: Any) -> Settings:
-    """Settings of peer a, which notifies after ten seconds on the first channel."""
-    found = settings(*(services or (WEB, DB)), channels=channels, **fields)
-    quorum = WithoutQuorum(after_s=10.0, notify=next(iter(found.channels)))
-    return replace(found, cluster=replace(found.cluster, without_quorum=quorum))
-
-
-class Peer:
-    """Peer a, stepped one second at a time. All channels accept messages except those in `broken`.
-
-    A broken channel that is also `lossy` may have accepted the message despite the error.
-    """
-
-    def __init__(self, wanted: Settings, state: State | None = None) -> None:
-        self.settings = wanted
-        self.state = state or State()
-        self.now = 100.0
-        self.ahead_s = 0.0
-        self.unhealthy_reason = ""
-        self.ids = 0
-        self.loss = QuorumLossSender("a", self._new_id)
-        self.broken: set[str] = set()
-        self.lossy: set[str] = set()
-        self.answers: dict[str, PeerState] = {}
-        self.sent: list[tuple[str, Outgoing]] = []
-
-    def _new_id(self) -> str:
-        self.ids += 1
-        return f"m{self.ids}"
-
-    def live(
-        self,
-        seconds: int,
-        status: ClusterStatus = ALONE,
-        *fails: str,
-        up: tuple[str, ...] = (),
-        is_cut_off: bool = False,
-    ) -> Any:
-        """Run for some seconds with these services failing; returns the messages with their channels."""
-        before = len(self.sent)
-        held_verdicts = {}
-        for name in self.settings.services:
-            level = Level.DOWN if name in fails else Level.UP
-            verdict = Verdict(level=level, reason="")
-            held_verdicts[name] = HeldVerdict(verdict=verdict, level=level, since_boot=0.0, held_boot=0.0)
-        own = OwnVotes(down={name: down(WALL) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off)
-        own = replace(own, unhealthy_reason=self.unhealthy_reason)
-        for _ in range(seconds):
-            self.now += 1
-            now = replace(instant(self.now), wall=instant(self.now).wall + self.ahead_s)
-            scene = Context(self.state, self.settings, view(held_verdicts=held_verdicts), now)
-            for outgoing in self.loss.step(scene, status, own):
-                taken = next((name for name in outgoing.channels if name not in self.broken), "")
-                self.loss.sent(outgoing, taken, now, tuple(self.lossy & {*outgoing.channels} - {taken}))
-                if taken:
-                    self.sent.append((taken, outgoing))
-            if self.loss.asks(now):
-                self.loss.on_answers(self.answers, now)
-        return [(taken, one.content, *one.subjects) for taken, one in self.sent[before:]]
-
-
-LOSS = ("chat", Content.NO_MAJORITY, CLUSTER_SUBJECT)
 
 
 def test_the_loss_an_outage_and_both_recoveries_are_notified_once() -> None:
@@ -473,19 +401,6 @@ def test_an_alert_that_another_peer_has_claimed_is_marked_as_a_possible_repeat()
     peer.live(5, WELL, "web", "db")
     peer.live(60, ALONE, "web", "db")
     assert {one.subjects: one.is_again for _, one in peer.sent[1:]} == {("web",): True, ("db",): False}
-
-
-def announced(wanted: Settings, *names: str) -> tuple[Peer, Book]:
-    """A peer with a majority, whose ledger has alerted chat of these services."""
-    book = Book()
-    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
-    for name in names:
-        (item,) = book.opened(name)
-        book.claim(item)
-        book.settle(item, Outcome.ACCEPTED)
-    peer = Peer(wanted, book.state)
-    peer.live(5, WELL, *names)
-    return peer, book
 
 
 def test_an_outage_from_before_the_loss_is_followed() -> None:
@@ -1014,31 +929,6 @@ def test_outages_that_end_behind_the_rate_limit_are_summarized() -> None:
     said = [one for _, one in peer.sent if one.content in (Content.DOWN, Content.MISSED)]
     assert sorted(name for one in said for name in one.subjects) == list(names)
     assert len(said) <= 9
-
-
-def restart(peer: Peer, away_s: float = 1.0) -> None:
-    """A new process, with what the file holds."""
-    loss = peer.loss
-    saved = SavedAlerts(
-        format=1,
-        cluster="c",
-        alerts=loss.alerts,
-        recoveries=loss.recoveries,
-        unsent=loss.unsent,
-        stepped_wall=loss.stepped_wall,
-        maybe_outdated=loss.maybe_outdated,
-    )
-    found = parse_alert_file(json.encode(saved), "c")
-    peer.now += away_s
-    peer.loss = QuorumLossSender(
-        "a",
-        peer._new_id,
-        found.alerts,
-        found.stepped_wall,
-        found.recoveries,
-        unsent=found.unsent,
-        maybe_outdated=found.maybe_outdated,
-    )
 
 
 def behind_the_rate_limit() -> tuple[Peer, tuple[str, ...]]:
