@@ -5,31 +5,21 @@
 
 from __future__ import annotations
 
-import ast
-
 import pytest
 from mutation import survivors
-from mutation.bench import FILES
-from support.repo.source import ROOT, refuse, text_of
+from mutation.targets import TESTS, functions_of
+from support.repo.source import refuse, text_of
 
 CHANGE = ("ledger._join", "renewals=0,", "renewals=1,")
 
 
-def functions_of_the_ledger() -> dict[str, str]:
-    """The text of each function that mutmut changes, its lines joined as the list joins them."""
-    texts = {}
-    for name in FILES:
-        source = text_of(ROOT / "watchtower" / "core" / f"{name}.py")
-        for node in ast.walk(ast.parse(source)):
-            if isinstance(node, ast.FunctionDef):
-                lines = source.splitlines()[node.lineno - 1 : node.end_lineno]
-                texts[f"{name.rpartition('/')[2]}.{node.name}"] = " ".join(line.strip() for line in lines)
-    return texts
-
-
 def test_listed_survivors_refer_to_existing_code() -> None:
     """If a function was rewritten, run mutmut again and update the list."""
-    known = functions_of_the_ledger()
+    known = {
+        function.place: " ".join(line.strip() for line in function.source.splitlines())
+        for file in TESTS
+        for function in functions_of(file)
+    }
     listed = survivors.read(text_of(survivors.LIST))
     refuse(
         (f"{place}: {was}" for place, was, _ in listed if was not in known.get(place, "")),
@@ -40,10 +30,10 @@ def test_listed_survivors_refer_to_existing_code() -> None:
 def test_the_list_is_compared_both_ways() -> None:
     reasons = survivors.read("# told here\n\n" + survivors.line_of(CHANGE, "why") + "\n")
     assert reasons == {CHANGE: "why"}
-    assert not list(survivors.violations({"m1": CHANGE}, reasons))
-    (missing,) = survivors.violations({"m1": CHANGE}, {})
-    assert missing.startswith("survives without a reason: m1")
-    (stale,) = survivors.violations({}, reasons)
+    assert not list(survivors.violations([CHANGE], reasons))
+    (missing,) = survivors.violations([CHANGE], {})
+    assert missing.startswith("survives without a reason")
+    (stale,) = survivors.violations([], reasons)
     assert stale.startswith("listed, but dead or gone")
 
 

@@ -1,149 +1,132 @@
-"""Runs mutmut on the ledger and the majority rules in a copy of the tree, and reads the results.
+"""Finds the test that kills a mutant, within one session of pytest.
 
-FILES lists the mutated modules, and TESTS the tests that run. survivors.py checks the surviving mutants.
+The tests run once to show which functions each of them calls. Every mutant then gets a forked process, which
+replaces the function's code and runs its callers until one fails. mutmut's own runner would collect the tests
+again for every mutant, and cannot replace a property.
 """
 
 from __future__ import annotations
 
+import ast
+import gc
+import importlib
 import os
-import re
 import resource
-import shutil
-import subprocess
-import sys
-from collections.abc import Iterator
-from pathlib import Path
+import signal
+import time
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from multiprocessing.sharedctypes import RawValue
+from types import FunctionType
 from typing import Final
 
-from msgspec import Struct
+import pytest
+from _pytest.runner import runtestprotocol
+from mutation.targets import CORE, Function, own_tests
 
-ROOT: Final = Path(__file__).resolve().parent.parent.parent
-MUTMUT: Final = Path(sys.executable).with_name("mutmut")
-FILES: Final = (
-    "ledger/state_machine",
-    "ledger/outbox",
-    "ledger/decisions",
-    "ledger/pruning",
-    "verdicts/quorum",
-    "ledger/incidents",
-)
-TESTS: Final = (
-    "tests/unit/core",
-    "tests/scenarios",
-    "tests/property/core/verdicts/test_quorum.py",
-    "tests/property/core/ledger/test_state_machine.py",
-    "tests/property/core/test_decide.py",
-)
-"""The random walks are left out, because the planted faults already measure them."""
-
-CONFIG: Final = f"""
-[tool.mutmut]
-source_paths = ["watchtower"]
-only_mutate = {[f"watchtower/core/{name}.py" for name in FILES]}
-pytest_add_cli_args = ["-p", "no:cacheprovider", "-p", "no:xdist", "-p", "mutation.lean"]
-pytest_add_cli_args_test_selection = {list(TESTS)}
-use_git_change_detection = false
-"""
-KILLED: Final = ("killed", "timeout")
-NOTES: Final = "notes.tsv"
-NOTES_VARIABLE: Final = "MUTATION_NOTES"
-"""Passes lean.py the path of the notes file, which has one `mutant<tab>test` line per failed test."""
+SLOWDOWN_MAX: Final = 5
+GRACE_S: Final = 1.0
+"""A test may use this much CPU time, plus SLOWDOWN_MAX times its usual time. Load does not change that."""
+MEMORY_MAX_BYTES: Final = 4 * 2**30
+_PASSED, _FAILED, _BROKEN = range(3)
 
 
-class Mutant(Struct, frozen=True, kw_only=True):
-    """One change of one function. `killer` is the test that noticed, "" for a survivor or a timeout."""
+class Bench:
+    """Runs the collected tests on changed functions. Call `measure` first, and `verify` after `kills`."""
 
-    name: str
-    status: str
-    killer: str
+    def __init__(self, session: pytest.Session, functions: Sequence[Function]) -> None:
+        self._session = session
+        self._loaded = _loaded(functions)
+        self._callers: dict[str, list[pytest.Item]] = {function.place: [] for function in functions}
+        self._cpu_s: dict[pytest.Item, float] = {}
+        self._killers: dict[pytest.Item, None] = {}
 
-    @property
-    def is_killed(self) -> bool:
-        """Whether some test failed under it, or never ended."""
-        return self.status in KILLED
+    def measure(self) -> None:
+        """Run all tests, and record what they call and cost."""
+        called: set[str] = set()
+        for function, loaded in self._loaded.items():
+            tree = ast.parse(function.source)
+            tree.body[0].body[:0] = ast.parse(f"__called__.add({function.place!r})").body
+            loaded.__globals__["__called__"] = called
+            _replace_code(loaded, ast.unparse(tree))
+        for test, following in pairwise([*self._session.items, None]):
+            called.clear()
+            before_s = time.process_time()
+            test.ihook.pytest_runtest_protocol(item=test, nextitem=following)
+            self._cpu_s[test] = time.process_time() - before_s
+            for place in called:
+                self._callers[place].append(test)
+        if self._session.testsfailed:
+            raise self._session.Failed("tests fail without a mutant")
+        for function in self._loaded:
+            own = tuple(own_tests(function.file))
+            callers = self._callers[function.place]
+            callers.sort(key=lambda test: (not test.nodeid.startswith(own), self._cpu_s[test]))
+        self._session.config.pluginmanager.register(_ExitAtFailure())
+        gc.freeze()
 
-    @property
-    def place(self) -> str:
-        """The function that was changed, as `file.function`."""
-        module, _, mangled = self.name.partition("__mutmut_")[0].rpartition(".")
-        return f"{module.rpartition('.')[2]}.{mangled.removeprefix('x_')}"
+    def kills(self, function: Function, source: str) -> bool:
+        """True if a test fails or does not end when the function has this source."""
+        callers = self._callers[function.place]
+        killer = self._first_failure(callers, [(function, source)])
+        if killer:
+            # The next mutant is probably on the same line.
+            callers.sort(key=lambda test: test is not killer)
+            self._killers[killer] = None
+        return killer is not None
 
+    def verify(self) -> None:
+        """Fail if a test has killed mutants only because it cannot be repeated."""
+        if test := self._first_failure(list(self._killers), []):
+            raise self._session.Failed(f"{test.nodeid} fails without a mutant when it is repeated")
+        self._killers.clear()
 
-class Ran(Struct, frozen=True, kw_only=True):
-    """All mutants of a run, and what it cost."""
-
-    mutants: tuple[Mutant, ...]
-    cpu_s: float
-
-
-class MutmutError(Exception):
-    """mutmut exited with an error."""
-
-
-def run(folder: Path, jobs: int) -> Ran:
-    """Mutate and test everything in a fresh copy below `folder`."""
-    _copy(folder)
-    before = children_cpu_s()
-    _mutmut(folder, "run", "--max-children", str(jobs))
-    cpu_s = children_cpu_s() - before
-    killers = dict(_noted(folder))
-    results = re.findall(r"^ +(\S+): (.+)$", _mutmut(folder, "results", "--all", "true"), re.MULTILINE)
-    return Ran(
-        mutants=tuple(
-            Mutant(name=name, status=status, killer=killers.get(name, "")) for name, status in results
-        ),
-        cpu_s=cpu_s,
-    )
-
-
-def change(folder: Path, mutant: Mutant) -> tuple[str, str]:
-    """The code that a mutant removes and its replacement, each joined into one line."""
-    diff = _mutmut(folder, "show", mutant.name).splitlines()
-    was = [line[1:].strip() for line in diff if line.startswith("-") and not line.startswith("---")]
-    now = [line[1:].strip() for line in diff if line.startswith("+") and not line.startswith("+++")]
-    return " ".join(was), " ".join(now)
-
-
-def children_cpu_s() -> float:
-    """CPU time of all processes that were started and have ended."""
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
-
-
-def _copy(folder: Path) -> None:
-    for name in ("watchtower", "tests"):
-        shutil.rmtree(folder / name, ignore_errors=True)
-        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.rmtree(folder / "mutants", ignore_errors=True)
-    (folder / NOTES).write_text("")
-    (folder / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text() + CONFIG)
-
-
-def _mutmut(folder: Path, *arguments: str) -> str:
-    """Run mutmut and return its output."""
-    environment = {
-        **os.environ,
-        "PYTHONPATH": str(folder / "tests"),
-        "PYTHONHASHSEED": "0",
-        NOTES_VARIABLE: str(folder / NOTES),
-    }
-    done = subprocess.run(
-        (str(MUTMUT), *arguments),
-        cwd=folder,
-        env=environment,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        check=False,
-    )
-    if done.returncode:
-        raise MutmutError(f"mutmut {' '.join(arguments)} ended with {done.returncode}: {done.stdout[-4000:]}")
-    return done.stdout
+    def _first_failure(
+        self, tests: Sequence[pytest.Item], changes: Iterable[tuple[Function, str]]
+    ) -> pytest.Item | None:
+        running = RawValue("i")
+        if (child := os.fork()) == 0:
+            try:
+                resource.setrlimit(resource.RLIMIT_AS, (MEMORY_MAX_BYTES, MEMORY_MAX_BYTES))
+                for function, source in changes:
+                    _replace_code(self._loaded[function], source)
+                for index, (test, following) in enumerate(pairwise([*tests, None])):
+                    running.value = index
+                    signal.setitimer(signal.ITIMER_PROF, GRACE_S + SLOWDOWN_MAX * self._cpu_s[test])
+                    runtestprotocol(test, log=False, nextitem=following)
+                os._exit(_PASSED)
+            finally:
+                os._exit(_BROKEN)
+        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        if code not in (_PASSED, _FAILED, -signal.SIGPROF):
+            raise self._session.Failed(f"the tests ended with {code} for {changes}")
+        return None if code == _PASSED else tests[running.value]
 
 
-def _noted(folder: Path) -> Iterator[tuple[str, str]]:
-    """Which test failed under which mutant."""
-    for line in (folder / NOTES).read_text().splitlines():
-        mutant, _, test = line.partition("\t")
-        yield mutant, test
+class _ExitAtFailure:
+    """A plugin that ends the process before pytest formats a failure, which costs more than most tests."""
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> None:
+        if call.excinfo:
+            os._exit(_FAILED)
+
+
+def _loaded(functions: Sequence[Function]) -> dict[Function, FunctionType]:
+    """The function objects. The garbage collector finds them behind any decorator."""
+    for function in functions:
+        importlib.import_module(f"watchtower.core.{function.file.replace('/', '.')}")
+    gc.unfreeze()
+    objects = (one for one in gc.get_objects() if type(one) is FunctionType)
+    known = {(one.__code__.co_filename, one.__code__.co_qualname): one for one in objects}
+    gc.freeze()
+    return {function: known[f"{CORE / function.file}.py", function.name] for function in functions}
+
+
+def _replace_code(loaded: FunctionType, source: str) -> None:
+    """Change the function in place, so that every reference to it sees the change."""
+    defined: dict[str, FunctionType] = {}
+    module = f"from __future__ import annotations\n{source}"
+    exec(module, loaded.__globals__, defined)  # noqa: S102 - the source is our own
+    for name in ("__code__", "__defaults__", "__kwdefaults__"):
+        setattr(loaded, name, getattr(defined[loaded.__name__], name))

@@ -3,62 +3,90 @@
 from __future__ import annotations
 
 import argparse
+import os
 import sys
-import tempfile
-from collections import Counter
-from collections.abc import Iterable, Iterator
-from pathlib import Path
+from collections.abc import Sequence
+from typing import Final
 
-from mutation import bench, survivors
-from mutation.bench import Ran
+import pytest
+from hypothesis import Phase, settings
+from mutation import survivors
+from mutation.bench import Bench
+from mutation.mutants import mutants_of
+from mutation.targets import ROOT, TESTS, functions_of, own_tests
+
+KILLED: Final = ROOT / "build" / "mutation"
+"""Holds, for each file, the names of the mutants that its latest run has killed."""
+PYTEST: Final = (
+    "-qq",
+    "--assert=plain",
+    "-pno:cacheprovider",
+    "--randomly-dont-reset-seed",
+    "-m",
+    "not slow",
+)
 
 
 def main(parser: argparse.ArgumentParser) -> int:
     """Run the command, and return its exit code."""
-    parser.add_argument("--jobs", type=int, default=1, help="so many processes (default: 1)")
-    parser.add_argument("--keep", type=Path, help="mutate in this folder and leave it, for `mutmut show`")
+    parser.add_argument("names", nargs="*", help="such as quorum_loss or ledger/outbox (default: all)")
+    parser.add_argument("--own-tests", action="store_true", help="run only the tests named after the files")
+    parser.add_argument("--survivors", action="store_true", help="skip the mutants that are already killed")
     arguments = parser.parse_args()
-    if not bench.MUTMUT.exists():
-        parser.error("mutmut is not installed: pip install -e '.[test,mutation]'")
-    with tempfile.TemporaryDirectory() as scratch:
-        folder = arguments.keep or Path(scratch)
-        folder.mkdir(parents=True, exist_ok=True)
-        ran = bench.run(folder.resolve(), arguments.jobs)
-        problems = list(_problems(folder.resolve(), ran))
-    _say(_table(ran))
-    _say(problems)
-    _say([_verdict(ran, explained=not problems)])
-    _say([f"CPU {bench.children_cpu_s():.0f} s, of which mutmut's run {ran.cpu_s:.0f} s"])
-    return 1 if problems else 0
+    files = []
+    for name in arguments.names or TESTS:
+        named = [file for file in TESTS if f"{file}/".startswith(f"{name}/")]
+        files += named or parser.error(f"{name} is none of {', '.join(TESTS)}")
+    tests = {path for file in files for path in (own_tests(file) if arguments.own_tests else TESTS[file])}
+    if not tests:
+        parser.error("no tests are named after these files")
+    os.chdir(ROOT)
+    return pytest.main([*PYTEST, *sorted(tests)], plugins=[Run(files, skips_killed=arguments.survivors)])
 
 
-def _table(ran: Ran) -> Iterator[str]:
-    """For each file, how many mutants were killed, and by the tests of which folders."""
-    for name in (path.rpartition("/")[2] for path in bench.FILES):
-        mutants = [mutant for mutant in ran.mutants if mutant.place.startswith(f"{name}.")]
-        killers = Counter(
-            mutant.killer.rpartition("::")[0].rpartition("/")[0] or "timeout"
-            for mutant in mutants
-            if mutant.is_killed
-        )
-        by = ", ".join(f"{folder} {count}" for folder, count in killers.most_common())
-        yield f"{name:20} {killers.total()}/{len(mutants)} {by}"
+class Run:
+    """A plugin that tries the mutants in place of pytest's loop over the tests."""
+
+    def __init__(self, files: Sequence[str], *, skips_killed: bool) -> None:
+        self._functions = {file: list(functions_of(file)) for file in files}
+        self._skips_killed = skips_killed
+        self._reasons = survivors.read(survivors.LIST.read_text())
+
+    def pytest_sessionstart(self) -> None:
+        """Disable shrinking, which costs a hundred times as much as finding the failure."""
+        phases = Phase.explicit, Phase.generate
+        settings.register_profile("lean", settings.get_profile("same"), max_examples=60, phases=phases)
+        settings.load_profile("lean")
+
+    def pytest_runtestloop(self, session: pytest.Session) -> bool:
+        """Mutate the files. Each difference from the list of survivors counts as a failed test."""
+        bench = Bench(session, [function for some in self._functions.values() for function in some])
+        bench.measure()
+        _say("")
+        session.testsfailed = sum(self._mutate(bench, file) for file in self._functions)
+        _say(f"{session.testsfailed} differences from survivors.txt; {sum(os.times()[:4]):.0f} s of CPU")
+        return True
+
+    def _mutate(self, bench: Bench, file: str) -> int:
+        """Print the result of one file, and return the number of differences."""
+        record = KILLED / f"{file}.txt"
+        skipped = set(record.read_text().split() if self._skips_killed and record.exists() else ())
+        killed, alive = [], []
+        for function in self._functions[file]:
+            for mutant in mutants_of(function):
+                if mutant.name in skipped or bench.kills(function, mutant.source):
+                    killed.append(mutant.name)
+                else:
+                    alive.append(mutant.change)
+        bench.verify()
+        record.parent.mkdir(parents=True, exist_ok=True)
+        record.write_text("\n".join(killed))
+        reasons = {change: why for change, why in self._reasons.items() if change[0].startswith(f"{file}.")}
+        differences = list(survivors.violations(alive, reasons))
+        _say(f"{file}: {len(killed)} of {len(killed) + len(alive)} killed", *differences)
+        return len(differences)
 
 
-def _problems(folder: Path, ran: Ran) -> Iterator[str]:
-    alive = [mutant for mutant in ran.mutants if not mutant.is_killed]
-    changes = {mutant.name: (mutant.place, *bench.change(folder, mutant)) for mutant in alive}
-    yield from survivors.violations(changes, survivors.read(survivors.LIST.read_text()))
-
-
-def _verdict(ran: Ran, *, explained: bool) -> str:
-    killed = sum(mutant.is_killed for mutant in ran.mutants)
-    alive = len(ran.mutants) - killed
-    end = "all explained" if explained else "NOT ALL EXPLAINED"
-    return f"mutmut: {len(ran.mutants)} mutants, {killed} killed, {alive} survivors, {end}"
-
-
-def _say(lines: Iterable[str]) -> None:
-    for line in lines:
-        sys.stdout.write(f"{line}\n")
+def _say(*lines: str) -> None:
+    sys.stdout.writelines(f"{line}\n" for line in lines)
     sys.stdout.flush()

@@ -6,7 +6,7 @@ fails if a survivor is not listed, or if a listed mutant is killed or no longer 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -39,10 +39,10 @@ def line_of(change: Change, reason: str) -> str:
     return f"{place}: {was}{BECOMES}{now}{BECAUSE}{reason}"
 
 
-def violations(alive: Mapping[str, Change], reasons: Mapping[Change, str]) -> Iterable[str]:
-    """The differences between the survivors of a run, keyed by mutmut's name, and the list."""
-    for name, change in alive.items():
+def violations(alive: Sequence[Change], reasons: Mapping[Change, str]) -> Iterable[str]:
+    """The differences between the survivors of a run and the list."""
+    for change in alive:
         if change not in reasons:
-            yield f"survives without a reason: {name}\n  {line_of(change, '')}"
-    for change in reasons.keys() - set(alive.values()):
+            yield f"survives without a reason:\n  {line_of(change, '')}"
+    for change in reasons.keys() - set(alive):
         yield f"listed, but dead or gone:\n  {line_of(change, reasons[change])}"
