@@ -1,0 +1,103 @@
+"""Which recoveries a peer remembers, because they may be a channel's latest message."""
+
+from __future__ import annotations
+
+import pytest
+from support.core.records import item, ledger
+
+from watchtower.core.model import (
+    Instant,
+)
+from watchtower.core.quorum_loss.recoveries import SentRecoveries
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import (
+    Content,
+    Outgoing,
+    Recovery,
+)
+from watchtower.core.versions import RETRACTIONS_SINCE
+
+NOW = Instant(wall=100, boot=10)
+WEB = Recovery("web", "chat", 100)
+
+
+def message(content: Content, *subjects: str, channel: str = "chat") -> Outgoing:
+    return Outgoing(id="m", content=content, channels=(channel,), alerts=(), subjects=subjects)
+
+
+def running(*saved: Recovery) -> SentRecoveries:
+    recoveries = SentRecoveries(saved)
+    recoveries.follow_clock(NOW)
+    return recoveries
+
+
+@pytest.mark.parametrize(("jump_s", "at_wall"), [(0, 100), (1, 100), (1.5, 101.5), (-60, 40)])
+def test_the_times_follow_a_clock_that_is_set(jump_s: float, at_wall: float) -> None:
+    recoveries = running(WEB)
+    recoveries.follow_clock(Instant(wall=105 + jump_s, boot=15))
+    assert recoveries.saved == (Recovery("web", "chat", at_wall),)
+
+
+@pytest.mark.parametrize(("content", "saved"), [(Content.RESOLVED, (WEB,)), (Content.DOWN, ())])
+def test_a_recovery_in_flight_is_saved_until_it_has_failed(
+    content: Content, saved: tuple[Recovery, ...]
+) -> None:
+    recoveries, outgoing = running(), message(content, "web", CLUSTER_SUBJECT)
+    recoveries.tries(outgoing, ["chat"])
+    assert recoveries.saved == saved
+    recoveries.sent(outgoing, [], [], NOW)
+    assert recoveries.saved == ()
+
+
+def test_a_recovery_in_flight_may_be_repeated_only_by_another_message() -> None:
+    recoveries, first = running(), message(Content.RESOLVED, "web")
+    recoveries.tries(first, ["chat"])
+    assert not recoveries.may_repeat(first, "chat")
+    assert recoveries.may_repeat(message(Content.RESOLVED, "web", channel="mail"), "chat")
+
+
+def test_a_recovery_counts_wherever_it_may_have_arrived() -> None:
+    recoveries, end = running(WEB), message(Content.RESOLVED, "db")
+    recoveries.sent(end, ["mail"], ["pager"], NOW)
+    assert recoveries.saved == (WEB, Recovery("db", "mail", 100), Recovery("db", "pager", 100))
+    assert [recoveries.may_repeat(end, name) for name in ("chat", "mail", "pager")] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("content", "taken_by", "perhaps", "is_kept"),
+    [
+        (Content.DOWN, ["chat"], [], False),
+        (Content.DOWN, ["mail"], ["chat"], True),
+        (Content.MISSED, ["chat"], [], True),
+    ],
+)
+def test_only_an_accepted_alert_outdates_a_recovery(
+    content: Content, taken_by: list[str], perhaps: list[str], *, is_kept: bool
+) -> None:
+    recoveries = running(WEB)
+    recoveries.sent(message(content, "web"), taken_by, perhaps, NOW)
+    assert (WEB in recoveries.saved) is is_kept
+    assert recoveries.may_repeat(message(Content.RESOLVED, "web"), "chat") is is_kept
+
+
+@pytest.mark.parametrize(
+    ("gate", "is_final", "is_kept"),
+    [
+        (RETRACTIONS_SINCE, False, True),
+        (RETRACTIONS_SINCE, True, False),
+        (RETRACTIONS_SINCE - 1, False, False),
+    ],
+)
+def test_recoveries_are_kept_for_the_final_comparison(gate: int, *, is_final: bool, is_kept: bool) -> None:
+    recoveries = running(WEB)
+    assert recoveries.crossed(ledger(item(), gate=gate), set(), is_final=is_final) == {("chat", 100): ["n"]}
+    assert (WEB in recoveries.saved) is is_kept
+
+
+@pytest.mark.parametrize(("channel", "saved"), [("chat", ()), ("mail", (WEB,))])
+def test_a_recovery_is_forgotten_once_its_alert_is_retracted(
+    channel: str, saved: tuple[Recovery, ...]
+) -> None:
+    recoveries = running(WEB)
+    assert not recoveries.crossed(ledger(item(channel=channel, is_retracted=True)), {"n"}, is_final=False)
+    assert recoveries.saved == saved
