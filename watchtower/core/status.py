@@ -316,6 +316,7 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
       omit this field.
     - `has_posted`: it is about Prometheus alerts. It is hidden from older releases, which would resolve these
       as removed services.
+    - `is_notice`: it is about the loss of the majority, which `subjects` no longer shows once that has ended.
     """
 
     id: str
@@ -333,6 +334,7 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     attempts: dict[str, int] = field(default_factory=dict)
     may_cross: bool = True
     has_posted: bool = False
+    is_notice: bool = False
 
     @property
     def thread(self) -> str:
@@ -400,6 +402,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `seen`, `seen_by`, `is_cut_off`: the evidence, as in OwnVotes.
     - `unprobed`: the services of whose named peers none can be reached.
     - `elsewhere`: the peers that have a majority.
+    - `is_unstable`: the majority is flapping, so this notice stands for further losses too.
     - `is_confirmed`: a majority agrees with the recovery.
     - `goes_on`: the subjects that still fail and pass to the ledger.
     - `is_again`: the channel may have received it under another id.
@@ -422,6 +425,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     is_cut_off: bool = False
     obstacles: Obstacles = Obstacles()
     elsewhere: tuple[str, ...] = ()
+    is_unstable: bool = False
     is_confirmed: bool = False
     goes_on: tuple[str, ...] = ()
     is_again: bool = False

@@ -26,6 +26,7 @@ from watchtower.core.model import (
     State,
     is_paused,
 )
+from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.rules import placement
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Notified, Outgoing
@@ -106,8 +107,8 @@ class AmendmentQueue:
             return
         self._state = state
         if before is None or before.lease != state.lease:
-            self._renewed_boot = now.boot
             self._end_confirmed(state, settings, now, notified)
+            self._renewed_boot = now.boot
         was_mine = self._mine if before and before.lease.epoch == state.lease.epoch else frozenset()
         if not (
             before and before.notifications is state.notifications and before.incidents is state.incidents
@@ -201,9 +202,11 @@ class AmendmentQueue:
         self, state: State, settings: Settings, now: Instant, notified: Notified | None
     ) -> None:
         """Resolve the alerts that the ledger shows as up, once it has had time to learn this peer's votes."""
+        was_lost = now.boot - self._renewed_boot > IN_TOUCH_S
         for alert in tuple(self._unconfirmed):
-            alert.back_boot = min(alert.back_boot, now.boot)
-            if notified is None or now.boot - alert.back_boot < IN_TOUCH_S:
+            alert.back_boot = now.boot if was_lost else min(alert.back_boot, now.boot)
+            wait_s = STABLE_S if alert.outgoing.is_unstable else IN_TOUCH_S
+            if notified is None or now.boot - alert.back_boot < wait_s:
                 continue
             up = {
                 name

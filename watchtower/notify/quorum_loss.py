@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import listed, plural, utc_and_local
 from watchtower.core.model import Level, NoticeKind, Severity, State, Vote
+from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
@@ -54,6 +55,10 @@ HINDERING_SYNC_S: Final = 0.4
 """With faster syncs a write is still confirmed in time."""
 REPEAT_NOTE: Final = "This may be a repeat: the first attempt was not confirmed."
 AGAIN_NOTE: Final = "This may be a repeat: this peer does not know what was last sent about it."
+UNSTABLE_NOTE: Final = (
+    "The majority comes and goes. Further losses are not reported until it has been stable for "
+    f"{STABLE_S / 60:.0f} minutes."
+)
 
 
 def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
@@ -133,6 +138,7 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
         *unhealthy,
         meanwhile,
         *unprobed,
+        *[UNSTABLE_NOTE] * outgoing.is_unstable,
         f"What to do: {cause.advice}",
     )
     return Message(

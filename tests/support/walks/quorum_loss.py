@@ -27,6 +27,7 @@ from watchtower.core.model import (
     State,
     Verdict,
 )
+from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.quorum_loss.peer_answers import PRESENT_S
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
@@ -83,6 +84,8 @@ class QuorumLossWalk(Walk):
             world.run(seconds)
         world.heal()
         world.run(200)
+        if not all(machine.is_idle for machine in world.machines.values()):
+            world.run(int(STABLE_S))
         if self.is_impaired:
             check_defers_to_majority(world)
         else:

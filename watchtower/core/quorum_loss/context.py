@@ -48,6 +48,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
     """The inputs of one step. All of them include the buffered Prometheus alerts.
 
     `primary` is the primary channel. `elsewhere` names the other peers that have a majority.
+    `is_unstable` is true while the all-clear waits for a flapping majority.
     """
 
     context: Context
@@ -58,6 +59,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
     turns: SenderTurns
     primary: str
     elsewhere: tuple[str, ...]
+    is_unstable: bool
     keys: dict[tuple[str, str], str] = {}
     """Caches the results of `group`."""
 
@@ -116,7 +118,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
         A stable majority decides this. Without a majority, this peer's own probes do.
         """
         if subject == CLUSTER_SUBJECT:
-            return self.is_back
+            return self.is_back and not self.is_unstable
         if self.status.has_quorum:
             is_kept = is_posted(subject) and subject in self.own.down
             is_removed = subject not in self.context.view.held_verdicts and not is_kept

@@ -29,7 +29,7 @@ from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, Instant, NoticeKind, Severity, State
-from watchtower.core.quorum_loss import pending, placement, retraction, unconfirmed
+from watchtower.core.quorum_loss import flapping, pending, placement, retraction, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext, with_posted
 from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
@@ -91,6 +91,7 @@ class QuorumLossSender:
         self._new_id = new_id
         self._alerts = {alert.id: alert for alert in alerts}
         self._pagers: frozenset[str] = frozenset()
+        self._primary_chain: tuple[str, ...] = ()
         self._groups = LocalGroups()
         self.posted = AlertBuffer()
         self._incidents = LocalIncidents()
@@ -279,6 +280,7 @@ class QuorumLossSender:
         primary = unconfirmed.primary_channel(context)
         if not (primary and status.had_quorum):
             return ()  # no channel, or a new cluster that never had a majority
+        self._primary_chain = unconfirmed.fallback_chain(context, primary)
         if not self._has_quorum:
             self._incidents.advance(context, own)
         step = StepContext(
@@ -290,6 +292,11 @@ class QuorumLossSender:
             turns=self._turns,
             primary=primary,
             elsewhere=() if self._has_quorum else self._turns.elsewhere(context),
+            is_unstable=any(
+                self._turns.stable_s(context.now.boot, alert.by) < flapping.STABLE_S
+                for alert in self._alerts.values()
+                if alert.subjects and flapping.follows_all_clear(alert, self._alerts.values())
+            ),
         )
         self._tidy(step)
         self._missed_alerts.follow(step, self._alerts.values(), self._unsent)
@@ -368,7 +375,9 @@ class QuorumLossSender:
         else:
             failures, _ = self._retries.get(first, (0, 0.0))
             self._retries[first] = failures + 1, now.boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
-            if message.content is Content.NO_MAJORITY:
+            # A notice that is open already proves nothing about this peer's way to the channels now.
+            has_tried_all = message.content is Content.DOWN and message.channels == self._primary_chain
+            if message.content is Content.NO_MAJORITY or (has_tried_all and failures):
                 self._turns.note_refusal(now.boot)
         for original in message.recorded:
             alert = self._alerts.get(original.id, original)
@@ -642,6 +651,7 @@ class QuorumLossSender:
                 and not missing.has_posted
                 and step.own.seen_by.keys().isdisjoint(alert.subjects),
                 elsewhere=step.elsewhere,
+                is_unstable=flapping.follows_all_clear(alert, self._alerts.values()),
                 is_again=missing.is_again,
                 is_apart=missing.is_apart,
             )
@@ -670,6 +680,7 @@ class QuorumLossSender:
             step=wanted.step,
             may_cross=False,
             has_posted=wanted.has_posted,
+            is_notice=is_loss,
         )
 
     def _feeds(self, step: StepContext) -> Iterator[Outgoing]:

@@ -62,6 +62,8 @@ class SenderTurns:
         self.is_refused = self._is_reserve = self._is_due = False
         self._refused_boot = -math.inf
         self._entries = 0
+        self._unstable_boot: dict[str, float] = {}
+        """By peer, the latest time at which it is known to have been without a majority."""
 
     @property
     def has_quorum(self) -> bool:
@@ -103,7 +105,7 @@ class SenderTurns:
         return not self.has_quorum and answered_boot > -math.inf and answered_boot >= self._lost_boot + LOST_S
 
     def note_refusal(self, boot: float) -> None:
-        """Record that no channel has accepted the notice of the loss."""
+        """Record that no channel accepts this peer's messages."""
         self.is_refused, self._refused_boot = True, boot
 
     def answer(self) -> PeerState:
@@ -127,6 +129,7 @@ class SenderTurns:
     def complete_round(self, answers: Mapping[str, PeerState], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         self.others.complete_round(answers, boot)
+        self._unstable_boot |= {peer: boot for peer, answer in answers.items() if not answer.has_quorum}
         if self.others.answered_boot >= self.back_boot:
             self.must_ask, self._unanswered = False, self._unanswered - answers.keys()
 
@@ -267,6 +270,9 @@ class SenderTurns:
                 self.without_s = max(self.without_s, status.stall.for_s)
             # Another peer may have lost the majority earlier and sent alerts already.
             self.must_ask |= self.without_s >= cluster.without_quorum.after_s / 2
+        # An election does not count, or frequent ones would keep the notice open.
+        if is_paused or (not status.has_quorum and self.without_s >= BACK_S / 2):
+            self._unstable_boot[self._me] = boot
         self.alerter = "" if status.has_quorum else status.alerter
         self.must_ask &= len(cluster.peers) > 1
         if self.must_ask:
@@ -280,6 +286,10 @@ class SenderTurns:
         if self._is_reserve and not own.unhealthy_reason:
             self._healed_boot = min(self._healed_boot, boot)
         self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
+
+    def stable_s(self, boot: float, sender: str) -> float:
+        """For how long this peer and the sender of a notice have had a majority, as far as it knows."""
+        return boot - max(self._unstable_boot.get(peer, 0.0) for peer in (self._me, sender))
 
     def is_back(self, boot: float) -> bool:
         """True once the majority has returned and is stable."""
