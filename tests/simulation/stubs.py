@@ -122,6 +122,7 @@ def _quorum_doc(snap: Snapshot) -> QuorumDoc:
         alerts=snap.alerts,
         posted=snap.posted,
         votes=snap.votes,
+        members=snap.members,
         sync_s=snap.cluster.sync_s,
         disk_error=snap.cluster.trouble,
     )

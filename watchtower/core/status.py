@@ -401,7 +401,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `alerts`: the new alert, or all alerts that it resolves. `subjects`: what it names.
     - `seen`, `seen_by`, `is_cut_off`: the evidence, as in OwnVotes.
     - `unprobed`: the services of whose named peers none can be reached.
-    - `elsewhere`: the peers that have a majority.
+    - `elsewhere`: the peers that have a majority. `stranded`: the services that none of them may probe.
+    - `is_removed`: the sender was removed from the cluster, and closes its alerts for that reason.
     - `is_unstable`: the majority is flapping, so this notice stands for further losses too.
     - `is_confirmed`: a majority agrees with the recovery.
     - `goes_on`: the subjects that still fail and pass to the ledger.
@@ -425,6 +426,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     is_cut_off: bool = False
     obstacles: Obstacles = Obstacles()
     elsewhere: tuple[str, ...] = ()
+    stranded: tuple[str, ...] = ()
+    is_removed: bool = False
     is_unstable: bool = False
     is_confirmed: bool = False
     goes_on: tuple[str, ...] = ()
@@ -454,7 +457,7 @@ PADDING_BYTES: Final = 10_000
 class QuorumDoc(Struct, frozen=True, kw_only=True):
     """What other peers read in the answer of `/quorum`; `alerts` are sealed by peer/quorum_loss.py.
 
-    So are `votes` and `posted`, which is missing in releases that send no such alerts without a majority.
+    So are `votes`, `members` and `posted`. Releases that send no posted alerts without a majority omit those.
     """
 
     status: str
@@ -463,6 +466,7 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
     alerts: str = ""
     posted: str | None = None
     votes: str = ""
+    members: str = ""
     sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
     disk_error: str = ""
     foreign_data: str = ""
@@ -485,6 +489,7 @@ class PeerState(Struct, frozen=True, kw_only=True):
     loses_large_packets: bool = False
     kept: Mapping[str, PostedAlert] | None = None
     votes: PinnedVotes = PinnedVotes()
+    members: tuple[str, ...] = ()
     foreign_data: str = ""
 
 
@@ -509,7 +514,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     `snapshot_s`: how long the latest snapshot blocked. `namesakes`: for each peer name that two processes
     use, the address of the other. `sync_s`: the usual time of the latest syncs, or the wait for the disk that
     is going on if that is longer. `stall`, `alerter`: as in MajorityProgress. `is_new`: neither this peer nor
-    any that it has reached has data.
+    any that it has reached has data. `is_removed`: its own log shows that it is no longer a member.
     """
 
     role: str = "follower"
@@ -536,6 +541,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     stall: Stall | None = None
     alerter: str = ""
     is_new: bool = False
+    is_removed: bool = False
 
     @property
     def founding(self) -> str:
@@ -638,10 +644,11 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False
-    """This field and the next six come from quorum_loss/. `alerts`, `posted` and `votes` are sealed."""
+    """This field and the following come from quorum_loss/. The strings are sealed."""
     is_reserve: bool = False
     is_notice_undelivered: bool = False
     alerts: str = ""
     posted: str = ""
     votes: str = ""
+    members: str = ""
     kept_alerts: Mapping[str, PostedAlert] = {}

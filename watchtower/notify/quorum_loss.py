@@ -63,7 +63,8 @@ UNSTABLE_NOTE: Final = (
 
 def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
     """The message for `outgoing`. Never raises."""
-    builders = {Content.NO_MAJORITY: _no_majority, Content.MISSED: _missed, Content.RESOLVED: _resolved}
+    end = _removed if outgoing.is_removed else _resolved
+    builders = {Content.NO_MAJORITY: _no_majority, Content.MISSED: _missed, Content.RESOLVED: end}
     is_of_alerts = outgoing.content is not Content.MISSED and any(
         is_posted(one.service) for one in outgoing.incidents
     )
@@ -127,6 +128,10 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
     meanwhile = f"Alerts continue, but are unconfirmed: they rely on the probes of peer {me} alone."
     if others:
         meanwhile = f"The other peers continue: alerts come from {others}, not from {me}."
+        stranded = sorted(set(outgoing.stranded).difference(outgoing.unprobed))
+        if stranded and settings.cluster.without_quorum.policy == "alert":
+            own = _listed([name_of(one, settings) for one in stranded])
+            meanwhile += f" They may not probe {own}, for which {me} sends unconfirmed alerts."
     elif settings.cluster.without_quorum.policy != "alert":
         meanwhile = "No service alert is sent without a majority (`cluster.without_quorum.policy: hold`)."
     where = f" on peer {me}" if others else ""
@@ -150,6 +155,20 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
         facts=(("Not reachable", _hosts(missing, settings)),) if missing else (),
         links=overview(settings),
     ).headed(f"Monitoring is blind{where}")
+
+
+def _removed(outgoing: Outgoing, settings: Settings) -> Message:
+    headline = f"Peer {settings.me} was removed from the cluster, and closes its alerts"
+    names = [name_of(one, settings) for one in outgoing.subjects if one != CLUSTER_SUBJECT]
+    closed = ["MONITORING IS BLIND"] * (CLUSTER_SUBJECT in outgoing.subjects) + names
+    return Message(
+        state="CLOSED",
+        tone=Tone.SUCCESS,
+        subject=subject_line([f"[CLOSED] {headline}"], settings),
+        summary="This is not a recovery. The remaining peers alert of whatever they see down.",
+        facts=(("Closed", clean(listed(closed, NAMED_MAX), LINE_MAX)),),
+        level=Level.UP.value,
+    ).headed(headline)
 
 
 def _causes(outgoing: Outgoing, settings: Settings) -> list[_Cause]:

@@ -245,6 +245,7 @@ class Peer:
             alerts=self._notices.sealed,
             posted=self._notices.sealed_posted,
             votes=self._notices.sealed_votes,
+            members=self._notices.sealed_members,
             kept_alerts=self._notices.kept_alerts,
         )
 

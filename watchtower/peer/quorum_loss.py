@@ -130,7 +130,7 @@ class QuorumLossNotices:
         self._quorum_boot = self._next_step_boot = -math.inf
         self._critical: set[str] | None = None
         """The critical outages at the latest step; None if there was a majority."""
-        self.sealed = self.sealed_posted = self.sealed_votes = ""
+        self.sealed = self.sealed_posted = self.sealed_votes = self.sealed_members = ""
 
     @property
     def can_notify(self) -> bool:
@@ -248,6 +248,8 @@ class QuorumLossNotices:
             self.sealed_posted = self._seal.encrypt_posted(posted)
         if self._answer.votes != before.votes:
             self.sealed_votes = self._seal.encrypt_votes(self._answer.votes)
+        if self._answer.members != before.members:
+            self.sealed_members = self._seal.encrypt(self._answer.members)
         self._dispatcher.on_notified(self._loss.notified)
 
     async def _ask(self, group: asyncio.TaskGroup) -> None:
@@ -299,6 +301,7 @@ class QuorumLossNotices:
             alerts=(*self._seal.decrypt(doc.alerts), *posted.alerts),
             kept=None if doc.posted is None else posted.kept,
             votes=self._seal.decrypt_votes(doc.votes),
+            members=self._seal.decrypt_names(doc.members),
             sync_s=doc.sync_s,
             disk_error=clean(doc.disk_error),
             foreign_data=clean(doc.foreign_data),
@@ -434,9 +437,16 @@ class Seal:
         except InvalidToken:
             return b""
 
-    def encrypt(self, alerts: tuple[UnconfirmedAlert, ...]) -> str:
-        """Return the alerts as a token; "" if there are none."""
-        return self.seal(msgspec.json.encode(alerts)).decode() if alerts else ""
+    def encrypt(self, items: tuple[UnconfirmedAlert, ...] | tuple[str, ...]) -> str:
+        """Return the alerts or names as a token; "" if there are none."""
+        return self.seal(msgspec.json.encode(items)).decode() if items else ""
+
+    def decrypt_names(self, text: str) -> tuple[str, ...]:
+        """Return the names in a token; none if it is not from a peer of this cluster."""
+        try:
+            return msgspec.json.decode(self.unseal(text.encode()), type=tuple[str, ...])
+        except _BAD_JSON:
+            return ()
 
     def decrypt(self, text: str) -> tuple[UnconfirmedAlert, ...]:
         """Return the alerts in a token; none if it is not from a peer of this cluster."""

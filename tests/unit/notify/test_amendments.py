@@ -164,3 +164,16 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
     (edit,) = peer.run()
     assert (edit.state, edit.delivery_id) == ("RECOVERED", "u1")
     assert "Was: HTTP 503\nBegan: " in plain(edit)
+
+
+def test_the_notice_of_a_flapping_majority_turns_green_only_when_that_is_stable() -> None:
+    peer = Peer(Book(), "b")
+    alert = UnconfirmedAlert(id="u1", by="b", channel="chat", subjects=("cluster",), at_wall=WALL)
+    loss = Outgoing(
+        id="u1", content=Content.NO_MAJORITY, channels=("chat",), alerts=(alert,), subjects=alert.subjects
+    )
+    peer.queue.notified("chat", replace(loss, is_unstable=True), RECEIPT, peer.now)
+    assert peer.run(200) == []
+    peer.boot += 45
+    assert peer.run(290) == []
+    assert [one.state for one in peer.run()] == ["RECOVERED"]

@@ -24,6 +24,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Clock, ClusterStatus
 from watchtower.errors import ClusterError
 
+_REMOVED: Final = "this peer was removed from the cluster"
 _log = logging.getLogger("watchtower.cluster.engine")
 
 LOG_BYTES_MAX: Final = 6 * 2**20
@@ -348,7 +349,7 @@ class Engine:
         if wanted == {self._me, *self._consensus.inside.partners}:
             return
         if self._me not in wanted:
-            self._consensus.guard.retire("this peer was removed from the cluster")
+            self._consensus.guard.retire(_REMOVED)
             return
         self._consensus.set_members(tuple(sorted(wanted)), self._me)
         _log.info("The cluster has the members %s.", ", ".join(sorted(wanted)))
@@ -372,6 +373,7 @@ class Engine:
             trouble=journal.trouble or self._exchange.trouble,
             quarantine=guard.waits_for,
             is_new=guard.quarantine.reason == EMPTY and guard.quarantine.are_others_blank,
+            is_removed=guard.quarantine.reason == _REMOVED,
             members=tuple(sorted({self._me, *partners})),
             findings=self._storage.findings,
             snapshot_s=self._exchange.stall_s,

@@ -24,6 +24,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
 from watchtower.core.quorum_loss.placement import unprobed
+from watchtower.core.quorum_loss.scope import Scope
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
@@ -47,8 +48,7 @@ def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
 class StepContext(Struct, frozen=True, kw_only=True):
     """The inputs of one step. All of them include the buffered Prometheus alerts.
 
-    `primary` is the primary channel. `elsewhere` names the other peers that have a majority.
-    `is_unstable` is true while the all-clear waits for a flapping majority.
+    `primary` is the primary channel. `is_unstable` is true while the all-clear waits for a flapping majority.
     """
 
     context: Context
@@ -58,7 +58,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
     incidents: LocalIncidents
     turns: SenderTurns
     primary: str
-    elsewhere: tuple[str, ...]
+    scope: Scope
     is_unstable: bool
     keys: dict[tuple[str, str], str] = {}
     """Caches the results of `group`."""
@@ -83,19 +83,21 @@ class StepContext(Struct, frozen=True, kw_only=True):
         after_s = self.settings.cluster.without_quorum.after_s
         return self.turns.is_sender(self.boot, after_s, of_posted=of_posted)
 
-    @property
-    def may_alert_alone(self) -> bool:
-        """True if the policy is to alert without a majority, and no reachable peer has one."""
-        return self.settings.cluster.without_quorum.policy == "alert" and not self.elsewhere
+    def may_alert_alone(self, *, of_posted: bool) -> bool:
+        """True if the policy is to alert without a majority, and some subjects of that kind are in scope."""
+        is_allowed = self.settings.cluster.without_quorum.policy == "alert" and not self.turns.is_removed
+        return is_allowed and (not self.scope.elsewhere or (bool(self.scope.stranded) and not of_posted))
 
     @property
     def reported_kinds(self) -> list[bool]:
         """The kinds of subject that this peer reports: False for services, True for Prometheus alerts."""
-        return [kind for kind in (False, True) if self.may_alert_alone and self.is_sender(of_posted=kind)]
+        allowed = (kind for kind in (False, True) if self.may_alert_alone(of_posted=kind))
+        return [kind for kind in allowed if self.is_sender(of_posted=kind)]
 
     def is_ongoing(self, subject: str) -> bool:
         """True while this peer may still send an alert about the subject."""
-        return not self.is_back and (subject == CLUSTER_SUBJECT or subject in self.own.down)
+        may_send = not (self.is_back or self.turns.is_removed)
+        return may_send and (subject == CLUSTER_SUBJECT or subject in self.own.down)
 
     def is_agreed_up(self, subject: str) -> bool:
         """True if the majority sees the subject up, unless a buffered resend says that it still fires."""
@@ -115,8 +117,11 @@ class StepContext(Struct, frozen=True, kw_only=True):
     def is_resolved(self, subject: str) -> bool:
         """True if the subject has recovered or was removed.
 
-        A stable majority decides this. Without a majority, this peer's own probes do.
+        A stable majority decides this. Without a majority, this peer's own probes do. A peer that was
+        removed from the cluster has nothing left to follow.
         """
+        if self.turns.is_removed:
+            return True
         if subject == CLUSTER_SUBJECT:
             return self.is_back and not self.is_unstable
         if self.status.has_quorum:
@@ -125,7 +130,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
             return self.is_back and (is_removed or self.is_agreed_up(subject))
         is_removed = subject not in self.settings.services and not is_posted(subject)
         is_up = subject in self.own.up and not self.incidents.is_open(subject)
-        return (is_up or is_removed) and not self.elsewhere
+        return (is_up or is_removed) and self.scope.covers(subject)
 
     def wants_recovery(self, subject: str, channel: str, instead_of: str = "") -> bool:
         """True if the channel is to be notified when the subject recovers. It may be another's fallback."""

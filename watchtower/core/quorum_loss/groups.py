@@ -105,7 +105,7 @@ class LocalGroups:
         """
         context, settings = step.context, step.settings
         self._fed_boot = {pair: boot for pair, boot in self._fed_boot.items() if pair[1] in step.own.down}
-        is_mine = step.may_alert_alone and step.turns.has_asked_since_loss
+        is_mine = step.may_alert_alone(of_posted=True) and step.turns.has_asked_since_loss
         if not (is_mine and any(map(settings.is_switch, settings.channels))):
             return
         for subject in step.unmuted():

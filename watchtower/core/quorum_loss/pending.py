@@ -49,16 +49,17 @@ def pending_messages(
     sent = SentAlerts(step.context, alerts, frozenset(turns.maybe_outdated or ()))
     notice = CLUSTER_SUBJECT, step.primary
     # The notice says where alerts come from, so it waits while that is known only from an earlier round.
-    is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.elsewhere)
-    if step.is_sender() and is_known and notice not in sent.steps and notice not in sent.forwarded:
+    is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.scope.elsewhere)
+    has_lost = step.is_sender() and step.status.had_quorum
+    if has_lost and is_known and notice not in sent.steps and notice not in sent.forwarded:
         yield PendingMessage(
             content=Content.NO_MAJORITY,
             channel=step.primary,
             subjects=(CLUSTER_SUBJECT,),
             is_again=notice in sent.perhaps,
         )
-    if step.may_alert_alone and step.is_sender() and not step.status.has_quorum:
-        for due in step.incidents.missed:
+    if step.may_alert_alone(of_posted=False) and step.is_sender():
+        for due in (due for due in step.incidents.missed if step.scope.covers(due.incident.service)):
             unsent.wait(due.incident.service, due.channel, (due.incident.since_wall, step.context.now.wall))
     needed: dict[PendingMessage, dict[str, None]] = {}
     for due in _due(step, sent):
@@ -73,7 +74,7 @@ def pending_messages(
             content=Content.DOWN,
             channel=due.channel,
             step=due.step,
-            is_again=is_again or step.ledger.may_cover(due),
+            is_again=is_again or step.ledger.may_cover(due) or not step.status.had_quorum,
             is_forwarded=key in sent.forwarded,
             has_posted=is_posted(subject),
         )
@@ -140,7 +141,7 @@ def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
     The primary channel also gets every outage that was not announced before the majority was lost.
     """
     kinds = step.reported_kinds
-    for due in step.incidents.due(step.own, sent.first_wall) if kinds else ():
+    for due in step.incidents.due(step.scope.narrowed(step.own), sent.first_wall) if kinds else ():
         incident = due.incident
         if is_posted(incident.service) not in kinds or step.settings.is_switch(due.channel):
             continue

@@ -32,7 +32,7 @@ def must_cover(context: Context, turns: SenderTurns) -> bool:
         peer < me and peer in cluster.voter_names and (is_early or reply.answer.can_notify)
         for peer, reply in turns.others.present(context.now.boot).items()
     )
-    return ahead < COVERING_PEERS and not turns.elsewhere(context)
+    return ahead < COVERING_PEERS and not (turns.is_removed or turns.elsewhere(context))
 
 
 def to_share(own: OwnVotes, settings: Settings) -> PinnedVotes:

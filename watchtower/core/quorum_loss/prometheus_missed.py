@@ -39,7 +39,7 @@ class MissedAlerts:
             return  # the ledger may still lag
         ended = {pair: period for pair, period in self._periods.items() if pair[0] not in step.own.down}
         self._periods, self.saved = {}, ()
-        if not step.may_alert_alone:
+        if not step.may_alert_alone(of_posted=True):
             return
         if step.is_sender(of_posted=True) or (step.is_back and self._is_first):
             known = step.context.state.incidents.values() if step.is_back else ()

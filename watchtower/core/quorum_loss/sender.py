@@ -29,7 +29,7 @@ from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, Instant, NoticeKind, Severity, State
-from watchtower.core.quorum_loss import flapping, pending, placement, retraction, unconfirmed
+from watchtower.core.quorum_loss import flapping, pending, placement, retraction, scope, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext, with_posted
 from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
@@ -98,7 +98,7 @@ class QuorumLossSender:
         self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
         self._state = State()
         self._turns = SenderTurns(me, stepped_wall, maybe_outdated)
-        self._has_outdated_alerts = False
+        self._has_outdated_alerts = self._has_stranded = False
         self._noticed_boot = -math.inf
         # These are keyed by a message's first channel: alerts in flight, rate limits, failed attempts.
         self._sending: dict[str, tuple[str, ...]] = {}
@@ -199,11 +199,17 @@ class QuorumLossSender:
 
     def answer(self) -> PeerState:
         """This peer's answer to the others."""
-        return replace(self._turns.answer(), alerts=self.alerts, kept=self.posted.kept, votes=self._shared)
+        return replace(
+            self._turns.answer(),
+            alerts=self.alerts,
+            kept=self.posted.kept,
+            votes=self._shared,
+            members=self._state.members,
+        )
 
     def asks(self, now: Instant) -> bool:
         """Begin a round of polling if one is due. If this returns True, `on_answers` must follow."""
-        return not self.is_idle and self._turns.asks(now)
+        return (self._has_stranded or not self.is_idle) and self._turns.asks(now)
 
     def on_answers(self, answers: Mapping[str, PeerState], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
@@ -254,6 +260,7 @@ class QuorumLossSender:
             self._shared = placement.to_share(own, context.settings)
             own = self._adopted.added_to(own, context, self._turns)
         self._state = context.state
+        self._has_stranded = scope.has_stranded(context.state, context.settings)
         self._note_crossed(context.now.boot)
         self._note_outdated(context)
         self._tidy_posted(context.state, context.now)
@@ -278,11 +285,12 @@ class QuorumLossSender:
         )
         context, own = self._with_posted(context, own)
         primary = unconfirmed.primary_channel(context)
-        if not (primary and status.had_quorum):
+        mine = scope.beside(() if self._has_quorum else self._turns.elsewhere(context), context.settings)
+        if not (primary and (status.had_quorum or mine.elsewhere)):
             return ()  # no channel, or a new cluster that never had a majority
         self._primary_chain = unconfirmed.fallback_chain(context, primary)
         if not self._has_quorum:
-            self._incidents.advance(context, own)
+            self._incidents.advance(context, mine.narrowed(own))
         step = StepContext(
             context=context,
             status=status,
@@ -291,7 +299,7 @@ class QuorumLossSender:
             incidents=self._incidents,
             turns=self._turns,
             primary=primary,
-            elsewhere=() if self._has_quorum else self._turns.elsewhere(context),
+            scope=mine,
             is_unstable=any(
                 self._turns.stable_s(context.now.boot, alert.by) < flapping.STABLE_S
                 for alert in self._alerts.values()
@@ -571,7 +579,10 @@ class QuorumLossSender:
         for channel, alerts in by_channel.items():
             if not self._is_free(step, channel):
                 continue
-            if channel not in self._pagers:
+            message: Outgoing | None
+            if self._turns.is_removed:
+                message = self._closure(step, alerts[:1] if channel in self._pagers else alerts)
+            elif channel not in self._pagers:
                 message = self._recovery(step, channel, alerts)
             else:
                 message = next(filter(None, (self._page_recovery(step, alert) for alert in alerts)), None)
@@ -617,6 +628,12 @@ class QuorumLossSender:
             is_again=may_be_second or self._recoveries.may_repeat(message, channel),
         )
 
+    def _closure(self, step: StepContext, alerts: list[UnconfirmedAlert]) -> Outgoing:
+        """The message with which a removed peer closes its alerts. It reports no recovery."""
+        subjects = tuple(dict.fromkeys(subject for alert in alerts for subject in alert.subjects))
+        message = unconfirmed.message_about(step.context, Content.RESOLVED, tuple(alerts), subjects)
+        return replace(message, is_removed=True, goes_on=subjects, channels=message.channels[:1])
+
     def _would_cross_again(self, alert: UnconfirmedAlert, subject: str) -> bool:
         """True if the subject has a new incident. If it flaps, alerts and recoveries would keep crossing."""
         return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
@@ -650,7 +667,8 @@ class QuorumLossSender:
                 is_cut_off=step.own.is_cut_off
                 and not missing.has_posted
                 and step.own.seen_by.keys().isdisjoint(alert.subjects),
-                elsewhere=step.elsewhere,
+                elsewhere=step.scope.elsewhere,
+                stranded=tuple(sorted(step.scope.stranded)),
                 is_unstable=flapping.follows_all_clear(alert, self._alerts.values()),
                 is_again=missing.is_again,
                 is_apart=missing.is_apart,
@@ -736,7 +754,9 @@ class QuorumLossSender:
         }
         for service, channel, since_wall in self._unsent.waiting:
             target = summary_channel(step.settings, channel, is_mentioned=service in anywhere)
-            is_in_ledger = step.is_back and step.context.state.service(service).open
+            is_in_ledger = self._turns.is_removed or (
+                step.is_back and step.context.state.service(service).open
+            )
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
                 self._unsent.forget(service, channel)
             elif service not in sending and step.is_resolved(service):

@@ -13,6 +13,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.model import Instant
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.progress import BACK_S, PAUSED_S
+from watchtower.core.quorum_loss.scope import is_excluded
 from watchtower.core.settings import ClusterSettings
 from watchtower.core.status import (
     SLOW_SYNC_S,
@@ -62,6 +63,7 @@ class SenderTurns:
         self.is_refused = self._is_reserve = self._is_due = False
         self._refused_boot = -math.inf
         self._entries = 0
+        self.is_removed = self._is_excluded = False
         self._unstable_boot: dict[str, float] = {}
         """By peer, the latest time at which it is known to have been without a majority."""
 
@@ -129,6 +131,7 @@ class SenderTurns:
     def complete_round(self, answers: Mapping[str, PeerState], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         self.others.complete_round(answers, boot)
+        self._is_excluded = is_excluded(self._me, answers.values(), was_excluded=self._is_excluded)
         self._unstable_boot |= {peer: boot for peer, answer in answers.items() if not answer.has_quorum}
         if self.others.answered_boot >= self.back_boot:
             self.must_ask, self._unanswered = False, self._unanswered - answers.keys()
@@ -171,15 +174,19 @@ class SenderTurns:
     def is_my_turn(
         self, boot: float, alert: UnconfirmedAlert | None = None, *, of_posted: bool = False
     ) -> bool:
-        """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
+        """True on the first peer by name that can notify and knows `alert` (None: for new alerts).
+
+        A removed peer only closes what it has opened. A record with a `key` is about a page of the ledger.
+        """
+        if self.is_removed:
+            is_mine = alert is not None and self._me in (alert.by, *alert.attempts)
+            return alert is not None and is_mine and not (alert.key or alert.replaces)
         present = self.others.present(boot)
         sender = present.get(alert.by) if alert else None
-        if alert and self._may_be_spreading(alert, boot):
+        is_sender_alone = sender and self.has_quorum and not sender.answer.has_quorum
+        is_spreading = alert and self._may_be_spreading(alert, boot)
+        if is_spreading or is_sender_alone or self.others.answered_boot == -math.inf:
             return False
-        if self.others.answered_boot == -math.inf or (
-            sender and self.has_quorum and not sender.answer.has_quorum
-        ):
-            return False  # its sender still has no majority
         rivals = {
             peer: reply.answer
             for peer, reply in present.items()
@@ -280,7 +287,9 @@ class SenderTurns:
         elif boot - self.back_boot > ASK_FOR_S:
             self._unanswered = frozenset()
         self._is_due = self.has_quorum or self.without_s >= cluster.without_quorum.after_s - HANDOVER_S
-        has_ledger = status.had_quorum and not status.quarantine
+        self._is_excluded &= not status.has_quorum
+        self.is_removed = not status.has_quorum and (status.is_removed or self._is_excluded)
+        has_ledger = status.had_quorum and not (status.quarantine or self.is_removed)
         is_fit = self._is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
         self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
         if self._is_reserve and not own.unhealthy_reason:

@@ -107,6 +107,7 @@ class Health:
         more: dict[str, object] = {"alerts": snap.alerts} if "alerts" in request.query else {}
         more |= {"posted": snap.posted} if "posted" in request.query else {}
         more |= {"votes": snap.votes} if snap.votes and "alerts" in request.query else {}
+        more |= {"members": snap.members} if snap.members and "alerts" in request.query else {}
         # They also test whether large packets get through.
         more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
         more |= {"disk_error": snap.cluster.trouble} if snap.cluster.trouble else {}
