@@ -68,7 +68,8 @@ def test_at_most_five_other_channels_are_tried() -> None:
 
 RECEIVED = {
     "accepted": (record(), {CHAT: 0}, {CHAT}, set()),
-    "by its fallback": (record(taken_by="mail", step=2), {CHAT: 2, MAIL: 0}, {CHAT, MAIL}, set()),
+    "by its fallback": (record(taken_by="mail"), {CHAT: 0, MAIL: 0}, {CHAT, MAIL}, set()),
+    "an escalation": (record(taken_by="mail", step=2), {CHAT: 2, MAIL: 0}, {CHAT, MAIL}, set()),
     "as a last resort": (record(channel="pager"), {CHAT: 0}, {CHAT, PAGER}, {PAGER}),
     "not accepted": (record(taken_by=""), {}, set(), set()),
     "resolved": (record(subjects=()), {}, set(), set()),
