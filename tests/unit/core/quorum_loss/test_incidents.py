@@ -37,9 +37,15 @@ FILE = """
 notify: {chat: "json://chat.test", boss: "json://boss.test", dba: "json://dba.test"}
 escalation:
   steps: [{notify: chat}, {after: 60s, notify: boss}]
-routes: [{notify: chat}]
+  hasty: [{notify: chat}, {after: 1s, notify: boss}]
+  office: [{notify: dba}, {after: 60s, notify: boss}]
+routes:
+  - {match: {service: wiki}, notify: office, active: [13:47-18:00 UTC], continue: true}  # from time 20
+  - {notify: chat}
 services:
   web: {url: "http://web.test", alert: steps}
+  pay: {url: "http://pay.test", alert: hasty}
+  wiki: {url: "http://wiki.test"}
   db: {url: "http://db.test", alert: dba}
   shop: {url: "http://shop.test", needs: [db]}
 """
@@ -134,7 +140,7 @@ def test_news_from_the_ledger_replace_the_private_incidents() -> None:
     peer.sees(0, "web")
     peer.state = replace(peer.state, incidents={})
     peer.sees(1)
-    assert not peer.local.is_open("web")
+    assert (peer.local.is_open("web"), peer.local.changed_wall("web")) == (False, WALL)
 
 
 def test_a_flapping_service_stays_open_until_it_has_settled() -> None:
@@ -143,6 +149,7 @@ def test_a_flapping_service_stays_open_until_it_has_settled() -> None:
         peer.sees(boot, "web")
         peer.sees(boot + 1, up="web")
     assert peer.local.is_flapping("web")
+    assert peer.local.opened("web").reason == ""
     peer.sees(999, up="web")
     assert not peer.local.is_open("web")
 
@@ -164,6 +171,31 @@ def test_an_escalation_counts_from_an_alert_of_the_ledger_or_another_peer(age_s:
     assert peer.due(web=WALL) == due
 
 
+def test_even_the_shortest_step_waits() -> None:
+    assert Peer().sees(0, "pay") == ["pay chat 0"]
+
+
+def test_an_alert_dated_in_the_future_counts_from_the_status() -> None:
+    """A status is dated a second back, so that it counts at once."""
+    peer = knowing(ledger(item(created_wall=WALL + 9_999)))
+    assert peer.sees(1, "web") == peer.sees(59.5, "web") == ["web chat 0"]
+    assert peer.sees(60, "web") == ESCALATED
+
+
+FIRST = item(service="wiki", created_wall=WALL)
+DELAYED = item("o", order=2, service="wiki", channel="dba", created_wall=WALL + 30)
+
+
+@pytest.mark.parametrize(("items", "due_boot"), [([], 80), ([FIRST, DELAYED], 90)])
+def test_the_steps_of_a_later_route_count_from_its_start_or_its_alert(
+    items: list[Notification], due_boot: int
+) -> None:
+    peer = knowing(ledger(*items))
+    peer.sees(0, "wiki")
+    assert "wiki boss 1" not in peer.sees(due_boot - 1, "wiki")
+    assert "wiki boss 1" in peer.sees(due_boot, "wiki")
+
+
 def test_a_posted_warning_is_due_after_what_is_critical() -> None:
     peer = Peer(alerts={POSTED: WARNING})
     assert peer.sees(0, f"{POSTED} web") == ["web chat 0", f"{POSTED} chat 0"]
@@ -181,6 +213,23 @@ def test_a_posted_alert_is_forgotten_once_it_is_closed_and_gone(
     peer.state = replace(peer.state, alerts=alerts)
     peer.sees(1, up=f"{up} web")
     assert (peer.local.changed_wall(POSTED), peer.local.changed_wall("web")) == (changed_wall, WALL + 1)
+
+
+def test_ended_outages_take_no_memory() -> None:
+    peer = Peer(alerts={POSTED: WARNING})
+    peer.sees(0, f"{POSTED} shop", suspects="db")
+    assert not peer.local._state.notifications
+    peer.state = replace(peer.state, alerts={})
+    peer.sees(12, up=f"{POSTED} shop", suspects="db")
+    kept = peer.local._state
+    assert (kept.incidents, kept.notifications, list(kept.services)) == ({}, {}, ["shop"])
+
+
+def test_an_incident_stays_muted_while_this_peer_has_no_vote_on_it() -> None:
+    peer = Peer()
+    peer.sees(0, "shop")
+    peer.sees(99, up="db")
+    assert peer.local.opened("shop").muted
 
 
 def test_a_cause_mutes_its_dependent_only_while_this_peer_sees_it_failing() -> None:
@@ -354,6 +403,7 @@ def test_the_pages_of_the_open_incident(key: str, *, has_page: bool) -> None:
 
 
 def test_an_open_incident_has_unended_alerts_on_each_page() -> None:
+    assert list(index(PAGE).unended()) == [("chat", "page", [PAGE])]
     member, digest = in_digest(EXTRA)
     assert list(index(PAGE, member, digest).unended()) == [
         ("chat", "page", [PAGE]),

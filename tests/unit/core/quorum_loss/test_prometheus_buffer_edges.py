@@ -169,6 +169,11 @@ def test_an_update_that_is_too_large_keeps_the_old_text(
     assert buffer.kept == {"x": firing(text=kept)}
 
 
+def test_several_ended_alerts_make_room_for_a_large_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(prometheus_buffer, "ALL_ALERTS_BYTES_MAX", 2 * EXPIRED.size_bytes)
+    assert holding(x=EXPIRED, y=EXPIRED).receive({"z": firing(text="longer")}, EMPTY, NOW)
+
+
 @pytest.mark.parametrize(("spare_bytes", "names"), [(0, "xy"), (-1, "x")])
 def test_the_size_is_counted_to_the_byte(
     monkeypatch: pytest.MonkeyPatch, spare_bytes: int, names: str
