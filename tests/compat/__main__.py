@@ -51,6 +51,7 @@ def main() -> None:
             ledger = pool.submit(run, [home, home / "tests"], HERE / "record_ledger.py", folder)
             run([home], HERE / "record_data.py", folder)
             run([home], HERE / "record_interfaces.py", folder)
+            run([home], HERE / "notices.py", folder)
             ledger.result()
         shutil.copytree(folder, goal)
     sys.stderr.write(f"Wrote {goal.relative_to(ROOT)}\n")

@@ -21,6 +21,8 @@ class Release:
         self.data = folder / "data.tar.xz"
         self.interfaces = folder / "interfaces.txt"
         self.ledger = folder / "ledger.xz"
+        self.notices = folder / "notices.txt"
+        self.unconfirmed = folder / "unconfirmed.json"
         self._about = folder / "release.json"
 
     def __repr__(self) -> str:

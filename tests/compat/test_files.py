@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from compat.release import RELEASES
+from compat.release import RELEASES, Release
 from compat.shop import without_fingerprint
 from compat.stored import differences
 
@@ -86,3 +86,12 @@ def test_alerts_without_a_majority_are_saved(folder: Path, state: State) -> None
     subjects = {subject for one in delivered for subject in one.subjects}
     assert set(map(without_fingerprint, subjects)) == {"cluster", "login", "wiki", "alert/LinkDown"}
     assert not any(map(state.open_incident, subjects))
+
+
+@pytest.mark.parametrize("release", [one for one in RELEASES if one.has_revisions], ids=str)
+def test_open_and_ended_alerts_without_a_majority_are_read_whole(release: Release) -> None:
+    written = release.unconfirmed.read_bytes()
+    saved = parse_alert_file(written, "test")
+    assert unread(json.loads(written), saved) == []
+    subjects = {subject for one in saved.alerts if one.taken_by == "ops" for subject in one.subjects}
+    assert subjects - {"web1"} == {"cluster", "web2"}  # the recovery of web1 may be under way
