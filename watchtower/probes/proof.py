@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Final
 
+from watchtower.core.dependencies.causes import dependencies_of
 from watchtower.core.model import (
     Basis,
     Opinion,
@@ -14,6 +15,7 @@ from watchtower.core.model import (
     ResultKind,
 )
 from watchtower.core.rules.reachability import may_be_unreachable
+from watchtower.core.settings import Settings
 from watchtower.core.status import OwnVotes
 from watchtower.core.targets import PeerTarget
 from watchtower.outbound.proxies import is_loopback
@@ -37,7 +39,7 @@ class Proof:
     A failure may be caused by this peer's own network. It counts once something else has responded during it:
     a configured reference target, or any service except the other peers. If nothing responds, the peer
     reports that it is cut off. A response over loopback confirms only the failures of other loopback
-    services.
+    services, and of what those need if nothing else responds.
     """
 
     def __init__(self) -> None:
@@ -78,7 +80,12 @@ class Proof:
             self._proven[result.service] = since_boot
 
     def votes(
-        self, tracks: Mapping[str, Track], notable: Iterable[str], asked: Iterable[str], now_boot: float
+        self,
+        settings: Settings,
+        tracks: Mapping[str, Track],
+        notable: Iterable[str],
+        asked: Iterable[str],
+        now_boot: float,
     ) -> OwnVotes:
         """The votes to alert on. `notable` are the services not simply up; for `asked` see OwnVotes."""
         up = frozenset(name for name in asked if name in tracks and tracks[name].is_plain)
@@ -101,10 +108,12 @@ class Proof:
             and not isinstance(one.service.target, PeerTarget)
             and not may_be_unreachable(one.service)
         }
-        if not (useless & proven.keys()) and all(track.is_failing for track in watched.values()):
-            return OwnVotes(
-                down=down, up=up, is_cut_off=True, probe_again=tuple(islice(down, CONTROL_PROBES))
-            )
+        if all(track.is_failing for track in watched.values()):
+            if useless.isdisjoint(proven):
+                again = tuple(islice(down, CONTROL_PROBES))
+                return OwnVotes(down=down, up=up, is_cut_off=True, probe_again=again)
+            # No proof can come. Without its cause, each dependent on this machine would alert by itself.
+            proven |= {name: down[name] for name in dependencies_of(settings, *proven) if name in down}
         controls = (
             name for name, track in watched.items() if track.is_plain and track.service.target.proves_network
         )

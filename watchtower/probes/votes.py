@@ -234,7 +234,7 @@ class Vantage:
             and not track.voided
             and (not troubles or track.explanations.isdisjoint(troubles))
         )
-        own = self._proof.votes(self._tracks, counted, asked, now.boot)
+        own = self._proof.votes(self._settings, self._tracks, counted, asked, now.boot)
         graph = self._settings.graph
         related = (name for name in self._notable if name in graph.needs or name in graph.dependents)
         suspects = frozenset(name for name in related if self._is_suspect(name, own, now))

@@ -6,11 +6,14 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.probes.vantage import DOWN, UP, Watch, result
+from support.core.builders import service
+from support.probes.vantage import DOWN, UP, Watch, result, watching
 
 from watchtower.core.model import ResultKind
+from watchtower.core.schema.parts import Need
 from watchtower.core.status import OwnVotes, Trouble
 from watchtower.probes.health import Reach
+from watchtower.probes.votes import Vantage
 
 
 class Alone(Watch):
@@ -115,3 +118,16 @@ def test_an_unhealthy_peer_alerts_on_nothing_that_its_trouble_explains() -> None
     assert watch.own("web") == OwnVotes(unhealthy_reason="the probe worker is gone")
     watch.vantage.take(result("db", DOWN, kind=ResultKind.STATUS), watch.now)
     assert list(watch.own().down) == ["db"]
+
+
+def test_a_failure_on_this_machine_proves_its_cause_if_nothing_else_can() -> None:
+    """Otherwise the dependents would alert one by one, and the database never."""
+    watch = Alone("app", "db", "other")
+    app = service("app", needs=(Need(names=("db",)),))
+    watch.vantage = Vantage(watching(app, service("db"), service("other")), watch.now)
+    for name, ip in (("app", "127.0.0.1"), ("db", "192.0.2.1"), ("other", "192.0.2.2")) * 4:
+        watch.pass_s(1.0)
+        kind = ResultKind.STATUS if name == "app" else ResultKind.REFUSED
+        watch.vantage.take(replace(result(name, DOWN, kind=kind), facts={"ip": ip}), watch.now)
+    own = watch.vantage.own_votes((), watch.now)
+    assert (sorted(own.down), own.is_cut_off) == (["app", "db"], False)
