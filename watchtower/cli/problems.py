@@ -82,6 +82,43 @@ class _Incident(Struct, frozen=True):
     ending: str | None = None
 
 
+class Unconfirmed(Struct, frozen=True):
+    """An outage or a recovery that no majority has confirmed."""
+
+    service: str
+    title: str
+    level: str
+    reason: str
+    since: str | None
+    seen_by: str
+    causes: list[str]
+    muted: str | None
+
+    @classmethod
+    def all_of(cls, doc: Mapping[str, Any]) -> list[Unconfirmed]:
+        """Those in a status document, the most urgent first."""
+        return msgspec.convert(doc.get("unconfirmed", ()), list[Unconfirmed])
+
+    @property
+    def name(self) -> str:
+        """What it is called."""
+        return _name(self.service, self.title)
+
+    @property
+    def word(self) -> str:
+        """Its status."""
+        if is_posted(self.service):
+            return "ended" if self.level == "up" else "firing"
+        return self.level
+
+    @property
+    def state(self) -> str:
+        """What explains or mutes it, or ""."""
+        if self.causes:
+            return f"caused by {listed(self.causes, NAMED_MAX)}"
+        return f"muted: {self.muted}" if self.muted else ""
+
+
 class Report:
     """The `services` and `incidents` of an answer, by urgency. Raises msgspec.ValidationError."""
 
@@ -93,6 +130,8 @@ class Report:
         self.ended = [one for one in incidents if not one.open]
         self.problems = by_urgency(services, self.incidents.values(), doc.get("causes", {}))
         troubled = {one.subject for problem in self.problems for one in problem.members}
+        self.unconfirmed = Unconfirmed.all_of(doc)
+        troubled |= {one.service for one in self.unconfirmed}
         self.healthy = [one for one in services if one.name not in troubled]
 
     def source(self, problem: Problem) -> _Service | _Incident:
@@ -152,6 +191,17 @@ class Layout:
             is_bundle = len(place) > 1
             lines = self._bundle(place, lists_alerts=lists_alerts) if is_bundle else self._problem(place[0])
             yield [*head, *lines]
+
+    def unconfirmed(self, count: int) -> Iterator[Line]:
+        """The first `count` unconfirmed outages and recoveries, and a count of the others."""
+        every = self._report.unconfirmed
+        yield from heading("Unconfirmed (cannot be acknowledged)") if every else ()
+        for one in every[:count]:
+            facts = f"seen by peer {one.seen_by}" + f" since {time_text(one.since)}" * bool(one.since)
+            yield from self._title(Cell(one.word, one.level), Cell(one.name), facts)
+            yield from self._text("; ".join(filter(None, (one.reason, one.state))))
+        if len(every) > count:
+            yield from self._text(f"and {len(every) - count} more", "dim")
 
     def ended(self) -> Iterator[Line]:
         """The incidents that have ended."""

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode
 
 import click
-from msgspec import Struct
+from msgspec import Struct, ValidationError
 
 from watchtower.cli.client import Client, NoAnswerError, Peers, client_options, failure_text
 from watchtower.cli.options import matchers_of
@@ -38,7 +38,7 @@ from watchtower.cli.output import (
     time_text,
     worst,
 )
-from watchtower.cli.problems import Layout, Line, Report, drawn, heading, status_cell
+from watchtower.cli.problems import Layout, Line, Report, Unconfirmed, drawn, heading, status_cell
 from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules.urgency import LEVEL_RANKS, Problem, bundled, tally
@@ -128,7 +128,7 @@ def _read(peers: Peers, matchers: Sequence[str] = (), *, only_failing: bool = Fa
         return Reading(*summarize(doc, _peer_details(doc, peers)), doc)
     except NoAnswerError as error:
         return Reading(Health.UNKNOWN, failure_text(error))
-    except (KeyError, TypeError, AttributeError):
+    except (KeyError, TypeError, AttributeError, ValidationError):
         return Reading(Health.UNKNOWN, "the response is not from a watchtower peer of this version")
 
 
@@ -189,7 +189,7 @@ def summarize(doc: dict[str, Any], details: dict[str, dict[str, Any]] | None = N
         names = [peer["name"] for peer in doc["peers"] if peer["link"] is False]
         unreachable = f" ({doc['peer']} cannot reach {', '.join(names)})" if names else ""
         why = f" ({doc['stall']})" if doc.get("stall") else unreachable
-        return health, f"no majority{why}; last known: {watched}{_revision_text(doc)}"
+        return health, f"no majority{why}; last known: {watched}{_revision_text(doc)}{_unconfirmed_text(doc)}"
     notes = "; ".join(absent + problems)
     parts = [watched, f"{len(active)} of {plural(len(peers), 'peer')} active"]
     parts[-1] += f" ({notes})" if notes else ""
@@ -209,7 +209,13 @@ def _summarize_selection(doc: dict[str, Any]) -> tuple[Health, str]:
         text = _one_service_text(services[0], doc["incidents"])
     paused = doc.get("paused") and f"paused: {listed(doc['paused'], _NAMED_MAX)}"
     text = "; ".join(filter(None, (text, paused, hint))) or "no service matches"
-    return health, text if doc["quorum"] else f"no majority; last known: {text}"
+    return health, text if doc["quorum"] else f"no majority; last known: {text}{_unconfirmed_text(doc)}"
+
+
+def _unconfirmed_text(doc: dict[str, Any]) -> str:
+    """`; unconfirmed: db down, shop up`, or "". The exit code follows only what a majority has agreed on."""
+    names = [f"{one.name} {one.word}" for one in Unconfirmed.all_of(doc)]
+    return f"; unconfirmed: {listed(names, _NAMED_MAX)}" if names else ""
 
 
 def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) -> str:
@@ -307,7 +313,9 @@ def _print_report(reading: Reading, doc: dict[str, Any]) -> None:
     """The problems, and on a terminal the healthy services too: Nagios shows all the output of a pipe."""
     if not sys.stdout.isatty():
         report = _report(reading, doc)
-        if rows := [row for place in bundled(report.problems) for row in _rows(place, report)]:
+        rows = [_unconfirmed_row(one) for one in report.unconfirmed]
+        rows += [row for place in bundled(report.problems) for row in _rows(place, report)]
+        if rows:
             print_table(_title(doc), _COLUMNS, rows)
         return
     from rich.console import Console  # noqa: PLC0415 - slow, and not needed by a Nagios check
@@ -333,12 +341,14 @@ def _lines(reading: Reading, doc: dict[str, Any], terminal: Console, room: int =
     places = bundled(report.problems)
     wanted = places if is_whole else places[:PROBLEMS_MAX]
     layout = Layout(report, terminal, dependents_max=room if is_whole else DEPENDENTS_MAX)
+    # With two lines each, they take about half of a screen.
+    lines = list(layout.unconfirmed(room if is_whole else min(PROBLEMS_MAX, room // 4)))[:room]
     blocks = list(layout.problems(wanted, lists_alerts=is_whole))
-    if sum(map(len, blocks)) > room:
+    if len(lines) + sum(map(len, blocks)) > room:
         brief = Layout(report, terminal, dependents_max=0, is_brief=True)
         blocks = [list(filter(None, block)) for block in brief.problems(wanted)]
-    count = sum(end <= room for end in itertools.accumulate(map(len, blocks)))
-    lines = [line for block in blocks[:count] for line in block]
+    count = sum(len(lines) + end <= room for end in itertools.accumulate(map(len, blocks)))
+    lines += [line for block in blocks[:count] for line in block]
     hidden = [one for place in places[count:] for problem in place for one in problem.members]
     healthy = [one for one in report.healthy if reading.is_selection or not one.name.startswith(PEER_PREFIX)]
     left = 0 if hidden else max(room - len(lines) - 2, 0)
@@ -357,6 +367,11 @@ def _title(doc: dict[str, Any]) -> str:
     alerter = f"{doc['alerter']} sends alerts" if doc["alerter"] else "no peer sends alerts"
     seen = f"Cluster {doc['cluster']}, seen from peer {doc['peer']}"
     return clean(f"{seen}; {alerter if doc['quorum'] else doc.get('founding') or 'no majority'}")
+
+
+def _unconfirmed_row(one: Unconfirmed) -> Row:
+    state = "; ".join(filter(None, ("unconfirmed", one.state)))
+    return [one.name, one.word, f"{one.seen_by}:{one.word}", time_text(one.since), one.reason, "", state]
 
 
 def _rows(place: Sequence[Problem], report: Report) -> Iterator[Row]:
@@ -416,6 +431,7 @@ def _state(reading: Reading) -> object:
         reading.health,
         doc["quorum"],
         verdicts,
+        {one.service: one.level for one in Unconfirmed.all_of(doc)},
         [peer["eligible"] for peer in doc["peers"]],
         _revision_text(doc),
     )

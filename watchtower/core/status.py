@@ -17,7 +17,17 @@ from watchtower.core.formatting import listed
 from watchtower.core.history.archive import Archive
 from watchtower.core.history.run_probes import ProbeLog, RunProbes, no_probes
 from watchtower.core.history.uptime import Uptime
-from watchtower.core.model import SLOW_DISK, Incident, Instant, Result, State, Vote
+from watchtower.core.model import (
+    SLOW_DISK,
+    Incident,
+    Instant,
+    Level,
+    MuteReason,
+    Result,
+    Severity,
+    State,
+    Vote,
+)
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.settings import Service, Settings
 from watchtower.core.view import View
@@ -364,6 +374,22 @@ class Unsent(Struct, frozen=True, array_like=True):
     has_ended: bool
 
 
+class UnconfirmedStatus(Struct, frozen=True, kw_only=True):
+    """An outage or, at Level.UP, a recovery that no majority has confirmed. It is only for display.
+
+    `causes`: the failing services that explain it. `muted`: why it raises no alert of its own.
+    """
+
+    level: Level
+    severity: Severity
+    reason: str
+    since_wall: float
+    seen_by: str
+    causes: tuple[str, ...] = ()
+    muted: MuteReason | None = None
+    alert: PostedAlert | None = None
+
+
 class Content(StrEnum):
     """What a message without a majority is about."""
 
@@ -652,3 +678,4 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     votes: str = ""
     members: str = ""
     kept_alerts: Mapping[str, PostedAlert] = {}
+    unconfirmed: Mapping[str, UnconfirmedStatus] = {}

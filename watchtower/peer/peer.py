@@ -247,6 +247,7 @@ class Peer:
             votes=self._notices.sealed_votes,
             members=self._notices.sealed_members,
             kept_alerts=self._notices.kept_alerts,
+            unconfirmed=self._notices.statuses,
         )
 
     # ---- Operations

@@ -52,6 +52,7 @@ from watchtower.core.status import (
     QuorumDoc,
     Recovery,
     UnconfirmedAlert,
+    UnconfirmedStatus,
     Unsent,
 )
 from watchtower.core.view import View
@@ -131,6 +132,7 @@ class QuorumLossNotices:
         self._critical: set[str] | None = None
         """The critical outages at the latest step; None if there was a majority."""
         self.sealed = self.sealed_posted = self.sealed_votes = self.sealed_members = ""
+        self.statuses: Mapping[str, UnconfirmedStatus] = {}
 
     @property
     def can_notify(self) -> bool:
@@ -207,6 +209,7 @@ class QuorumLossNotices:
             self._is_retracting = True
             group.create_task(self._retract(retraction))
         self._publish()
+        self.statuses = loss.statuses()
         took_s = self._clock.now().boot - now.boot
         self._next_step_boot = now.boot + min(took_s / STEPS_SHARE, STEP_EVERY_S_MAX)
 

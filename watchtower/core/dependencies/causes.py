@@ -141,10 +141,14 @@ def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     A need with enough members left is met. A service that keeps running (`degraded:`) affects others only if
     it fails.
     """
-    graph = settings.graph
-    if subject not in graph.dependents:
+    if subject not in settings.graph.dependents:
         return AffectedServices()
-    bad, gone, found = failing(state.incidents.values()), {subject: 0}, dict[str, Affected]()
+    return impact_among(failing(state.incidents.values()), settings, subject)
+
+
+def impact_among(bad: Container[str], settings: Settings, subject: str) -> AffectedServices:
+    """The `impact` of `subject` while the services in `bad` are failing."""
+    graph, gone, found = settings.graph, {subject: 0}, dict[str, Affected]()
     # Sort dependencies first, so that each service is visited once.
     for name in sorted(dependents_of(settings, subject), key=lambda one: graph.depths[one]):
         need = _unmet_need(graph.needs[name], gone, bad)

@@ -38,6 +38,7 @@ from watchtower.core.quorum_loss.pending import PendingMessage
 from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer, overlaid
 from watchtower.core.quorum_loss.prometheus_missed import MissedAlerts
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
+from watchtower.core.quorum_loss.statuses import unconfirmed_statuses
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
@@ -52,6 +53,7 @@ from watchtower.core.status import (
     PinnedVotes,
     Recovery,
     UnconfirmedAlert,
+    UnconfirmedStatus,
     Unsent,
 )
 
@@ -110,6 +112,7 @@ class QuorumLossSender:
         self._unsent = MissedOutages(unsent)
         self._missed_alerts = MissedAlerts()
         self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
+        self._latest_step: StepContext | None = None
         self.covers_all = False
         """Whether this peer must probe every service that it may."""
 
@@ -117,6 +120,11 @@ class QuorumLossSender:
     def alerts(self) -> tuple[UnconfirmedAlert, ...]:
         """The alerts that may have been delivered; they are saved and shared with the other peers."""
         return tuple(alert for alert in self._alerts.values() if alert.taken_by or alert.maybe_delivered)
+
+    def statuses(self) -> dict[str, UnconfirmedStatus]:
+        """The outages and recoveries that the ledger lacks, as of the latest step."""
+        step = self._latest_step
+        return unconfirmed_statuses(step, self.alerts, self.recoveries) if step else {}
 
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
@@ -259,8 +267,8 @@ class QuorumLossSender:
             self.covers_all |= status.had_quorum and placement.must_cover(context, self._turns)
             self._shared = placement.to_share(own, context.settings)
             own = self._adopted.added_to(own, context, self._turns)
-        self._state = context.state
         self._has_stranded = scope.has_stranded(context.state, context.settings)
+        self._state, self._latest_step = context.state, None
         self._note_crossed(context.now.boot)
         self._note_outdated(context)
         self._tidy_posted(context.state, context.now)
@@ -291,7 +299,7 @@ class QuorumLossSender:
         self._primary_chain = unconfirmed.fallback_chain(context, primary)
         if not self._has_quorum:
             self._incidents.advance(context, mine.narrowed(own))
-        step = StepContext(
+        step = self._latest_step = StepContext(
             context=context,
             status=status,
             own=own,

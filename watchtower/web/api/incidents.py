@@ -415,7 +415,7 @@ def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
     alert = incident.alert
     return IncidentDetail(
         **asdict(doc),
-        alert=_alert_doc(alert) if alert else None,
+        alert=alert_doc(alert) if alert else None,
         root=incident_docs(snap, [root])[0] if root else None,
         impact=_impact_doc(snap, incident),
         dependents=incident_docs(snap, _incidents(snap, dependents)),
@@ -429,7 +429,8 @@ def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
     )
 
 
-def _alert_doc(alert: Alert) -> AlertDoc:
+def alert_doc(alert: Alert) -> AlertDoc:
+    """What is shown of an alert from Prometheus."""
     return AlertDoc(shown_labels(alert), shown_annotations(alert), alert_links(alert))
 
 

@@ -38,6 +38,7 @@ from watchtower.core.view import HeldVerdict
 from watchtower.errors import HistoryError
 from watchtower.web.api.cluster import ineligibility
 from watchtower.web.api.names import find_service
+from watchtower.web.api.unconfirmed import UnconfirmedDoc, unconfirmed_doc
 from watchtower.web.auth import Scope
 from watchtower.web.caching import DocumentList
 from watchtower.web.filtering import Listing, Query, one_of
@@ -186,6 +187,7 @@ class ServiceDetail(ServiceDoc, frozen=True, kw_only=True):
     result: ResultDoc | None
     route53: ReadingDoc | None
     at_risk_from: tuple[str, ...]
+    unconfirmed: UnconfirmedDoc | None = None
 
 
 class ProbeStarted(Struct, frozen=True):
@@ -474,6 +476,7 @@ def service_detail(snap: Snapshot, name: str) -> ServiceDetail | None:
         result=result_doc(result, service) if result else None,
         route53=_reading_doc(reading) if (reading := reading_of(snap.state, service)) else None,
         at_risk_from=risk.single_points_of(snap.state, snap.settings, name),
+        unconfirmed=unconfirmed_doc(snap, name) if name in snap.unconfirmed else None,
     )
 
 

@@ -36,6 +36,7 @@ from watchtower.web.api.incidents import IncidentDoc, is_incident_selected, open
 from watchtower.web.api.notifications import title_of
 from watchtower.web.api.services import NO_VERDICT, ServiceDoc, service_docs
 from watchtower.web.api.statuses import INCIDENT_STATUSES, service_statuses
+from watchtower.web.api.unconfirmed import UnconfirmedDoc, unconfirmed_docs
 from watchtower.web.auth import Scope
 from watchtower.web.caching import DocumentList, PolledBody, is_large
 from watchtower.web.filtering import Listing, Query
@@ -121,6 +122,7 @@ class StatusDoc(Struct, frozen=True, kw_only=True, dict=True):
     disk_warning: str = ""
     founding: str = ""
     causes: dict[str, tuple[str, ...]] = {}
+    unconfirmed: tuple[UnconfirmedDoc, ...] = ()
 
     @cached_property
     def problems(self) -> list[Problem]:
@@ -282,6 +284,7 @@ def status_doc(
         disk_warning=cluster.disk_warning,
         founding=cluster.founding,
         causes=_causes(services, incidents, snap.settings.graph),
+        unconfirmed=unconfirmed_docs(snap),
         leader=cluster.leader or None,
         alerter=alerter_of(state),
         epoch=state.lease.epoch,
@@ -363,8 +366,8 @@ def _inputs(snap: Snapshot) -> tuple[object, ...]:
     cluster = snap.cluster
     plain = (cluster.leader, cluster.role, cluster.has_quorum, tuple(cluster.links.items()))
     texts = (snap.is_alerter, snap.ready_reason, snap.unhealthy_reason, snap.reload_error)
-    slow = (cluster.stall_reason, cluster.disk_warning)
-    return (snap.settings, snap.state, snap.view.held_verdicts, *plain, *texts, *slow, snap.revision)
+    local = (cluster.stall_reason, cluster.disk_warning, snap.revision, snap.unconfirmed)
+    return (snap.settings, snap.state, snap.view.held_verdicts, *plain, *texts, *local)
 
 
 def _same_objects(left: tuple[object, ...], right: tuple[object, ...]) -> bool:
@@ -412,9 +415,16 @@ def _narrowed(doc: StatusDoc, query: Query[ServiceDoc]) -> StatusDoc:
         summary=_summary(services, counted),
         services=list(shown.values()),
         causes={name: roots for name, roots in doc.causes.items() if name in shown},
+        unconfirmed=tuple(one for one in doc.unconfirmed if _is_unconfirmed_selected(query, one.service)),
         paused=[name for name in doc.paused if query.selects(name)],
         incidents=incidents,
     )
+
+
+def _is_unconfirmed_selected(query: Query[ServiceDoc], subject: str) -> bool:
+    """A filter on the status does not apply: it compares the last known one, which would hide the outage."""
+    status = query.snap.unconfirmed.get(subject)
+    return status is not None and query.selects(subject, status.severity, lambda: status.alert)
 
 
 def _is_about_monitoring(subject: str, settings: Settings) -> bool:

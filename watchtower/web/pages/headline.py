@@ -71,8 +71,9 @@ def _without_majority(status: StatusDoc, knowledge_age_s: float) -> Headline:
     is_linked = 2 * (1 + sum(bool(one.link) for one in status.peers if not one.is_me)) > len(status.peers)
     lack = "is connected to a majority, but there is no leader"
     lack = lack if is_linked else "cannot reach a majority of the peers"
+    what = "The last confirmed status" if status.unconfirmed else "The status below"
     detail = (
-        f"Peer {status.peer} {lack}. The status below is "
+        f"Peer {status.peer} {lack}. {what} is "
         f"{duration(knowledge_age_s)} old. Incidents cannot be opened, acknowledged or silenced now."
     )
     if status.stall:

@@ -76,6 +76,7 @@ from watchtower.web.pages.service_list import Filter
 from watchtower.web.pages.service_picker import picker
 from watchtower.web.pages.timeline import timeline
 from watchtower.web.pages.trends import WINDOWS
+from watchtower.web.pages.unconfirmed import Unconfirmed
 from watchtower.web.routes import (
     BadBody,
     BadQuery,
@@ -318,6 +319,7 @@ class Pages:
             fresh=fresh,
             now=fresh.at,
             view=view,
+            unconfirmed=Unconfirmed(snap, doc),
             threats=risk.threats_of(snap.state, snap.settings),
             other_peers=_other_peers(snap),
             who=may_write,
@@ -613,6 +615,7 @@ class Templates:
             "section": request.path.removeprefix(self.base).split("/")[1],
             "anonymous_read": snap.settings.http.anonymous_read,
             "other_peers": _other_peers(snap),
+            "unconfirmed": Unconfirmed(snap, self.cache.doc),
             "error": "",
             **values,
         }
