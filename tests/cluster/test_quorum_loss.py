@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import shutil
 import time
+import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import permutations
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support.cluster.networks import Networks
@@ -62,6 +65,16 @@ class Recipients:
         """Until exactly this was received of the service."""
         wait_for(lambda: self.kinds_of(service) == [*kinds], timeout_s, f"{service} {kinds}: {self.titles}")
 
+    def wait_for_linked_page(self, phrase: str) -> None:
+        """Until the page behind the link of the latest message says that."""
+        (url,) = self._sink.received[-1].json["links"].values()
+
+        def says_it() -> bool:
+            with urllib.request.urlopen(url, timeout=30) as page:  # noqa: S310 - a peer of this test
+                return phrase in page.read().decode()
+
+        wait_for(says_it, 10, f"{phrase} at {url}", every_s=0.5)
+
 
 def pause(seconds: float) -> None:
     """Time in which nothing may happen."""
@@ -108,8 +121,10 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
             assert not cluster.is_true("a", "/quorum")
             web.close()
             recipients.wait_for("web", "firing")
+            recipients.wait_for_linked_page("web: down, unconfirmed")
             web.open()
             recipients.wait_for("web", "firing", "resolved")
+            recipients.wait_for_linked_page("up again, unconfirmed")
             db.close()
             recipients.wait_for("db", "firing")
             # A peer that dies before that is on its disk cannot know that the message arrived: it repeats it.
@@ -220,3 +235,36 @@ def test_who_is_cut_off_alone_leaves_the_rest_to_the_majority(tmp_path: Path) ->
             wait_for(lambda: recipients.count("has a majority again"), 40, "the all-clear")
             pause(5.0)
             assert Counter(recipients.kinds_of("web")) == {"firing": 2, "resolved": 2}
+
+
+@pytest.mark.full
+def test_the_pages_that_a_replaced_host_leaves_open_are_those_of_the_runbook(tmp_path: Path) -> None:
+    """Peer c pages alone and loses its disk. The page from before is closed by the others."""
+    with HttpSink() as pager, watched() as (web, db, services):
+
+        def open_pages() -> dict[str, Any]:
+            latest = {item.json["dedup"]: item.json for item in pager.received}
+            return {key: event for key, event in latest.items() if event.get("action") != "close"}
+
+        def wait_for_page(text: str) -> None:
+            wait_for(lambda: any(text in one["summary"] for one in open_pages().values()), 60, text)
+
+        notify = f"pager: goalert://127.0.0.1:{pager.port}/11111111-2222-4333-8444-555555555555"
+        with running(Cluster(tmp_path, services=services, notify=notify)) as cluster:
+            db.status = 500
+            wait_for_page("[DOWN] db")
+            leave_alone(cluster, "c")
+            web.status = 500
+            wait_for_page("[DOWN] web")
+            cluster.kill("c")
+            shutil.rmtree(cluster.disk("c"))
+            web.status = db.status = 200
+            cluster.start()
+            cluster.wait_ready(timeout_s=60)
+            wait_for(lambda: len(open_pages()) == 2, 60, "the page of the incident is closed")
+        blind, down = open_pages().values()
+        assert "MONITORING IS BLIND" in blind["summary"]
+        assert "unconfirmed" in down["summary"]
+        for key, event in open_pages().items():
+            assert key.startswith("test/unconfirmed-")
+            assert "sent by peer c" in event["details"].splitlines()[-1]
