@@ -27,6 +27,8 @@ class Database:
         self._networks = stack.enter_context(Networks((HOST,)))
         self._folder = stack.enter_context(folder_of(postgres.USER))
         self._server = stack.enter_context(contextlib.ExitStack())
+        self.gateway = self._networks.gateway
+        """An address of this machine that is not loopback."""
         self.url = f"postgres://trusted@{self._networks.address[HOST]}/postgres"
         postgres.initialize(postgres.debian_programs(), self._folder, superuser="trusted")
         self._start()
