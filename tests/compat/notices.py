@@ -10,6 +10,7 @@ import re
 import shutil
 import sys
 import tempfile
+import time
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -32,6 +33,8 @@ STEPS = (
     ((), ("last of several up",)),
 )
 """The services that fail, and the messages that follow. The first two fail long before anything is sent."""
+STABLE_S = 12.0
+"""If the majority is lost sooner, a slow start counts as part of the loss, which shortens the first step."""
 SAVED = "unconfirmed.json"
 """A run leaves a copy in its folder, from a moment with open and ended alerts."""
 URLS = {
@@ -85,6 +88,7 @@ def _received(folder: Path, kind: str) -> dict[str, Any]:
             for name in SERVICES:
                 cluster.wait_verdict(name, "up")
             wait_for(lambda: cluster.get("a", "/quorum").get("can_speak"), 20, "a knows of the majority")
+            time.sleep(STABLE_S)
             cluster.kill("b", "c")
             for failing, messages in STEPS:
                 site.mode_of = dict.fromkeys((f"/{name}" for name in failing), "500")
