@@ -74,6 +74,14 @@ def test_a_peer_with_a_majority_links_to_the_peer_that_it_cannot_reach(path: str
     assert re.search(rf'unconfirmed alert\?.* on <a href="http[^"]+{path}">peer c</a>\.', ask(made, path)[2])
 
 
+def test_a_peer_with_a_majority_shows_an_alert_that_it_has_learned_of() -> None:
+    made = world()
+    made.turn(unconfirmed={"shop": DOWN})
+    html = ask(made, "/services/shop")[2]
+    assert "Shop: down, unconfirmed" in html
+    assert "cannot be acknowledged. Its status for the service is up." in html
+
+
 @pytest.mark.parametrize(
     ("query", "titles"),
     [
