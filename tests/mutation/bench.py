@@ -22,7 +22,7 @@ from typing import Final
 
 import pytest
 from _pytest.runner import runtestprotocol
-from mutation.targets import CORE, Function, own_tests
+from mutation.targets import CORE, TESTS, Function, own_tests
 
 SLOWDOWN_MAX: Final = 5
 GRACE_S: Final = 1.0
@@ -61,6 +61,7 @@ class Bench:
         for function in self._loaded:
             own = tuple(own_tests(function.file))
             callers = self._callers[function.place]
+            callers[:] = [test for test in callers if test.nodeid.startswith(TESTS[function.file])]
             callers.sort(key=lambda test: (not test.nodeid.startswith(own), self._cpu_s[test]))
         self._session.config.pluginmanager.register(_ExitAtFailure())
         gc.freeze()

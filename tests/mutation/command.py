@@ -17,14 +17,7 @@ from mutation.targets import ROOT, TESTS, functions_of, own_tests
 
 KILLED: Final = ROOT / "build" / "mutation"
 """Holds, for each file, the names of the mutants that its latest run has killed."""
-PYTEST: Final = (
-    "-qq",
-    "--assert=plain",
-    "-pno:cacheprovider",
-    "--randomly-dont-reset-seed",
-    "-m",
-    "not slow",
-)
+PYTEST: Final = ("-qq", "--assert=plain", "-pno:cacheprovider", "--randomly-dont-reset-seed")
 
 
 def main(parser: argparse.ArgumentParser) -> int:
@@ -57,6 +50,11 @@ class Run:
         phases = Phase.explicit, Phase.generate
         settings.register_profile("lean", settings.get_profile("same"), max_examples=60, phases=phases)
         settings.load_profile("lean")
+
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        """Leave out the slow tests of a lost majority. Each survivor would run them for half a minute."""
+        slow = {item for item in items if item.get_closest_marker("slow") and "/quorum_loss/" in item.nodeid}
+        items[:] = (item for item in items if item not in slow)
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """Mutate the files. Each difference from the list of survivors counts as a failed test."""
