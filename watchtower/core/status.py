@@ -434,7 +434,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `goes_on`: the subjects that still fail and pass to the ledger.
     - `is_again`: the channel may have received it under another id.
     - `periods`: the times of the missed outages.
-    - `incidents`: its subjects as this peer sees them.
+    - `incidents`: its subjects as this peer sees them. `state`: the other incidents, such as dependents.
+      In both, an incident that the ledger does not have is numbered 0.
     - `group`: the key of their group, if they share one. `rest`: the other alerts that fire in that group.
     - `news`: the subjects in `rest` for which this recovery is also the first alert.
     - `is_apart`: other groups may be waiting for messages of their own.
@@ -460,6 +461,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     is_again: bool = False
     periods: Mapping[str, tuple[float, float]] = {}
     incidents: tuple[Incident, ...] = ()
+    state: State = State()
     group: str = ""
     rest: tuple[Incident, ...] = ()
     news: tuple[str, ...] = ()

@@ -195,7 +195,8 @@ class AmendmentQueue:
                 )
         elif outgoing.recorded and is_receipt(receipt):
             opened = Opened(delivery_id=outgoing.id, receipt=receipt)
-            self._unconfirmed.append(_Unconfirmed(outgoing, channel, opened, set(outgoing.subjects)))
+            kept = replace(outgoing, state=State(), rest=())  # both are large, and outdated by the edit
+            self._unconfirmed.append(_Unconfirmed(kept, channel, opened, set(outgoing.subjects)))
             del self._unconfirmed[:-QUEUED_MAX]
 
     def _end_confirmed(

@@ -137,9 +137,13 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
         *(_ended_group(*pair, again, with_cause=True) for pair in ends.items()),
     ]
     groups += [_ended_group(*pair, again, with_cause=False) for pair in ends.items()]
+    affected = _unlisted_dependents(firing, state, settings)
+    # The outline opens with the dependents of its first alert.
+    further = [fact for subject, fact in affected.items() if lead and subject != lead.item.service]
     facts = (
         ("Why", clean(item.notice.reason, LINE_MAX)),
         ("Since", since if firing else ""),
+        *affected.values(),
         *remarks,
     )
     own = outbox.incident_key(state, lead.item.incident) if lead else f"digest-{item.id}"
@@ -148,7 +152,7 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
         tone=_tone(firing),
         subject=subject_line(["[DIGEST]", _headline(by_cause, firing, ends, settings)], settings),
         summary=clean(f"{_counted(firing, ends)} in one message.", LINE_MAX),
-        outline=replace(outline, groups=tuple(shown), details=remarks),
+        outline=replace(outline, groups=tuple(shown), details=(*further, *remarks)),
         facts=tuple(fact for fact in facts if fact[1]),
         groups=tuple(groups),
         members=tuple(_member(row) for row in rows),
@@ -156,6 +160,12 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
         root=item.notice.page or own,
         ended=ended_keys([row.item for row in rows if row is not lead], state),
     )
+
+
+def _unlisted_dependents(firing: list[_Row], state: State, settings: Settings) -> dict[str, Fact]:
+    """The dependents of the causes that have no other alert listed under them."""
+    with_list = {row.root for row in firing if row.root != row.item.service}
+    return wording.affected_by((row.root for row in firing if row.root not in with_list), state, settings)
 
 
 def with_rest_of_group(

@@ -23,6 +23,7 @@ from watchtower.notify.layout import WHY
 from watchtower.notify.message import (
     LINE_MAX,
     SUBJECT_MAX,
+    Fact,
     Group,
     Member,
     Message,
@@ -37,6 +38,7 @@ from watchtower.notify.wording import (
     NAME_MAX,
     NAMED_MAX,
     address_of,
+    affected_by,
     and_more,
     ending,
     level_word,
@@ -256,7 +258,10 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
     if outgoing.is_cut_off:
         summary = f"No probe from peer {me} gets a response: either its network or every service is down."
     since_wall = min((vote.since_wall for vote in outgoing.seen.values()), default=0.0)
-    since = (("Since", utc_and_local(since_wall, settings.alerting.timezone)),) if since_wall else ()
+    since: tuple[Fact, ...] = (
+        (("Since", utc_and_local(since_wall, settings.alerting.timezone)),) if since_wall else ()
+    )
+    since = (*since, *affected_by(names, outgoing.state, settings).values())
     outline = Outline(
         headline=f"{count} services are down, unconfirmed", text=summary, facts=since, groups=groups
     )

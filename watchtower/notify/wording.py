@@ -6,7 +6,7 @@ All text is cleaned and truncated here. Escaping is left to the channel's format
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from itertools import accumulate
 from typing import Final
 from urllib.parse import quote
@@ -413,13 +413,30 @@ def impact(
 
 def affects(found: causes.AffectedServices) -> tuple[str, str]:
     """The affected services that fit above the button, and the others: `shop (failing), login and 3 more`."""
+    names = _dependents(found)
+    count = max(1, sum(size <= AFFECTS_MAX for size in accumulate(len(name) + 2 for name in names)))
+    others = listed(names[count:], NAMED_MAX, found.count - count) if names[count:] else ""
+    return listed(names, count, found.count), clean(others, LINE_MAX)
+
+
+def affected_by(subjects: Iterable[str], state: State, settings: Settings) -> dict[str, Fact]:
+    """By subject, the fact that names its dependents. It covers the first NAMED_MAX that have any."""
+    needed = [subject for subject in subjects if subject in settings.graph.dependents]
+    facts = {}
+    for subject in needed[:NAMED_MAX]:
+        found = causes.impact(state, settings, subject)
+        if found.count:
+            names = listed(_dependents(found), NAMED_MAX, found.count)
+            facts[subject] = f"Affected by {name_of(subject, settings)}", clean(names, LINE_MAX)
+    return facts
+
+
+def _dependents(found: causes.AffectedServices) -> list[str]:
     names = []
     for row in found.rows[:NAMED_MAX]:
         how = ", ".join(filter(None, ("failing" * row.is_failing, clean(row.degraded, NAME_MAX))))
         names.append(clean(row.title, NAME_MAX) + f" ({how})" * bool(how))
-    count = max(1, sum(size <= AFFECTS_MAX for size in accumulate(len(name) + 2 for name in names)))
-    others = listed(names[count:], NAMED_MAX, found.count - count) if names[count:] else ""
-    return listed(names, count, found.count), clean(others, LINE_MAX)
+    return names
 
 
 def risk_phrase(subject: str, notice: Notice, state: State, settings: Settings) -> str:

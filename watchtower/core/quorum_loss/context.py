@@ -202,6 +202,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
         key = keys.pop() if len(keys) == 1 else ""
         rest = [subject for subject in self.unmuted() if self.group(subject, channel) == key] if key else []
         is_end = message.content in (Content.RESOLVED, Content.MISSED)
+        ledger = self.context.state
         return replace(
             message,
             incidents=tuple(
@@ -212,6 +213,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
                 )
                 for subject in subjects
             ),
+            state=ledger if self.status.has_quorum else self.incidents.shown_state(ledger, self.own),
             seen_by={name: peer for name, peer in self.own.seen_by.items() if name in subjects},
             unprobed=unprobed(self.context, self.turns) if message.content is Content.NO_MAJORITY else (),
             group=key,

@@ -33,6 +33,7 @@ from watchtower.core.model import (
     Verdict,
     Vote,
 )
+from watchtower.core.quorum_loss.outages import SeenOutages
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -54,9 +55,13 @@ class DueStep(Struct, frozen=True):
 
 
 class LocalIncidents:
-    """This peer's private incidents. Call `advance` about once a second while there is no majority."""
+    """This peer's private incidents. Call `advance` about once a second while there is no majority.
 
-    def __init__(self) -> None:
+    `outages` are those of the previous loss, for its remaining recoveries. They last until the next loss.
+    """
+
+    def __init__(self, outages: SeenOutages | None = None) -> None:
+        self.outages = outages or SeenOutages()
         self._origin: Mapping[int, Incident] | None = None
         self._state = State()
         self._held: dict[str, HeldVerdict] = {}
@@ -104,6 +109,9 @@ class LocalIncidents:
 
     def advance(self, context: Context, own: OwnVotes) -> None:
         """Open, change, close and mute incidents. Start afresh if the ledger's incidents have changed."""
+        if self._origin is None:
+            self.outages = SeenOutages()
+            self.outages.follow(context.state, context, own)
         if context.state.incidents is not self._origin:
             self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
         self._seen_down.update(subject for subject in own.down if not is_posted(subject))
@@ -132,6 +140,11 @@ class LocalIncidents:
         self._context = self._local_context(context)
         self._changed_wall |= dict.fromkeys(sorted(before ^ self._unmuted()), context.now.wall)
         self._forget_alerts(context.state)
+        self.outages.follow(self._state, context, own)
+
+    def shown_state(self, ledger: State, own: OwnVotes) -> State:
+        """The ledger with this peer's incidents, as messages may show them."""
+        return self.outages.as_state(self._state, ledger, own)
 
     def _unmuted(self) -> set[str]:
         return {
