@@ -18,7 +18,7 @@ _OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Mo
 DOUBT: Final = "The alert itself may not have reached you"
 _TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
 _POD: Final = re.compile(r"pod=(\w+)")
-_REST: Final = re.compile(r"^Still firing in this group.*(?:\n- .*)*", re.MULTILINE)
+_REST: Final = re.compile(r"^Still firing in this group.*(?:\n[- ] .*)*", re.MULTILINE)
 """A side note, which must not count as an alert for the services that it lists."""
 _MORE: Final = re.compile(r"and \d+ more(?:: (.*))?$")
 
@@ -36,7 +36,6 @@ _ENDS: Final = {"RECOVERED": Word.UP, "RESOLVED": Word.UP, "EXPIRED": Word.DROPP
 _NOTICES: Final = ("RATE LIMIT", "CONFIG", "TEST", "AUDIT")
 _HEADINGS: Final = {
     "Recovered": Word.UP,
-    "Up again": Word.UP,
     "Expired": Word.DROPPED,
     "No longer monitored": Word.DROPPED,
 }
@@ -88,8 +87,8 @@ def read(delivery: Delivery) -> dict[str, Word]:
     words, text = dict[str, Word](), _REST.sub("", delivery.text)
     if tag not in ("DIGEST", "MISSED"):
         words[_name(headline, text)] = _ENDS.get(tag, Word.DOWN)
-    elif re.match(r"\d+ alerts?\b", headline):
-        first = text.partition("\n")[0]  # a digest opens with its first alert
+    first = text.partition("\n")[0]  # a list opens with its first alert
+    if re.match(r"\d+ alerts?\b", headline) or re.search(r", and \d+ more alerts?$", first):
         words[_name(first, first)] = Word.DOWN
     for paragraph in text.split("\n\n"):
         for name, word in _listed(paragraph, Word.PAST if tag == "MISSED" else Word.DOWN):

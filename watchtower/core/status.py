@@ -435,7 +435,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `is_again`: the channel may have received it under another id.
     - `periods`: the times of the missed outages.
     - `incidents`: its subjects as this peer sees them. `state`: the other incidents, such as dependents.
-      In both, an incident that the ledger does not have is numbered 0.
+      In both, an incident that the ledger does not have is numbered 0. `since_wall` is 0.0 if unknown.
+    - `thread`: the mail thread of an earlier alert that it continues, or "".
     - `group`: the key of their group, if they share one. `rest`: the other alerts that fire in that group.
     - `news`: the subjects in `rest` for which this recovery is also the first alert.
     - `is_apart`: other groups may be waiting for messages of their own.
@@ -462,10 +463,16 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     periods: Mapping[str, tuple[float, float]] = {}
     incidents: tuple[Incident, ...] = ()
     state: State = State()
+    thread: str = ""
     group: str = ""
     rest: tuple[Incident, ...] = ()
     news: tuple[str, ...] = ()
     is_apart: bool = False
+
+    @property
+    def is_escalation(self) -> bool:
+        """True for a later step of an escalation."""
+        return self.content is Content.DOWN and self.alerts[0].step > 0
 
     @property
     def recorded(self) -> tuple[UnconfirmedAlert, ...]:

@@ -88,7 +88,7 @@ def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
             **matching.facts(subject, worst.level, worst.severity, settings),
         },
         annotations={name: text for name, text in annotations.items() if text},
-        starts_wall=incident.since_wall,
+        starts_wall=incident.since_wall or incident.closed_wall,
         ends_wall=incident.closed_wall,
         url=next((link.url for link in links if link.name == "Status"), ""),
         # The labels are not part of the fingerprint, so the alert keeps its identity when it worsens.

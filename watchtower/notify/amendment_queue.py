@@ -17,13 +17,16 @@ from watchtower.core.alerting import queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
 from watchtower.core.model import (
     ChannelRow,
+    Incident,
     Instant,
+    Level,
     NoticeKind,
     Notification,
     Opinion,
     Outcome,
     Stage,
     State,
+    Step,
     is_paused,
 )
 from watchtower.core.quorum_loss.flapping import STABLE_S
@@ -35,7 +38,9 @@ from watchtower.notify.amendments import Amendment, First
 from watchtower.notify.claims import BUDGET_S
 from watchtower.notify.message import Opened
 from watchtower.notify.recorder import Ending
+from watchtower.notify.render import first_delivered
 from watchtower.notify.slack.channel import is_receipt
+from watchtower.notify.wording import UNKNOWN_ENDING
 
 EVERY_S: Final = 1.5
 """The interval applies across channels, which may share a token.
@@ -186,6 +191,17 @@ class AmendmentQueue:
 
     # Messages without a majority
 
+    def first_message(self, channel: str, outgoing: Outgoing) -> Opened | None:
+        """The bot's alert to which an escalation or recovery replies, if both are about only one subject."""
+        is_later = outgoing.is_escalation or outgoing.content is Content.RESOLVED
+        if not (is_later and len(outgoing.subjects) == len(outgoing.incidents) == 1):
+            return None
+        number = outgoing.incidents[0].number
+        if number and (confirmed := first_delivered(number, channel, outgoing.state)):
+            return confirmed
+        own = (one for one in self._unconfirmed if one.channel == channel)
+        return next((one.opened for one in own if one.outgoing.subjects == outgoing.subjects), None)
+
     def notified(self, channel: str, outgoing: Outgoing, receipt: str, now: Instant) -> None:
         """Note that `channel` has accepted a message outside the ledger."""
         if outgoing.content is Content.RESOLVED:
@@ -193,7 +209,7 @@ class AmendmentQueue:
                 self._end(
                     alert, {*outgoing.subjects} - {*outgoing.goes_on}, now, is_confirmed=outgoing.is_confirmed
                 )
-        elif outgoing.recorded and is_receipt(receipt):
+        elif outgoing.recorded and is_receipt(receipt) and not self.first_message(channel, outgoing):
             opened = Opened(delivery_id=outgoing.id, receipt=receipt)
             kept = replace(outgoing, state=State(), rest=())  # both are large, and outdated by the edit
             self._unconfirmed.append(_Unconfirmed(kept, channel, opened, set(outgoing.subjects)))
@@ -233,6 +249,11 @@ class AmendmentQueue:
         return opinions - {Opinion.UNKNOWN} == {Opinion.UP}
 
     def _end(self, alert: _Unconfirmed, subjects: set[str], now: Instant, *, is_confirmed: bool) -> None:
+        if ended := alert.failing & subjects:
+            incidents = (
+                _closed(one, now) if one.service in ended else one for one in alert.outgoing.incidents
+            )
+            alert.outgoing = replace(alert.outgoing, incidents=tuple(incidents))
         alert.failing -= subjects
         if alert.failing:
             return
@@ -249,6 +270,11 @@ class AmendmentQueue:
             for name in sorted(alert.failing):
                 if (incident := state.open_incident(name)) and incident.ack:
                     yield amendments.reply(incident, incident.ack, alert.channel, alert.opened)
+
+
+def _closed(incident: Incident, now: Instant) -> Incident:
+    end = Step(at_wall=now.wall, level=Level.UP, reason=UNKNOWN_ENDING if incident.alert else "")
+    return replace(incident, closed_wall=now.wall, timeline=(end,))
 
 
 def _mark_possibly_sent(job: Job, now: Instant) -> None:

@@ -6,7 +6,7 @@ distinguish it from the other members.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
@@ -43,6 +43,9 @@ from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, su
 
 DESCRIPTIONS_MAX: Final = 32_000
 GROUPS_MAX: Final = 10
+CAUSES_MAX: Final = 10
+"""The dependents of this many causes are named."""
+REST: Final = "Still firing in this group"
 LABELS_MAX: Final = 4
 """The maximum number of labels in one line."""
 ENDED_MAX: Final = 50
@@ -66,6 +69,7 @@ _ENDS: Final = {
     "RESOLVED": _RECOVERED,
     "EXPIRED": _End("Expired", "expired alert", "expired alerts"),
     "CLOSED": _End("No longer monitored", "closed incident", "closed incidents"),
+    "ENDED": _End("Ended", "ended alert", "ended alerts"),
 }
 EXPIRY: Final = (
     "Prometheus has neither resent nor resolved them: it may be down, and they may still be firing"
@@ -77,6 +81,7 @@ class _Row(Struct, frozen=True, kw_only=True):
 
     If the incident is closed, `end` is RECOVERED, EXPIRED and so on, even if `item` is an alert, and `was` is
     its cause. `apart` holds the labels that distinguish an alert from the others.
+    `is_alone` is as in `digest`.
     """
 
     item: Notification
@@ -90,6 +95,12 @@ class _Row(Struct, frozen=True, kw_only=True):
     was: str = ""
     risk: str = ""
     apart: tuple[str, ...] = ()
+    is_alone: bool = False
+
+    @property
+    def is_unacknowledged(self) -> bool:
+        """True for an escalation whose sender knows that nobody has acknowledged the incident."""
+        return self.item.kind is NoticeKind.ESCALATION and not self.is_alone
 
     @property
     def rank(self) -> tuple[int, int, str, tuple[str, ...]]:
@@ -107,9 +118,13 @@ class _Row(Struct, frozen=True, kw_only=True):
         return " ".join((self.name, *self.apart))
 
 
-def digest(item: Notification, state: State, settings: Settings) -> Message:
-    """One message for the stored members of a digest, grouped by root cause, the most severe first."""
-    rows = sorted(_rows(outbox.worth_sending(state, item), state, settings), key=lambda row: row.rank)
+def digest(item: Notification, state: State, settings: Settings, *, is_alone: bool = False) -> Message:
+    """One message for the stored members of a digest, grouped by root cause, the most severe first.
+
+    `is_alone`: a peer without a majority sends it, which can neither see nor take acknowledgements.
+    """
+    rows = _rows(outbox.worth_sending(state, item), state, settings, is_alone=is_alone)
+    rows.sort(key=lambda row: row.rank)
     firing = [row for row in rows if not row.end]
     ends = {end: [row for row in rows if _ENDS.get(row.end) is end] for end in _ENDS.values()}
     ends = {end: some for end, some in ends.items() if some}
@@ -119,10 +134,13 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     if rest := [row for group in by_cause[GROUPS_MAX:] for row in group]:
         groups.append(_listing(f"and {len(rest)} more with other causes", [_line(row) for row in rest], rest))
     again = {row.item.service for row in firing}
-    began = [row.item.notice.since_wall for row in firing or rows]
+    began = [row.item.notice.since_wall for row in firing or rows if row.item.notice.since_wall]
     since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
     remarks = (
-        ("Description", descriptions((row.brief, row.alert) for row in firing) if item.notice.group else ""),
+        (
+            "Description",
+            descriptions((row.brief, row.alert) for row in firing) if item.notice.group or is_alone else "",
+        ),
         ("Labels", common_labels([row.labels for row in _alerts(rows)])),
         ("Expired", EXPIRY * any(row.end == "EXPIRED" for row in rows)),
     )
@@ -138,8 +156,8 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     ]
     groups += [_ended_group(*pair, again, with_cause=False) for pair in ends.items()]
     affected = _unlisted_dependents(firing, state, settings)
-    # The outline opens with the dependents of its first alert.
-    further = [fact for subject, fact in affected.items() if lead and subject != lead.item.service]
+    opening = lead.root if lead and dict(outline.facts).get("Affects") else ""
+    further = [fact for subject, fact in affected.items() if subject != opening]
     facts = (
         ("Why", clean(item.notice.reason, LINE_MAX)),
         ("Since", since if firing else ""),
@@ -163,35 +181,45 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
 
 
 def _unlisted_dependents(firing: list[_Row], state: State, settings: Settings) -> dict[str, Fact]:
-    """The dependents of the causes that have no other alert listed under them."""
-    with_list = {row.root for row in firing if row.root != row.item.service}
-    return wording.affected_by((row.root for row in firing if row.root not in with_list), state, settings)
+    """By subject, the dependents of the first causes, unless those that fail are listed as alerts."""
+    below = Counter(row.root for row in firing if row.root != row.item.service)
+    roots = [row for row in firing if row.root == row.item.service and row.root in settings.graph.dependents]
+    facts = {}
+    for row in roots[:CAUSES_MAX]:
+        found = causes.impact(state, settings, row.root)
+        if found.failing > below[row.root] or (found.count and not below[row.root]):
+            names = listed(wording.dependents(found), NAMED_MAX, found.count)
+            is_ambiguous = sum(other.name == row.name for other in roots) > 1
+            name = clean(row.root, LINE_MAX) if is_ambiguous else row.name
+            facts[row.root] = f"Affected by {name}", clean(names, LINE_MAX)
+    return facts
 
 
 def with_rest_of_group(
     message: Message, item: Notification, state: State, settings: Settings, silences: Silences
 ) -> Message:
-    """Add the name of the message's group and the other alerts that are firing in it."""
-    key, outline = item.notice.group or "", message.outline
+    """Add the name of the message's group and the other alerts that the channel has received in it."""
     own = {item.incident, *(member.incident for member in message.members)}
-    others = [
-        other for other in still_firing(state, key, item.channel, silences) if other.incident not in own
-    ]
+    firing = still_firing(state, item.notice.group or "", item.channel, silences)
+    others = [other for other in firing if other.incident not in own]
+    return with_group(message, replace(item, incident=max(own)), others, state, settings)
+
+
+def with_group(
+    message: Message, item: Notification, others: Sequence[Notification], state: State, settings: Settings
+) -> Message:
+    """Add the name of the group that `item` is in, and the `others` that are firing in it."""
     rows = sorted(_rows(others, state, settings), key=lambda row: row.rank)
-    rest = (
-        (_listing(f"Still firing in this group ({len(rows)})", [_line(row) for row in rows], rows),)
-        if rows
-        else ()
-    )
-    route, incident = route_of(key, settings), state.incidents.get(max(own))
+    rest = (_listing(f"{REST} ({len(rows)})", [_line(row) for row in rows], rows),) if rows else ()
+    route, incident = route_of(item.notice.group or "", settings), state.incidents.get(item.incident)
     facts: tuple[Fact, ...] = ()
     if route and incident and (rows or message.members):
         labels = labels_of(
             route, incident.alert.labels if incident.alert else matching.incident_facts(incident, settings)
         )
-        facts = (("Group", clean(", ".join(_label(*pair) for pair in labels.items()), LINE_MAX)),) * bool(
-            labels
-        )
+        name = clean(", ".join(_label(*pair) for pair in labels.items()), LINE_MAX)
+        facts = (("Group", name),) if labels else ()
+    outline = message.outline
     if outline is not None:
         outline = replace(outline, facts=(*outline.facts, *facts), groups=(*outline.groups, *rest))
     return replace(message, outline=outline, facts=(*message.facts, *facts), groups=(*message.groups, *rest))
@@ -223,10 +251,11 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
         else wording.phrase(subject, notice.level, _BEFORE_LEVEL.get(kind, "").strip().lower())
     )
     more = f", and {plural(others, 'more alert')}" * bool(others)
+    mark = wording.unconfirmed(notice, is_alone=lead.is_alone)
     are_listed = any(row.root == subject for row in rest)
-    remarks = (wording.NOBODY * (kind is NoticeKind.ESCALATION), lead.risk and f"It is {lead.risk}.")
+    remarks = (wording.NOBODY * lead.is_unacknowledged, lead.risk and f"It is {lead.risk}.")
     return Outline(
-        headline=f"{wording.opening(subject, lead.full)} {phrase}{wording.unconfirmed(notice)}{more}",
+        headline=f"{wording.opening(subject, lead.full)} {phrase}{mark}{more}",
         address=lead.address,
         text=" ".join(filter(None, remarks)),
         facts=(
@@ -245,7 +274,8 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
 
 def _links_of(row: _Row, state: State, settings: Settings) -> Iterator[Link]:
     """The button names the alert, because it acknowledges none of the others."""
-    number, absent = row.item.incident, wording.absent_peers(state, settings, row.item.notice.evidence)
+    number = 0 if row.is_alone else row.item.incident
+    absent = wording.absent_peers(state, settings, row.item.notice.evidence)
     for link in wording.links(
         row.item.service, settings, incident=number, mark=outbox.mark_of(state, number), absent=absent
     ):
@@ -271,7 +301,9 @@ def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]
     return tuple(outbox.incident_key(state, item.incident) for item in ends[:ENDED_MAX])
 
 
-def _rows(members: Iterable[Notification], state: State, settings: Settings) -> list[_Row]:
+def _rows(
+    members: Iterable[Notification], state: State, settings: Settings, *, is_alone: bool = False
+) -> list[_Row]:
     latest = {member.incident: member for member in sorted(members, key=lambda member: member.order)}
     root_causes, rows = wording.current_causes(state, settings), []
     for member in latest.values():
@@ -290,12 +322,13 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
                 name=name_of(member.service, settings),
                 address=wording.address_of(member.service, settings),
                 root=found[0] if found else member.service,
-                labels=_labels(member.service, incident, settings),
+                labels=labels_of_subject(member.service, incident, settings),
                 alert=state.alert_of(incident) if incident else None,
                 end=wording.ending(member.service, reason, settings)[0] if ended_wall else "",
                 ended_wall=ended_wall,
                 was=wording.headline_cause(evidence, was),
                 risk=wording.risk_phrase(member.service, member.notice, state, settings),
+                is_alone=is_alone,
             )
         )
     return _set_apart(rows)
@@ -313,7 +346,8 @@ def _ending(item: Notification, incident: Incident | None) -> tuple[float, str]:
 # Labels
 
 
-def _labels(subject: str, incident: Incident | None, settings: Settings) -> Mapping[str, str]:
+def labels_of_subject(subject: str, incident: Incident | None, settings: Settings) -> Mapping[str, str]:
+    """The labels of the incident's alert, which may contain secrets, or else those of the service."""
     if incident is not None and incident.alert:
         return incident.alert.labels
     service = settings.services.get(subject)
@@ -431,8 +465,7 @@ def _group(group: list[_Row], state: State, settings: Settings) -> Group:
     elif first.root == first.item.service:
         title, rest = f"{_line(first)}, and {len(group) - 1} because of it", group[1:]
     else:
-        root = state.open_incident(first.root)
-        number = f" (incident {root.number})" if root else ""
+        number = wording.number_of(state.open_incident(first.root))
         title = f"{len(group)} because of {name_of(first.root, settings)}{number}"
     return _listing(title, [_line(row) for row in rest], rest)
 
@@ -441,12 +474,18 @@ def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bo
     """List closed incidents. `again` holds the subjects that have failed again in the same digest."""
     rows = sorted(rows, key=lambda row: (row.name, row.apart))
     lines = [
-        f"{row.full} after {rounded_duration(row.ended_wall - row.item.notice.since_wall)}"
+        row.full
+        + _lasted(row)
         + f" (was: {row.was})" * bool(with_cause and row.was)
         + ", and is failing again" * (row.item.service in again)
         for row in rows
     ]
     return _listing(f"{end.heading} ({len(rows)})", lines, rows)
+
+
+def _lasted(row: _Row) -> str:
+    since_wall = row.item.notice.since_wall
+    return f" after {rounded_duration(row.ended_wall - since_wall)}" if since_wall else ""
 
 
 def _cause(row: _Row) -> str:
@@ -464,7 +503,7 @@ def _line(row: _Row) -> str:
     level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
     line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
     line += f" ({cause})" * bool(cause) + wording.unconfirmed(notice)
-    line += ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)
+    line += ", not acknowledged" * row.is_unacknowledged
     return f"{line}: {row.risk}" if row.risk else line
 
 

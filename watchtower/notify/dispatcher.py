@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from watchtower.breaker import Breaker, Breakers, Call, Event, Purpose
 from watchtower.clock import wait_event
-from watchtower.core.alerting import mentions
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.decide import is_as_before
 from watchtower.core.formatting import plural
@@ -30,7 +29,6 @@ from watchtower.core.status import (
     WRITE_S,
     BreakerView,
     Clock,
-    Content,
     DeliveryStats,
     Notified,
     Outgoing,
@@ -230,19 +228,10 @@ class Dispatcher:
             may_repeat = found.trace is Trace.UNKNOWN
         now_wall = self._clock.now().wall
         try:
-            message = quorum_loss.describe(outgoing, self._settings, now_wall, may_repeat=may_repeat)
-            # If a majority continues elsewhere, it mentions people in its own alert about this peer.
-            is_blind = outgoing.content is Content.NO_MAJORITY and not outgoing.elsewhere
-            if is_blind or outgoing.content is Content.DOWN:
-                named = mentions.of_unconfirmed(
-                    name,
-                    outgoing.subjects,
-                    self._settings,
-                    now_wall,
-                    self._state.swaps,
-                    posted=outgoing.posted,
-                )
-                message = replace(message, mentions=named)
+            message = quorum_loss.describe(
+                outgoing, self._settings, now_wall, may_repeat=may_repeat, channel=name
+            )
+            message = replace(message, opened=self._amendments.first_message(name, outgoing))
         except Exception:  # an alert without its details is better than none
             log.exception(_UNRENDERED, outgoing.id)
             message = plain_form.of_outgoing(outgoing, self._settings, now_wall, may_repeat=may_repeat)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from watchtower.core.model import Opinion
 from watchtower.core.schema.statuspage import StatusPage
-from watchtower.notify.message import DURATION, Fact, Group, Link, Message, Outline, PeerEvidence
+from watchtower.notify.message import DURATION, LINE_MAX, Fact, Group, Link, Message, Outline, PeerEvidence
 
 ACKNOWLEDGE: Final = "Acknowledge"
 WHY: Final = "Why"
@@ -42,7 +42,10 @@ class Layout(Struct, frozen=True, kw_only=True):
 def layout_of(message: Message) -> Layout:
     """Arrange `message` for a human reader."""
     if message.body:
-        return Layout(headline=message.subject, text=message.body, notes=message.notes, footer=message.footer)
+        text = (
+            message.body if message.caveat in message.body[:LINE_MAX] else f"{message.caveat}\n{message.body}"
+        )
+        return Layout(headline=message.subject, text=text, notes=message.notes, footer=message.footer)
     outline = message.outline or Outline(
         headline=message.subject, text=message.summary, facts=message.facts, groups=message.groups
     )

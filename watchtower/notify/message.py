@@ -24,6 +24,9 @@ from watchtower.core.statuspage.post_text import clean_line, split_links
 
 SUBJECT_MAX: Final = 150
 LINE_MAX: Final = 300
+UNCONFIRMED: Final = "unconfirmed"
+MARK: Final = f", {UNCONFIRMED}"
+UNSEEN_ACKS: Final = "This peer cannot see acknowledgements."
 _MENTION: Final = re.compile(
     r"@(?=(?:everyone|here|channel|all|room)\b)|(?<![\w.+-])@(?=[\w!&])", re.IGNORECASE
 )
@@ -185,6 +188,8 @@ class Message(Struct, frozen=True, kw_only=True):
     `body` is a post or the output of the channel's template, and replaces all but subject, notes and footer.
     `page` is the status page of a post. The fields from `delivery_id` on are machine-readable; `ended` lists
     the alerts of an on-call service that are closed after it.
+
+    `is_unconfirmed`: one peer says this alone. No template or size limit removes that mark, or the `caveat`.
     """
 
     state: str
@@ -203,6 +208,8 @@ class Message(Struct, frozen=True, kw_only=True):
     footer: str = ""
     body: str = ""
     has_custom_subject: bool = False
+    is_unconfirmed: bool = False
+    caveat: str = ""
     page: StatusPage | None = None
     mentions: tuple[str, ...] = ()
     delivery_id: str = ""
@@ -274,6 +281,13 @@ def direct(
         title=clean(title, SUBJECT_MAX),
         at_wall=at_wall,
     )
+
+
+def marked(subject: str, message: Message, limit: int) -> str:
+    """`subject`, shortened to make room for the mark of an unconfirmed message if it has lost that."""
+    if not message.is_unconfirmed or MARK in subject:
+        return subject
+    return formatting.clean(subject, max(limit - len(MARK), 1)) + MARK
 
 
 def clean(text: str, limit: int) -> str:

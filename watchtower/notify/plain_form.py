@@ -22,9 +22,9 @@ from watchtower.core.records.statuspage import PostStatus
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify.digests import ended_keys
-from watchtower.notify.message import SUBJECT_MAX, Member, Message, Tone
+from watchtower.notify.message import MARK, SUBJECT_MAX, UNSEEN_ACKS, Member, Message, Tone
 from watchtower.notify.quorum_loss import NOTICE
-from watchtower.notify.quorum_loss_prometheus import MEMBERS_MAX
+from watchtower.notify.quorum_loss_body import MEMBERS_MAX
 from watchtower.notify.render import opened, thread_of
 
 SUMMARY: Final = "The full text of this message could not be sent."
@@ -48,11 +48,12 @@ def of_message(message: Message) -> Message:
     about = "status update" if message.kind == NoticeKind.POST else message.kind
     what = listed(names, _NAMED_MAX) or _safe(message.title if is_one_peer else about)
     cluster, state = _safe(message.cluster), _safe(message.state)
-    subject = f"[{state}] {what}{', unconfirmed' * (is_one_peer and bool(names) and not is_up)}"
+    tail = f"{MARK * message.is_unconfirmed} - {cluster}"
+    count = f"{plural(len(names), 'subject')}. " * (len(names) > _NAMED_MAX)
     return replace(
         message,
-        subject=f"{subject[: SUBJECT_MAX - len(cluster) - 3]} - {cluster}",
-        summary=f"{plural(len(names), 'subject')}. {SUMMARY}" if len(names) > _NAMED_MAX else SUMMARY,
+        subject=f"[{state}] {what}"[: SUBJECT_MAX - len(tail)] + tail,
+        summary=f"{count}{SUMMARY} {message.caveat}".rstrip(),
         outline=None,
         facts=(),
         groups=(),
@@ -134,6 +135,9 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
     )
     if outgoing.content is Content.NO_MAJORITY:
         return of_message(message)
+    message = replace(
+        message, is_unconfirmed=not outgoing.is_confirmed, caveat=UNSEEN_ACKS * outgoing.is_escalation
+    )
     is_down = outgoing.content in (Content.DOWN, Content.FEED)
     kind, level = (NoticeKind.FIRING, Level.DOWN) if is_down else (NoticeKind.RESOLVED, Level.UP)
     kind = NoticeKind.MISSED if outgoing.content is Content.MISSED else kind

@@ -1,6 +1,7 @@
 """The messages that a peer sends without a majority: majority lost, down, recovered and missed.
 
-They are rare, so each one explains that it is unconfirmed and why.
+An unconfirmed alert is the ordinary alert (quorum_loss_body.py), marked. It has the subject line, the page
+key and the webhook fields of a `notice`, because it belongs to no incident of the ledger.
 """
 
 from __future__ import annotations
@@ -11,41 +12,41 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.formatting import listed, plural, utc_and_local
-from watchtower.core.model import Level, NoticeKind, Severity, State, Vote
+from watchtower.core.alerting import mentions
+from watchtower.core.formatting import listed, utc_and_local
+from watchtower.core.model import Incident, Level, NoticeKind, Severity, State, Step
 from watchtower.core.quorum_loss.flapping import STABLE_S
-from watchtower.core.records.prometheus import Alert, is_posted
+from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
-from watchtower.notify import alertmanager
-from watchtower.notify.layout import WHY
+from watchtower.core.verdicts.prometheus import EXPIRED
+from watchtower.notify import alertmanager, digests
+from watchtower.notify.layout import WHY, layout_of
 from watchtower.notify.message import (
     LINE_MAX,
     SUBJECT_MAX,
-    Fact,
+    UNCONFIRMED,
+    UNSEEN_ACKS,
     Group,
+    GroupedAlert,
+    Link,
     Member,
     Message,
     Outline,
-    PeerEvidence,
     Tone,
     clean,
+    marked,
 )
-from watchtower.notify.quorum_loss_prometheus import MEMBERS_MAX, names_of, posted_alerts_message
-from watchtower.notify.render import UNDELIVERED_NOTE
+from watchtower.notify.quorum_loss_body import MEMBERS_MAX, body_of
+from watchtower.notify.render import TONES, UNDELIVERED_NOTE, fallback_note
 from watchtower.notify.wording import (
-    NAME_MAX,
     NAMED_MAX,
-    address_of,
-    affected_by,
     and_more,
     ending,
     level_word,
-    links,
     name_of,
     overview,
-    period,
     short_reason,
     subject_line,
 )
@@ -61,59 +62,139 @@ UNSTABLE_NOTE: Final = (
     "The majority comes and goes. Further losses are not reported until it has been stable for "
     f"{STABLE_S / 60:.0f} minutes."
 )
+_MEMBER_KINDS: Final = {Content.RESOLVED: NoticeKind.RESOLVED, Content.MISSED: NoticeKind.MISSED}
+_HEADINGS: Final = {
+    "FIRING": "Firing",
+    "EXPIRED": "Expired",
+    "RESOLVED": "Recovered",
+    "RECOVERED": "Up again",
+}
 
 
-def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
-    """The message for `outgoing`. Never raises."""
-    end = _removed if outgoing.is_removed else _resolved
-    builders = {Content.NO_MAJORITY: _no_majority, Content.MISSED: _missed, Content.RESOLVED: end}
-    is_of_alerts = outgoing.content is not Content.MISSED and any(
-        is_posted(one.service) for one in outgoing.incidents
-    )
-    message = (posted_alerts_message if is_of_alerts else builders.get(outgoing.content, _down))(
-        outgoing, settings
-    )
-    channels = filter(None, map(settings.channels.get, outgoing.channels))
-    if outgoing.incidents and any(channel.is_alertmanager for channel in channels):
-        alerts = [alertmanager.alert_of(one, State(), settings) for one in outgoing.incidents + outgoing.rest]
+def describe(
+    outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool, channel: str = ""
+) -> Message:
+    """The message for `outgoing` on `channel`, which is by default its first. Never raises."""
+    channel = channel or outgoing.channels[0]
+    if outgoing.content is Content.NO_MAJORITY:
+        message = _no_majority(outgoing, settings)
+    elif outgoing.is_removed:
+        message = _removed(outgoing, settings)
+    elif outgoing.incidents or outgoing.content is not Content.RESOLVED:
+        message = _of_incidents(outgoing, settings, at_wall)
+    elif CLUSTER_SUBJECT in outgoing.subjects:
+        message = _majority_is_back(settings)
+    else:
+        message = _taken_over(outgoing, settings)
+    if outgoing.incidents and channel in settings.channels and settings.channels[channel].is_alertmanager:
+        alerts = [_grouped_alert(one, message, settings) for one in outgoing.incidents + outgoing.rest]
         message = replace(message, alert_group=alertmanager.group_of(outgoing.group, alerts, settings))
-    repeat = (REPEAT_NOTE,) if may_repeat else (AGAIN_NOTE,) if outgoing.is_again else ()
-    me, cluster = settings.me, settings.cluster.name
+    outline, me, cluster = message.outline, settings.me, settings.cluster.name
+    own_thread = outgoing.alerts[0].thread
     return replace(
         message,
-        links=tuple(link for link in message.links if link.peer not in outgoing.obstacles.missing),
-        notes=(*repeat, *message.notes),
+        links=_reachable(message.links, outgoing),
+        outline=outline and replace(outline, links=outline.links and _reachable(outline.links, outgoing)),
+        notes=(*_notes(outgoing, channel, may_repeat=may_repeat), *message.notes),
+        mentions=_mentions(outgoing, channel, settings, at_wall),
         footer=clean(f"sent by peer {me} | cluster {cluster} | delivery {outgoing.id}", LINE_MAX),
         delivery_id=outgoing.id,
-        is_repeat=bool(repeat),
+        is_repeat=may_repeat or outgoing.is_again,
         cluster=cluster,
         peer=me,
         kind=NOTICE,
-        title=message.subject,
+        title=message.title or message.subject,
         at_wall=at_wall,
-        root=outgoing.alerts[0].thread,
+        root=own_thread if settings.is_pager(channel) else outgoing.thread or own_thread,
+        # A peer that takes over does not know the Slack thread, and searches only the channel for a repeat.
+        is_broadcast=True,
         timezone=settings.alerting.timezone,
     )
 
 
 def in_place_of_alert(end: Outgoing, settings: Settings, at_wall: float) -> Message:
-    """The recovery that replaces an alert. It keeps the cause and start time from the evidence in `end`."""
+    """The recovery that replaces an alert. For the loss of the majority, it keeps the cause."""
     message = describe(end, settings, at_wall, may_repeat=False)
-    outline, names = message.outline or Outline(headline=message.subject), end.subjects
-    was = end.seen[names[0]].text if len(names) == 1 and end.seen else ""
-    if CLUSTER_SUBJECT in names:
-        was = _causes(end, settings)[0].brief
-    elif len(names) > 1 and not end.posted:
-        lines = [_line(one, end, settings) for one in names]
-        outline = replace(outline, groups=_listing("Were down", names, lines, settings))
-    began = [vote.since_wall for vote in end.seen.values()]
-    zone = settings.alerting.timezone
+    if message.outline is None or CLUSTER_SUBJECT not in end.subjects:
+        return message
     facts = (
-        ("Was", clean(was, LINE_MAX)),
-        ("Began", utc_and_local(min(began), zone) if began else ""),
-        ("Ended", utc_and_local(at_wall, zone)),
+        ("Was", clean(_causes(end, settings)[0].brief, LINE_MAX)),
+        ("Ended", utc_and_local(at_wall, settings.alerting.timezone)),
     )
-    return replace(message, outline=replace(outline, facts=facts))
+    return replace(message, outline=replace(message.outline, facts=facts))
+
+
+def _of_incidents(outgoing: Outgoing, settings: Settings, at_wall: float) -> Message:
+    if outgoing.content is Content.MISSED:
+        outgoing = replace(outgoing, incidents=tuple(_as_missed(one, outgoing) for one in outgoing.incidents))
+        as_notice = _missed
+    elif any(is_posted(one.service) for one in outgoing.incidents):
+        as_notice = _posted
+    else:
+        as_notice = _resolved if outgoing.content is Content.RESOLVED else _down
+    body = body_of(outgoing, settings, at_wall)
+    message = as_notice(outgoing, body, settings)
+    if as_notice is not _down or len(outgoing.incidents) > 1:
+        message = replace(message, links=(*body.links, *overview(settings)))
+    if outgoing.is_escalation:
+        message = replace(_with_sentence(message, UNSEEN_ACKS), caveat=UNSEEN_ACKS)
+    if not (outgoing.is_confirmed or message.state == "CLOSED" or CLUSTER_SUBJECT in outgoing.subjects):
+        message = _with_mark(message)
+    return replace(message, members=_members(outgoing, body, settings))
+
+
+def _with_mark(message: Message) -> Message:
+    """Mark the headline too, as Slack shows the subject only in its preview."""
+    message, outline = replace(message, is_unconfirmed=True), message.outline
+    if outline is not None:
+        outline = replace(outline, headline=marked(outline.headline, message, LINE_MAX))
+    return replace(message, outline=outline)
+
+
+def _as_missed(incident: Incident, outgoing: Outgoing) -> Incident:
+    """The outage that a summary is about. Its subject may be failing again."""
+    since_wall, until_wall = outgoing.periods[incident.service]
+    is_expired = bool(incident.alert and not incident.alert.is_resolved)
+    end = Step(at_wall=until_wall, level=Level.UP, reason=EXPIRED * (is_expired and not incident.is_open))
+    return replace(incident, since_wall=since_wall, closed_wall=until_wall, timeline=(end,))
+
+
+def _grouped_alert(incident: Incident, message: Message, settings: Settings) -> GroupedAlert:
+    """The incident for Alertmanager's JSON. The mark is an annotation, as labels identify an alert.
+
+    A posted alert does not rest on this peer's probes, and is passed on unchanged unless there is a caveat.
+    """
+    alert = alertmanager.alert_of(incident, State(), settings)
+    if not message.is_unconfirmed or (incident.alert and not message.caveat):
+        return alert
+    mark = f"Sent by peer {settings.me} alone. {message.caveat}".rstrip()
+    return replace(alert, annotations={UNCONFIRMED: mark} | alert.annotations)
+
+
+def _reachable(links: tuple[Link, ...], outgoing: Outgoing) -> tuple[Link, ...]:
+    return tuple(link for link in links if link.peer not in outgoing.obstacles.missing)
+
+
+def _notes(outgoing: Outgoing, channel: str, *, may_repeat: bool) -> Iterator[str]:
+    if may_repeat or outgoing.is_again:
+        yield REPEAT_NOTE if may_repeat else AGAIN_NOTE
+    if outgoing.content is Content.RESOLVED and all(alert.copy_of for alert in outgoing.alerts):
+        yield UNDELIVERED_NOTE
+    if channel != outgoing.channels[0]:
+        yield fallback_note(outgoing.channels[0])
+
+
+def _mentions(outgoing: Outgoing, channel: str, settings: Settings, at_wall: float) -> tuple[str, ...]:
+    # If a majority continues elsewhere, it mentions people in its own alert about this peer.
+    is_blind = outgoing.content is Content.NO_MAJORITY and not outgoing.elsewhere
+    if not (is_blind or outgoing.content is Content.DOWN):
+        return ()
+    return mentions.of_unconfirmed(
+        channel, outgoing.subjects, settings, at_wall, outgoing.state.swaps, posted=outgoing.posted
+    )
+
+
+# The loss of the majority
 
 
 class _Cause(Struct, frozen=True):
@@ -243,166 +324,177 @@ def _lack_of_majority(outgoing: Outgoing, settings: Settings) -> _Cause:
     )
 
 
-def _down(outgoing: Outgoing, settings: Settings) -> Message:
-    me, names = settings.me, outgoing.subjects
-    first, count = outgoing.seen.get(names[0]), len(names)
-    cause = short_reason(first.text) if first else ""
+# Outages and their ends
+
+
+def _down(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
+    me, names, who = settings.me, outgoing.subjects, _seen_by(outgoing, settings)
+    causes = {name: vote.text for name, vote in outgoing.seen.items()}
+    cause, count = short_reason(causes.get(names[0], "")), len(names)
     parts = [f"[DOWN] {name_of(names[0], settings)}", f"({cause})" if cause else "", _and_more(count)]
-    groups = _listing(
-        f"Down as seen by {_seen_by(outgoing, settings)}",
-        names,
-        [_line(one, outgoing, settings) for one in names],
-        settings,
-    )
-    summary = f"Seen by {_seen_by(outgoing, settings)} alone: there is no majority that could confirm it."
+    lines = [_line(name_of(one, settings), causes.get(one, "")) for one in names[:NAMED_MAX]]
+    lists = _listing(f"Down as seen by {who}", lines, count) if count > 1 else ()
+    source = f"Seen by {who} alone: there is no majority that could confirm it."
     if outgoing.is_cut_off:
-        summary = f"No probe from peer {me} gets a response: either its network or every service is down."
-    since_wall = min((vote.since_wall for vote in outgoing.seen.values()), default=0.0)
-    since: tuple[Fact, ...] = (
-        (("Since", utc_and_local(since_wall, settings.alerting.timezone)),) if since_wall else ()
-    )
-    since = (*since, *affected_by(names, outgoing.state, settings).values())
-    outline = Outline(
-        headline=f"{count} services are down, unconfirmed", text=summary, facts=since, groups=groups
-    )
-    if count == 1:
-        outline = Outline(
-            headline=f"{name_of(names[0], settings)} is down, unconfirmed",
-            address=address_of(names[0], settings),
-            text=summary,
-            facts=((WHY, clean(first.text, LINE_MAX) if first else ""), *since),
-        )
+        source = f"No probe from peer {me} gets a response: either its network or every service is down."
+    since = {"Since": utc_and_local(body.since_wall, settings.alerting.timezone)}
     if outgoing.is_cut_off and count > LISTED_WHEN_CUT_OFF_MAX:
-        outline = Outline(headline=f"Peer {me} cannot reach {count} services", text=summary, facts=since)
-        parts = [f"[DOWN] {outline.headline},"]
-    severities = [settings.services[one].severity for one in names if one in settings.services]
-    return Message(
+        headline = f"Peer {me} cannot reach {count} services"
+        body = replace(body, summary="", facts=(*since.items(),), groups=()).headed(headline)
+        parts, lists = [f"[DOWN] {headline},"], ()
+    return replace(
+        _with_webhook_parts(_with_sentence(body, source), since, lists),
         state="DOWN",
         tone=Tone.FAILURE,
         subject=subject_line([*parts, _unconfirmed(names[0], settings)], settings),
-        summary=clean(summary, LINE_MAX),
-        outline=outline,
-        facts=since,
-        groups=outline.groups,
-        evidence=(_evidence(first, outgoing.seen_by.get(names[0], me), settings),)
-        if first and count == 1
-        else (),
-        members=_members(names, NoticeKind.FIRING, Level.DOWN, settings),
-        links=links(names[0], settings) if count == 1 else overview(settings),
+        evidence=tuple(
+            replace(one, text=clean(causes.get(names[0], one.text), LINE_MAX)) for one in body.evidence
+        ),
         level=Level.DOWN.value,
-        severity=min(severities, key=lambda one: one.rank, default=Severity.CRITICAL).value,
-        since_wall=since_wall,
     )
 
 
-def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
-    """The recovery of services, of the majority, or of both. A removed or paused service is only closed."""
-    others = {CLUSTER_SUBJECT, *outgoing.goes_on}
-    ended = [one for one in outgoing.subjects if one not in others]
-    names = tuple(one for one in ended if one in settings.services)
-    gone = tuple(one for one in ended if one not in settings.services)
-    shown = [name_of(one, settings) for one in names]
-    is_back = CLUSTER_SUBJECT in outgoing.subjects
-    if is_back:
-        subject = subject_line(["[RECOVERED] Monitoring has a majority again"], settings)
-        summary = "A majority of the peers is connected again: alerts are confirmed again."
-        outline = Outline(headline="Monitoring has a majority again", text="Alerts are confirmed again.")
-    elif names:
-        score = "" if outgoing.is_confirmed else _unconfirmed(names[0], settings)
-        more = _and_more(len(names)) if score else _and_more(len(names)).removesuffix(",")
-        subject = subject_line([f"[RECOVERED] {shown[0]}", more, score], settings)
-        who = "a majority of the peers" if outgoing.is_confirmed else f"{_seen_by(outgoing, settings)} alone"
-        outline = Outline(
-            headline=f"{_listed(shown)} {'are' if len(names) > 1 else 'is'} up again",
-            address=address_of(names[0], settings) if len(ended) == 1 else "",
-            text=f"Seen by {who}.",
-        )
-        summary = f"{outline.headline}, seen by {who}."
-    elif gone:
-        more = _and_more(len(gone)).removesuffix(",")
-        subject = subject_line([f"[CLOSED] {name_of(gone[0], settings)}", more], settings)
-        summary = f"{_listed(gone)} {'are' if len(gone) > 1 else 'is'} no longer monitored."
-        outline = Outline(headline=clean(summary.removesuffix("."), LINE_MAX))
-    else:
-        going = _listed([name_of(one, settings) for one in outgoing.goes_on])
-        subject = subject_line([f"[CLOSED] {going}: a confirmed alert has taken over"], settings)
-        summary = "The unconfirmed alert of one peer is replaced by a confirmed one."
-        outline = Outline(headline=f"{going}: a confirmed alert has taken over")
-    groups = (
-        *_listing("Up again", names, shown, settings),
-        *_listing("No longer monitored", gone, [name_of(one, settings) for one in gone], settings),
+def _resolved(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
+    """The recovery of services, perhaps with the majority. A removed or paused service is only closed."""
+    ended = [one.service for one in outgoing.incidents]
+    up = [one for one in ended if one in settings.services]
+    gone = [one for one in ended if one not in settings.services]
+    lists = (
+        *_listing("Up again", [name_of(one, settings) for one in up[:NAMED_MAX]], len(up)),
+        *_listing("No longer monitored", [name_of(one, settings) for one in gone[:NAMED_MAX]], len(gone)),
     )
-    outline = replace(outline, groups=groups if is_back or len(ended) > 1 else ())
+    if CLUSTER_SUBJECT in outgoing.subjects:
+        return replace(_majority_is_back(settings, body.outline.groups if body.outline else ()), groups=lists)
+    state, names = ("RECOVERED", up) if up else ("CLOSED", gone)
+    score = _unconfirmed(up[0], settings) if up and not outgoing.is_confirmed else ""
+    more = _and_more(len(names)) if score else _and_more(len(names)).removesuffix(",")
+    if up:
+        who = f"{_seen_by(outgoing, settings)} alone" if score else "a majority of the peers"
+        body = _with_sentence(body, f"Seen by {who}.")
+    return replace(
+        _with_webhook_parts(body, {}, lists if len(ended) > 1 else ()),
+        state=state,
+        subject=subject_line([f"[{state}] {name_of(names[0], settings)}", more, score], settings),
+        level=Level.UP.value,
+    )
+
+
+def _majority_is_back(settings: Settings, ended: tuple[Group, ...] = ()) -> Message:
+    headline = "Monitoring has a majority again"
     return Message(
-        state="RECOVERED" if names or is_back else "CLOSED" if gone else NOTICE.upper(),
+        state="RECOVERED",
         tone=Tone.SUCCESS,
-        subject=subject,
-        summary=clean(summary, LINE_MAX),
-        notes=(UNDELIVERED_NOTE,) if all(alert.copy_of for alert in outgoing.alerts) else (),
-        outline=outline,
-        groups=outline.groups,
-        members=_members(ended, NoticeKind.RESOLVED, Level.UP, settings),
+        subject=subject_line([f"[RECOVERED] {headline}"], settings),
+        summary="A majority of the peers is connected again: alerts are confirmed again.",
+        outline=Outline(headline=headline, text="Alerts are confirmed again.", groups=ended),
         links=overview(settings),
         level=Level.UP.value,
     )
 
 
-def _missed(outgoing: Outgoing, settings: Settings) -> Message:
-    """Outages that ended while their alert waited for the channel."""
-    names, much = outgoing.subjects, plural(len(outgoing.subjects), "outage")
-    shown, posted, who = names_of(outgoing, settings), outgoing.posted, _seen_by(outgoing, settings)
-    lines = [
-        f"{shown[name]} {level_word(name, Level.DOWN)} {period(*outgoing.periods[name], settings)}"
-        + ", and is failing again now" * (name in outgoing.seen)
-        for name in names
-    ]
-    headline = f"{much} ended before {'their alerts were' if len(names) > 1 else 'its alert was'} sent"
+def _taken_over(outgoing: Outgoing, settings: Settings) -> Message:
+    names = _listed([name_of(one, settings) for one in outgoing.goes_on])
+    headline = f"{names}: a confirmed alert has taken over"
     return Message(
-        state="MISSED",
-        tone=Tone.INFO,
-        subject=subject_line([f"[MISSED] {headline},", _unconfirmed(names[0], settings)], settings),
-        summary=f"All of these have ended. Seen by {who} alone: there was no majority.",
-        groups=_listing("Outages", names, lines, settings),
-        members=tuple(
-            _with_posted(name, posted.get(name.service))
-            for name in _members(names, NoticeKind.MISSED, Level.UP, settings)
-        ),
+        state=NOTICE.upper(),
+        tone=Tone.SUCCESS,
+        subject=subject_line([f"[CLOSED] {headline}"], settings),
+        summary="The unconfirmed alert of one peer is replaced by a confirmed one.",
+        outline=Outline(headline=headline),
         links=overview(settings),
+        level=Level.UP.value,
+    )
+
+
+def _missed(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
+    """Outages that ended while their alert waited for the channel."""
+    names, headline = outgoing.subjects, layout_of(body).headline
+    return replace(
+        _with_sentence(body, f"Seen by {_seen_by(outgoing, settings)} alone: there was no majority."),
+        subject=subject_line([f"[MISSED] {headline},", _unconfirmed(names[0], settings)], settings),
+        groups=(replace(body.groups[0], title=f"Outages ({len(names)})"),),
         level=Level.UP.value,
         severity=Severity.INFO.value,
-    ).headed(headline)
+    )
 
 
-def _with_posted(member: Member, alert: Alert | None) -> Member:
-    if alert is None:
-        return member
-    return replace(member, labels=shown_labels(alert), state="RESOLVED" if alert.is_resolved else "EXPIRED")
+def _posted(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
+    """Alerts from Prometheus that fire, are resolved or have expired. The most severe is in the subject."""
+    lead, *others = incidents = sorted(outgoing.incidents, key=lambda one: one.severity.rank)
+    names, state = _names_apart([*incidents, *outgoing.rest], settings), _state(lead, settings)
+    why = clean(lead.reason, LINE_MAX) if lead.is_open else ""
+    subject = f"[{state}] {names[lead.service] if others else name_of(lead.service, settings)}"
+    subject += f" ({short_reason(why)})" * bool(why) + f" and {len(others)} more" * bool(others)
+    if not outgoing.is_confirmed:
+        subject += f", {UNCONFIRMED}"
+        body = _with_sentence(body, f"Sent by peer {settings.me} alone: there is no majority.")
+    lines: dict[str, list[str]] = {}
+    for one in incidents if others else ():
+        heading = _HEADINGS.get(_state(one, settings), "Ended")
+        lines.setdefault(heading, []).append(_line(names[one.service], one.reason * one.is_open))
+    lines[digests.REST] = [_line(names[one.service], one.reason) for one in outgoing.rest]
+    lists = tuple(group for title, some in lines.items() for group in _listing(title, some, len(some)))
+    facts = {
+        WHY: why,
+        "Since" if lead.is_open else "Began": utc_and_local(lead.since_wall, settings.alerting.timezone),
+        "Expired": digests.EXPIRY * (state == "EXPIRED"),
+    }
+    return replace(
+        _with_webhook_parts(body, facts, lists),
+        state=state,
+        tone=TONES[lead.level if lead.is_open else Level.UP],
+        subject=subject_line([subject], settings),
+        level=(lead.level if lead.is_open else Level.UP).value,
+        reason=body.reason or why,
+    )
+
+
+def _names_apart(incidents: Sequence[Incident], settings: Settings) -> dict[str, str]:
+    """The name of each subject, with the labels that distinguish it from the other alerts."""
+    names = {one.service: name_of(one.service, settings) for one in incidents}
+    apart = digests.labels_apart(
+        {one.service: (names[one.service], one.alert.labels) for one in incidents if one.alert}
+    )
+    return {subject: " ".join((name, *apart.get(subject, ()))) for subject, name in names.items()}
+
+
+def _with_sentence(body: Message, sentence: str) -> Message:
+    """Add a sentence to the text below the headline, and to the summary."""
+    outline = body.outline and replace(body.outline, text=f"{body.outline.text} {sentence}".lstrip())
+    summary = f"{clean(body.summary, LINE_MAX - len(sentence) - 1)} {sentence}"
+    return replace(body, outline=outline, summary=clean(summary, LINE_MAX))
+
+
+def _with_webhook_parts(body: Message, facts: dict[str, str], lists: tuple[Group, ...]) -> Message:
+    """Set the facts and lists on which the receivers of a `notice` rely. People read the outline.
+
+    The lists take the place of the ordinary ones with the same members.
+    """
+    titles = {group.title for group in lists}
+    kept = [group for group in body.groups if not body.members or group.title.startswith(digests.REST)]
+    return replace(
+        body,
+        facts=tuple((dict(body.facts) | {label: text for label, text in facts.items() if text}).items()),
+        groups=(*lists, *(group for group in kept if group.title not in titles)),
+    )
 
 
 def _unconfirmed(name: str, settings: Settings) -> str:
     """The text that replaces the `3/3 peers` of a confirmed alert."""
     voters = settings.services[name].voters if name in settings.services else settings.cluster.voter_names
-    return f"1/{len(voters)} peers, unconfirmed"
+    return f"1/{len(voters)} peers, {UNCONFIRMED}"
 
 
 def _and_more(count: int) -> str:
     return f"and {count - 1} more," if count > 1 else ""
 
 
-def _listing(title: str, names: Sequence[str], lines: list[str], settings: Settings) -> tuple[Group, ...]:
-    unlisted = tuple(name_of(one, settings) for one in names[NAMED_MAX:]) if len(names) <= MEMBERS_MAX else ()
-    group = Group(
-        title=f"{title} ({len(lines)})",
-        lines=and_more(lines, len(lines)),
-        unlisted=unlisted,
-        addresses=tuple(address_of(one, settings) for one in names[:NAMED_MAX]),
-    )
-    return (group,) if lines else ()
+def _listing(title: str, lines: list[str], count: int) -> tuple[Group, ...]:
+    return (Group(title=f"{title} ({count})", lines=and_more(lines, count)),) if count else ()
 
 
-def _line(name: str, outgoing: Outgoing, settings: Settings) -> str:
-    vote = outgoing.seen.get(name)
-    return f"{name_of(name, settings)}: {vote.text}" if vote and vote.text else name_of(name, settings)
+def _line(name: str, cause: str) -> str:
+    return f"{name}: {cause}" if cause else name
 
 
 def _seen_by(outgoing: Outgoing, settings: Settings) -> str:
@@ -411,30 +503,34 @@ def _seen_by(outgoing: Outgoing, settings: Settings) -> str:
     return f"peer {' or '.join(sorted(peers))}"
 
 
-def _evidence(vote: Vote, peer: str, settings: Settings) -> PeerEvidence:
-    zone = next((one.zone for one in settings.cluster.peers if one.name == peer), "")
-    return PeerEvidence(
-        peer=peer,
-        zone=clean(zone, NAME_MAX),
-        opinion=vote.opinion.value,
-        text=clean(vote.text, LINE_MAX),
-        latency_ms=vote.latency_ms,
-    )
+def _state(incident: Incident, settings: Settings) -> str:
+    if incident.is_open:
+        return level_word(incident.service, incident.level)
+    state, _ = ending(incident.service, incident.timeline[-1].reason, settings)
+    return "CLOSED" if state == "ENDED" else state
 
 
-def _members(names: Sequence[str], kind: NoticeKind, level: Level, settings: Settings) -> tuple[Member, ...]:
-    """The machine-readable list of services. There is no incident, so its number is 0."""
+def _members(outgoing: Outgoing, body: Message, settings: Settings) -> tuple[Member, ...]:
+    """The machine-readable list of subjects, which a notice has even if there is only one."""
+    kind = _MEMBER_KINDS.get(outgoing.content, NoticeKind.FIRING)
+    causes = {member.service: member.cause for member in body.members}
+    incidents = list(outgoing.incidents)
+    if outgoing.posted and kind is not NoticeKind.MISSED:
+        incidents.sort(key=lambda one: one.severity.rank)
     return tuple(
         Member(
             incident=0,
-            service=clean(name, LINE_MAX),
+            service=clean(one.service, LINE_MAX),
             kind=kind.value,
-            level=level.value,
-            severity=settings.services[name].severity.value if name in settings.services else "",
-            state=Level.DOWN.upper() if level is Level.DOWN else ending(name, "", settings)[0],
-            labels=dict(settings.services[name].labels) if name in settings.services else {},
+            level=(one.level if one.is_open else Level.UP).value,
+            severity=one.severity.value if one.alert or one.service in settings.services else "",
+            cause=causes.get(one.service, ""),
+            state=_state(one, settings),
+            labels=shown_labels(one.alert)
+            if one.alert
+            else dict(digests.labels_of_subject(one.service, one, settings)),
         )
-        for name in names[:MEMBERS_MAX]
+        for one in incidents[:MEMBERS_MAX]
     )
 
 

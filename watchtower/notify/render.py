@@ -6,6 +6,7 @@ has the same text except for its sender.
 
 from __future__ import annotations
 
+import math
 import re
 import textwrap
 from collections import Counter
@@ -44,7 +45,7 @@ from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Open
 from watchtower.notify.statuspage import public_message
 from watchtower.notify.wording import NAME_MAX, links, name_of, overview, subject_line
 
-_TONE: Final = {
+TONES: Final = {
     Level.DOWN: Tone.FAILURE,
     Level.DEGRADED: Tone.WARNING,
     Level.PARTIAL: Tone.WARNING,
@@ -135,7 +136,13 @@ def _describe(item: Notification, state: State, settings: Settings) -> Message:
         return digests.missed(item, state, settings)
     if item.kind is NoticeKind.AUDIT:
         return _audit(item, state, settings)
-    context = _Context(item=item, incident=state.incidents.get(item.incident), state=state, settings=settings)
+    return of_incident(item, state, settings)
+
+
+def of_incident(item: Notification, state: State, settings: Settings, *, is_alone: bool = False) -> Message:
+    """What a notification says about its one incident. `is_alone`: a peer without a majority sends it."""
+    incident = state.incidents.get(item.incident)
+    context = _Context(item=item, incident=incident, state=state, settings=settings, is_alone=is_alone)
     message = _KINDS[item.kind](context)
     return _as_drill(context, message) if item.service.startswith(DRILL_PREFIX) else message
 
@@ -166,10 +173,16 @@ def _notes(notification: Notification, state: State, *, is_repeat: bool) -> tupl
     if names := _without_alert(members, state):
         notes.append(clean(f"{UNDELIVERED_NOTE.removesuffix('.')}: {listed(names, 5)}.", LINE_MAX))
     if notification.notice.instead_of:
-        channel = clean(notification.notice.instead_of, NAME_MAX)
-        because = clean(notification.notice.instead_because, LINE_MAX - 25)
-        notes.append(f"Sent here because {because}." if because else f"Sent here instead of {channel}.")
+        notes.append(fallback_note(notification.notice.instead_of, notification.notice.instead_because))
     return (*notes, *_page_notes(notification, state), *_fallback_notes(notification, state))
+
+
+def fallback_note(instead_of: str, because: str = "") -> str:
+    """The note on a message that was meant for another channel."""
+    reason = clean(because, LINE_MAX - 25)
+    return (
+        f"Sent here because {reason}." if reason else f"Sent here instead of {clean(instead_of, NAME_MAX)}."
+    )
 
 
 def _page_notes(item: Notification, state: State) -> Iterator[str]:
@@ -231,10 +244,17 @@ def opened(item: Notification, state: State) -> Opened | None:
     """The first delivered message about the same incident in the same channel. Digests do not count."""
     if not item.incident or not item.kind.is_of_incident:
         return None
+    return first_delivered(item.incident, item.channel, state, item.order)
+
+
+def first_delivered(
+    incident: int, channel: str, state: State, before_order: float = math.inf
+) -> Opened | None:
+    """The first message about the incident that the channel has given a receipt for."""
     earlier = (
         other
         for other in state.notifications.values()
-        if other.incident == item.incident and other.channel == item.channel and other.order < item.order
+        if other.incident == incident and other.channel == channel and other.order < before_order
         if other.kind is not NoticeKind.RESOLVED and other.stage is Stage.DELIVERED and other.receipt
     )
     first = min(earlier, key=lambda other: other.order, default=None)
@@ -251,6 +271,7 @@ class _Context(Struct, frozen=True, kw_only=True):
     incident: Incident | None
     state: State
     settings: Settings
+    is_alone: bool
 
     @property
     def name(self) -> str:
@@ -322,6 +343,8 @@ def _flapping(it: _Context) -> Message:
     count = sum(at_wall - window_s < turn <= at_wall for turn in it.state.service(subject).turns)
     changes = f": {count} changes in {rounded_duration(window_s)}" if count > 1 else ""
     remark = "The next notification will be sent once it is stable."
+    if it.is_alone:  # no message says that it has settled while it is down
+        remark = "Its recovery will be reported once it is stable."
     message = _alert(it, "FLAPPING", f"[FLAPPING] {it.name}", f"is flapping{changes}", remark)
     return replace(message, tone=Tone.WARNING)
 
@@ -335,12 +358,13 @@ def _resolved(it: _Context) -> Message:
     notice, incident, zone = it.item.notice, it.incident, it.settings.alerting.timezone
     began_wall = incident.since_wall if incident else notice.since_wall
     state, text = _ending(it)
+    after = f" after {it.lasted}" if began_wall else ""
     # Dependents that did not recover with this service.
     found = causes.impact(it.state, it.settings, it.item.service)
     names = [row.title for row in found.rows if row.is_failing]
     facts = {
-        "Began": utc_and_local(began_wall, zone),
-        "Lasted": it.lasted,
+        "Began": utc_and_local(began_wall, zone) if began_wall else "",
+        "Lasted": it.lasted if began_wall else "",
         "Was": clean(incident.reason, LINE_MAX) if incident else "",
         "Last error": wording.cause(incident.evidence) if incident else "",
         "Why": clean(notice.reason, LINE_MAX),
@@ -361,7 +385,7 @@ def _resolved(it: _Context) -> Message:
         subject=subject_line(
             [f"[{state}] {it.name}", "failed back" * _has_failed_back(it), f"after {it.lasted}"], it.settings
         ),
-        summary=clean(f"{it.opening} {text} after {it.lasted}.", LINE_MAX),
+        summary=clean(f"{it.opening} {text}{after}.", LINE_MAX),
         outline=outline,
         facts=_nonempty_facts(facts, *facts),
         evidence=wording.peer_evidence(notice.evidence, it.settings),
@@ -407,7 +431,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
     if subject.startswith(TEST_OUTAGE):  # `state` stays, so that pagers and webhooks treat it as an outage
         start = start.replace("DOWN]", "TEST]", 1)
     start += f" ({cause})" if cause else ""
-    unconfirmed = wording.unconfirmed(notice)
+    unconfirmed = wording.unconfirmed(notice, is_alone=it.is_alone)
     parts = [start, wording.score(notice.evidence) + unconfirmed]
     if risk := wording.risk_phrase(subject, notice, it.state, it.settings):
         parts, remark = [f"{start}: {risk}"], f"{remark} It is {risk}.".lstrip()
@@ -416,7 +440,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
     headline = f"{it.opening} {phrase}{unconfirmed}"
     return Message(
         state=state,
-        tone=_TONE[notice.level],
+        tone=TONES[notice.level],
         subject=subject_line(parts, it.settings),
         summary=clean(f"{headline}{f': {it.cause}' if has_cause else ''}. {remark}", LINE_MAX),
         outline=_outline(it, headline, remark, facts, found),
@@ -494,6 +518,8 @@ def _unless_vote_count(reason: str) -> str:
 
 
 def _unacknowledged_remark(it: _Context) -> str:
+    if it.is_alone:
+        return ""
     return wording.NOBODY if it.incident is None or it.incident.ack is None else ""
 
 

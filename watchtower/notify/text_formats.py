@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
 from watchtower.notify.layout import PEERS, WHY, Layout, layout_of
-from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
+from watchtower.notify.message import LINE_MAX, MARK, UNSEEN_ACKS, Fact, Group, Link, Message, Tone
 
 UNLIMITED: Final = 1_000_000
 FEWER_LINES: Final = (UNLIMITED, 7, 5, 3, 2, 1)
@@ -34,6 +34,9 @@ _UNSAFE_IN_URL: Final = {"(": "%28", ")": "%29", "<": "%3C", ">": "%3E", "*": "%
 
 SHORT_MAX: Final = 160
 WIDE_MAX: Final = 70
+_ROOMY: Final = 120
+_BRIEFLY: Final = {UNSEEN_ACKS: "cannot see acks"}
+"""With less room than _ROOMY, the whole caveat would displace the name of the service."""
 _ACTING: Final = ("Acknowledge", "All incidents")
 _PLAINER: Final = str.maketrans(
     {
@@ -225,7 +228,8 @@ def markdown(message: Message, limit: int = UNLIMITED) -> str:
 def _markdown(message: Message, layout: Layout) -> list[Part]:
     """The paragraphs in Markdown. The subject replaces the headline, since there is no other preview."""
     # The subject of a digest may name a cause in place of the first alert, or be cut before its labels.
-    has_alerts = message.kind == NoticeKind.DIGEST and message.tone is not Tone.SUCCESS
+    is_list = message.kind == NoticeKind.DIGEST or len(message.members) > 1
+    has_alerts = is_list and message.tone is not Tone.SUCCESS
     headline = escaped(layout.headline) if has_alerts and layout.facts else ""
     head = (headline, _code(layout.address), _markdown_text(layout.text, message))
     facts = [(label, text) for label, text in layout.facts if label != WHY or text not in message.subject]
@@ -294,7 +298,7 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
     """
     text = _sms_text(message.subject, defuser(message))
     room = _room(text, limit)
-    text = _cut_to(text, room)
+    text = _cut_with_marks(text, message, room)
     if message.body:
         return text
     links = [link.url for link in message.links if link.label.startswith(_ACTING)][:1]
@@ -305,6 +309,16 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
         if _size(longer) <= _room(longer, limit):
             text = longer
     return text
+
+
+def _cut_with_marks(subject: str, message: Message, room: int) -> str:
+    """The subject within `room`. It gives way to the mark of an unconfirmed message, and to the caveat."""
+    caveat = _BRIEFLY.get(message.caveat, message.caveat) if room < _ROOMY else message.caveat
+    tail = caveat and f" ({caveat})"
+    text = _cut_to(subject, room - len(tail))
+    if message.is_unconfirmed and MARK not in text:
+        text = _cut_to(subject, room - len(tail) - len(MARK)) + MARK
+    return _cut_to(text + tail, room)
 
 
 def _sms_text(text: str, defuse: Callable[[str], str] = defused) -> str:

@@ -29,7 +29,7 @@ from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, pagers, plain_form, urgency
 from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post
+from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post, marked
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import (
@@ -374,7 +374,10 @@ def apply_template(message: Message, channel: Channel) -> Message:
         )
         return message
     return replace(
-        message, subject=subject or message.subject, has_custom_subject=bool(subject), body=body.strip("\n")
+        message,
+        subject=marked(subject or message.subject, message, SUBJECT_MAX),
+        has_custom_subject=bool(subject),
+        body=body.strip("\n"),
     )
 
 
@@ -442,7 +445,10 @@ def simpler_fit(plugin: NotifyBase, message: Message, refused: Exchange, first: 
     if first.format is not NotifyFormat.TEXT:
         half = int(plugin.body_maxlen) // 2
         return Fit(title=_title(plugin, message), body=plain(message, half), format=NotifyFormat.TEXT)
-    subject = cut(defuser(message)(message.subject), int(plugin.body_maxlen))
+    limit = int(plugin.body_maxlen)
+    subject = (
+        short(message, limit) if message.is_unconfirmed else cut(defuser(message)(message.subject), limit)
+    )
     barest = Fit(title="", body=subject, format=NotifyFormat.TEXT)
     return None if barest.body == first.body else barest
 
@@ -460,4 +466,4 @@ def _names(protocol: object) -> tuple[str, ...]:
 def _title(plugin: NotifyBase, message: Message) -> str:
     title_max = int(plugin.title_maxlen)
     subject = defuser(message)(message.subject)
-    return cut(subject, title_max) if title_max > 0 else subject
+    return marked(cut(subject, title_max), message, title_max) if title_max > 0 else subject

@@ -6,7 +6,7 @@ All text is cleaned and truncated here. Escaping is left to the channel's format
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from itertools import accumulate
 from typing import Final
 from urllib.parse import quote
@@ -41,6 +41,7 @@ from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.verdicts.quorum import LAST_VOTE, is_last_vote
 from watchtower.notify.message import (
     LINE_MAX,
+    MARK,
     SUBJECT_MAX,
     Fact,
     Group,
@@ -62,6 +63,8 @@ ADDRESS_MAX: Final = 120
 AFFECTS_MAX: Final = 100
 """The maximum length of the list of affected services above the button."""
 NOBODY: Final = "Nobody has acknowledged it."
+UNKNOWN_ENDING: Final = "it no longer fires"
+"""The reason for the end of a posted alert that may have been resolved or have expired."""
 _PHRASE: Final = {
     Level.DOWN: "is down",
     Level.DEGRADED: "is degraded",
@@ -127,6 +130,8 @@ def is_service(subject: str) -> bool:
 
 def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
     """The state and phrase for an incident closed for `reason`. A removed service has not recovered."""
+    if reason == UNKNOWN_ENDING:
+        return "ENDED", "has ended"
     how = Ending.of(reason)
     if how is Ending.CLOSED and subject in settings.services:  # resumed since, or of another kind now
         return "CLOSED", "has been reconfigured"
@@ -153,9 +158,11 @@ def period(since_wall: float, until_wall: float, settings: Settings) -> str:
 
 
 def subject_line(parts: list[str], settings: Settings) -> str:
-    """Join the parts and append the cluster's name, which is never truncated."""
+    """Join the parts and append the cluster's name. Neither that nor a final MARK is cut off."""
     tail = clean(f" - {settings.cluster.name}", NAME_MAX)
-    return f"{clean(' '.join(part for part in parts if part), SUBJECT_MAX - len(tail) - 1)} {tail}"
+    text = " ".join(part for part in parts if part)
+    mark = MARK * text.endswith(MARK)
+    return f"{clean(text.removesuffix(mark), SUBJECT_MAX - len(mark) - len(tail) - 1)}{mark} {tail}"
 
 
 # Evidence
@@ -205,9 +212,9 @@ def score(evidence: tuple[Evidence, ...]) -> str:
     return f"{failing}/{len(evidence)} peers" if evidence else ""
 
 
-def unconfirmed(notice: Notice) -> str:
-    """The mark of a status for which too few of the named peers were left, or ""."""
-    return ", unconfirmed" * (bool(notice.evidence) and is_unconfirmed(notice.reason))
+def unconfirmed(notice: Notice, *, is_alone: bool = False) -> str:
+    """The mark of a status that one peer reports alone, or for which too few named peers were left; or ""."""
+    return MARK * (is_alone or (bool(notice.evidence) and is_unconfirmed(notice.reason)))
 
 
 def votes(evidence: tuple[Evidence, ...]) -> str:
@@ -378,12 +385,17 @@ def current_causes(state: State, settings: Settings) -> causes.Causes:
     return causes.Causes(graph, causes.failing(needed))
 
 
+def number_of(incident: Incident | None) -> str:
+    """The text that follows a name: ` (incident 7)`, or "" if the ledger has no such incident."""
+    return f" (incident {incident.number})" if incident and incident.number else ""
+
+
 def root_cause(subject: str, level: Level, state: State, settings: Settings) -> str:
     """The root cause, such as `Orders DB is down (incident 7)`, or "" if no dependency explains it."""
     texts = []
     for root in current_causes(state, settings).roots(subject, level)[:3]:
         incident = state.open_incident(root)
-        number = f" (incident {incident.number})" if incident else ""
+        number = number_of(incident)
         texts.append(f"{name_of(root, settings)} is {incident.level.value if incident else 'down'}{number}")
     return clean(", ".join(texts), LINE_MAX)
 
@@ -413,25 +425,14 @@ def impact(
 
 def affects(found: causes.AffectedServices) -> tuple[str, str]:
     """The affected services that fit above the button, and the others: `shop (failing), login and 3 more`."""
-    names = _dependents(found)
+    names = dependents(found)
     count = max(1, sum(size <= AFFECTS_MAX for size in accumulate(len(name) + 2 for name in names)))
     others = listed(names[count:], NAMED_MAX, found.count - count) if names[count:] else ""
     return listed(names, count, found.count), clean(others, LINE_MAX)
 
 
-def affected_by(subjects: Iterable[str], state: State, settings: Settings) -> dict[str, Fact]:
-    """By subject, the fact that names its dependents. It covers the first NAMED_MAX that have any."""
-    needed = [subject for subject in subjects if subject in settings.graph.dependents]
-    facts = {}
-    for subject in needed[:NAMED_MAX]:
-        found = causes.impact(state, settings, subject)
-        if found.count:
-            names = listed(_dependents(found), NAMED_MAX, found.count)
-            facts[subject] = f"Affected by {name_of(subject, settings)}", clean(names, LINE_MAX)
-    return facts
-
-
-def _dependents(found: causes.AffectedServices) -> list[str]:
+def dependents(found: causes.AffectedServices) -> list[str]:
+    """The first NAMED_MAX affected services, such as `shop (failing)`."""
     names = []
     for row in found.rows[:NAMED_MAX]:
         how = ", ".join(filter(None, ("failing" * row.is_failing, clean(row.degraded, NAME_MAX))))
@@ -490,14 +491,17 @@ def before(
     earlier = [
         other
         for other in state.incidents.values()
-        if other.service == incident.service and not other.is_open and other.number < incident.number
+        if other.service == incident.service and not other.is_open
+        if other.number < incident.number or not incident.number
     ]
     if not earlier:
         return ""
-    last = max(earlier, key=lambda other: other.number)
+    # An incident without a number began after the ledger was last written.
+    last = max(earlier, key=lambda other: (not other.number, other.number))
+    number = f" (#{last.number})" if last.number else ""
     lasted = rounded_duration(last.closed_wall - last.since_wall)
     ended = utc_and_local(last.closed_wall, zone)
-    return f"up since {ended}; the previous incident (#{last.number}) lasted {lasted}"
+    return f"up since {ended}; the previous incident{number} lasted {lasted}"
 
 
 def _named(grouped: list[Incident], settings: Settings) -> str:

@@ -17,6 +17,7 @@ from watchtower.core.model import (
     ChannelRow,
     Drill,
     Evidence,
+    Incident,
     Level,
     NoticeKind,
     Notification,
@@ -25,6 +26,7 @@ from watchtower.core.model import (
     Severity,
     Stage,
     State,
+    Step,
     Vote,
 )
 from watchtower.core.records import prometheus
@@ -187,10 +189,30 @@ ALERT = UnconfirmedAlert(
 )
 
 
+def outage(service: str, *, has_ended: bool = False) -> Incident:
+    """An outage that peer a has seen alone."""
+    end = Step(at_wall=made.BEGAN_WALL + 252, level=Level.UP, reason="")
+    return Incident(
+        number=0,
+        service=service,
+        level=Level.DOWN,
+        reason="1 of 3 peers see it down",
+        since_wall=SHOP.since_wall,
+        opened_wall=SHOP.since_wall,
+        closed_wall=end.at_wall * has_ended,
+        evidence=(Evidence(peer="a", opinion=SHOP.opinion, text=SHOP.text, latency_ms=SHOP.latency_ms),),
+        timeline=(end,) * has_ended,
+    )
+
+
 def unconfirmed(content: Content, *subjects: str, **fields: Any) -> Outgoing:
     """What peer a sends without a majority."""
     if content is Content.DOWN:
         fields.setdefault("seen", dict.fromkeys(subjects, SHOP))
+    services = (name for name in subjects if name not in ("cluster", *fields.get("goes_on", ())))
+    fields.setdefault(
+        "incidents", tuple(outage(name, has_ended=content is Content.RESOLVED) for name in services)
+    )
     fields.setdefault("obstacles", Obstacles(missing=("b", "c")))
     return Outgoing(
         id=ALERT.id,

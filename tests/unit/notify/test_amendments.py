@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL, Book
 from support.notify import builders
+from support.notify.samples import outage
 
 from watchtower.core import commands as c
-from watchtower.core.model import Acknowledgement, Instant, NoticeKind, Notification, Opinion, Outcome, Vote
+from watchtower.core.model import Acknowledgement, Instant, NoticeKind, Notification, Outcome
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 from watchtower.notify import amendments
 from watchtower.notify.amendment_queue import INHERITED_S, AmendmentQueue
@@ -149,7 +150,7 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
     peer = Peer(Book(), "b")
     alert = UnconfirmedAlert(id="u1", by="b", channel="chat", subjects=("shop",), at_wall=WALL)
     down = Outgoing(id="u1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("shop",))
-    down = replace(down, seen={"shop": Vote(opinion=Opinion.DOWN, text="HTTP 503", since_wall=WALL)})
+    down = replace(down, incidents=(outage("shop"),))
     peer.queue.notified("chat", down, RECEIPT, peer.now)
     peer.book.fails("shop")
     assert peer.run() == []

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.notify import builders as made
 from support.notify import digests
+from support.notify.samples import outage
 
 from watchtower.core.model import Arrival, Level, NoticeKind, Severity
 from watchtower.core.records.statuspage import Post, PostStatus
@@ -76,7 +77,11 @@ def test_a_post_names_no_peer_and_no_cluster() -> None:
 def test_a_message_without_a_majority_keeps_its_identity(content: Content) -> None:
     alert = UnconfirmedAlert(id="a1", by="a", subjects=("shop",), channel="chat", at_wall=1.0)
     outgoing = Outgoing(id="o1", content=content, channels=("chat",), alerts=(alert,), subjects=("shop",))
-    outgoing = replace(outgoing, periods={"shop": (1.0, 2.0)})
+    outgoing = replace(
+        outgoing,
+        periods={"shop": (1.0, 2.0)},
+        incidents=(outage("shop", has_ended=content is Content.RESOLVED),),
+    )
     direct = plain_form.of_outgoing(outgoing, SETTINGS, 2.0, may_repeat=True)
     assert identity(direct) == identity(quorum_loss.describe(outgoing, SETTINGS, 2.0, may_repeat=True))
 

@@ -131,7 +131,7 @@ def test_with_policy_hold_the_notice_says_that_no_alerts_are_sent() -> None:
 
 @pytest.mark.parametrize("others", [(), ("shop",), (CLUSTER_SUBJECT,)])
 def test_without_a_majority_a_removed_service_has_not_recovered(others: tuple[str, ...]) -> None:
-    outgoing = replace(UNCONFIRMED["no_majority"], content=Content.RESOLVED, subjects=("removed", *others))
+    outgoing = unconfirmed(Content.RESOLVED, "removed", *others)
     message = quorum_loss.describe(outgoing, made.settings(), 1.0, may_repeat=False)
     assert message.members[0].state == "CLOSED"
     if others:
@@ -139,7 +139,7 @@ def test_without_a_majority_a_removed_service_has_not_recovered(others: tuple[st
         assert [one.title for one in message.groups if "removed" in one.lines] == ["No longer monitored (1)"]
     else:
         assert message.subject.startswith("[CLOSED] removed")
-        assert message.summary == "removed is no longer monitored."
+        assert message.summary == "removed is no longer monitored after 4 min 12 s."
 
 
 def test_who_needs_what_fails_is_counted_before_any_of_them_fails() -> None:

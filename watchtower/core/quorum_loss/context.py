@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
+from watchtower.core.alerting.incidents import GONE, PAUSED
 from watchtower.core.alerting.missed import READ_LATER
 from watchtower.core.ledger import outbox
 from watchtower.core.model import (
@@ -23,14 +24,15 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
+from watchtower.core.quorum_loss.outages import with_own_vote
 from watchtower.core.quorum_loss.placement import unprobed
 from watchtower.core.quorum_loss.scope import Scope
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.schema.prometheus import alert_level
+from watchtower.core.schema.prometheus import alert_level, alert_summary
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
-from watchtower.core.verdicts.prometheus import EXPIRED
+from watchtower.core.verdicts.prometheus import EXPIRED, RESOLVED
 from watchtower.core.verdicts.quorum import FRESH_S
 from watchtower.core.versions import RETRACTIONS_SINCE
 
@@ -156,11 +158,10 @@ class StepContext(Struct, frozen=True, kw_only=True):
         own = self.settings.channels.get(channel)
         return own is None or (own.resolved and not own.is_pager)
 
-    def incident(self, subject: str, *, has_ended: bool = False) -> Incident:
-        """The subject's outage as an Incident, the form that routes, groups and messages expect."""
+    def incident(self, subject: str) -> Incident:
+        """The subject's outage as an Incident, the form that routes and groups expect."""
         alert, vote = (self.context.state.alerts or {}).get(subject), self.own.down.get(subject)
         level, now_wall = alert_level(alert) if alert else Level.DOWN, self.context.now.wall
-        is_expired = is_posted(subject) and not (alert and alert.is_resolved)
         known = self.context.state.open_incident(subject)
         return Incident(
             number=known.number if known else 0,
@@ -169,11 +170,47 @@ class StepContext(Struct, frozen=True, kw_only=True):
             reason=vote.text if vote else "",
             since_wall=alert.starts_wall if alert else vote.since_wall if vote else now_wall,
             opened_wall=now_wall,
-            closed_wall=now_wall if has_ended else 0.0,
-            timeline=(Step(at_wall=now_wall, level=Level.UP, reason=EXPIRED * is_expired),) * has_ended,
             severity=severity_now(self.context, subject, level),
             alert=alert or UNSET,
         )
+
+    def described(self, subject: str, *, has_ended: bool = False, alerted_wall: float = 0.0) -> Incident:
+        """Like `incident`, with all that this peer has seen of the outage, for a message.
+
+        `alerted_wall` is the time of another peer's alert. An outage that had ended by then is not its own.
+        """
+        bare, seen = self.incident(subject), self.incidents.outages.latest(subject)
+        if has_ended:
+            end = Step(at_wall=self.context.now.wall, level=Level.UP, reason=self._end_reason(bare))
+            bare = replace(bare, closed_wall=end.at_wall, timeline=(end,))
+        if bare.alert:
+            reason = bare.reason or alert_summary(bare.alert)
+            return replace(
+                bare,
+                reason=reason,
+                is_flapping=self.incidents.is_flapping(subject),
+                ack=seen.ack if seen else None,
+            )
+        if seen is None or 0 < seen.closed_wall < alerted_wall:
+            is_unknown = has_ended and not is_posted(subject)
+            return (
+                replace(bare, since_wall=0.0) if is_unknown else with_own_vote(bare, self.own, self.settings)
+            )
+        if has_ended:
+            return replace(
+                seen,
+                severity=bare.severity,
+                closed_wall=seen.closed_wall or bare.closed_wall,
+                timeline=bare.timeline,
+            )
+        return replace(seen, level=bare.level, severity=bare.severity, closed_wall=0.0)
+
+    def _end_reason(self, incident: Incident) -> str:
+        if is_posted(incident.service):
+            return RESOLVED if incident.alert and incident.alert.is_resolved else EXPIRED
+        if incident.service in self.settings.services:
+            return ""
+        return PAUSED if incident.service in self.settings.paused else GONE
 
     def unmuted(self) -> list[str]:
         """The subjects that fail and are not muted."""
@@ -194,7 +231,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
         """True if the channel takes Alertmanager's JSON, where a message is about one group."""
         return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
 
-    def with_details(self, message: Outgoing) -> Outgoing:
+    def with_details(self, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
         """Add to the message its incidents, the rest of their group, and why there is no majority."""
         channel, skipped = message.alerts[0].channel, {CLUSTER_SUBJECT, *message.goes_on}
         subjects = dict.fromkeys(subject for subject in message.subjects if subject not in skipped)
@@ -203,11 +240,14 @@ class StepContext(Struct, frozen=True, kw_only=True):
         rest = [subject for subject in self.unmuted() if self.group(subject, channel) == key] if key else []
         is_end = message.content in (Content.RESOLVED, Content.MISSED)
         ledger = self.context.state
+        foreign = (alert for alert in message.alerts if alert.by != self.settings.me and not alert.replaces)
+        alerted_wall = {subject: alert.at_wall for alert in foreign for subject in alert.subjects}
         return replace(
             message,
             incidents=tuple(
-                self.incident(
+                self.described(
                     subject,
+                    alerted_wall=alerted_wall.get(subject, 0.0),
                     has_ended=is_end
                     and (message.content is Content.RESOLVED or subject not in self.own.down),
                 )
@@ -216,10 +256,24 @@ class StepContext(Struct, frozen=True, kw_only=True):
             state=ledger if self.status.has_quorum else self.incidents.shown_state(ledger, self.own),
             seen_by={name: peer for name, peer in self.own.seen_by.items() if name in subjects},
             unprobed=unprobed(self.context, self.turns) if message.content is Content.NO_MAJORITY else (),
+            thread=self._thread(message, alerts),
             group=key,
-            rest=tuple(self.incident(subject) for subject in rest if subject not in subjects),
+            rest=tuple(self.described(subject) for subject in rest if subject not in subjects),
             obstacles=self.turns.obstacles(self.status, self.own, self.boot),
         )
+
+    def _thread(self, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> str:
+        """The mail thread of the first alert, for an escalation of one subject or a recovery."""
+        if len(message.subjects) > 1:
+            return ""
+        if not message.is_escalation:
+            return next((alert.key for alert in message.alerts if alert.key), "")
+        subject, channel, state = message.subjects[0], message.channels[0], self.context.state
+        own = (alert for alert in alerts if alert.taken_by == channel and subject in alert.subjects)
+        number = self.described(subject).number
+        if number and self.ledger.sent_wall(subject, channel):
+            return outbox.incident_key(state, number)
+        return next((alert.thread for alert in own), "")
 
     def has_critical(self, subjects: Iterable[str]) -> bool:
         """True if the outage of any of the subjects is critical."""

@@ -53,7 +53,13 @@ class SeenOutages:
             if subject in own.down or incident.is_flapping or incident.level is not Level.DOWN
         }
         ended = dict(enumerate(self._ended.values(), private.last_incident + 1))
-        return replace(ledger, incidents=history | ongoing | ended, services=private.services, peers={})
+        return replace(
+            ledger,
+            incidents=history | ongoing | ended,
+            services=private.services,
+            last_incident=private.last_incident,
+            peers={},
+        )
 
 
 def with_own_vote(incident: Incident, own: OwnVotes, settings: Settings) -> Incident:

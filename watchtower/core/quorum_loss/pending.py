@@ -119,7 +119,7 @@ def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMe
     alerts = (entry for entry in needed if entry.content is Content.DOWN)
     first = (entry for entry in alerts if entry.channel == channel and not entry.step)
     news = tuple(name for entry in first for name in entry.subjects if step.group(name, channel) == end.group)
-    rest = {incident.service: incident for incident in (*end.rest, *map(step.incident, news))}
+    rest = {incident.service: incident for incident in (*end.rest, *map(step.described, news))}
     return replace(end, news=news, rest=tuple(rest.values()))
 
 

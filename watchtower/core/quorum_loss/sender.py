@@ -261,7 +261,8 @@ class QuorumLossSender:
         self._recoveries.follow_clock(context.now)
         self._turns.observe(context, status, own, self._alerts)
         if self._turns.is_back(context.now.boot):
-            self._incidents, self.covers_all = LocalIncidents(), False
+            self._incidents = LocalIncidents(None if self.is_idle else self._incidents.outages)
+            self.covers_all = False
             self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
         else:
             self.covers_all |= status.had_quorum and placement.must_cover(context, self._turns)
@@ -562,7 +563,9 @@ class QuorumLossSender:
             begun = replace(alert, attempts=alert.attempts | attempt)
             self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
-        return pending.without_unsent(step, step.with_details(message), self._alerts.values())
+        return pending.without_unsent(
+            step, step.with_details(message, self._alerts.values()), self._alerts.values()
+        )
 
     # Recoveries
 

@@ -14,7 +14,8 @@ EXPIRED: Final = "neither sent again nor resolved in time: Prometheus may be dow
 RESEND_WITHIN_S: Final = 3_600.0
 KEPT_WRITTEN_S: Final = 10.0
 """After a loss of the majority, the peers have this long to write the resends that they have kept."""
-_RESOLVED: Final = Verdict(level=Level.UP, reason="resolved by Prometheus")
+RESOLVED: Final = "resolved by Prometheus"
+_RESOLVED: Final = Verdict(level=Level.UP, reason=RESOLVED)
 _EXPIRED: Final = Verdict(level=Level.UP, reason=EXPIRED)
 
 

@@ -1,0 +1,147 @@
+"""The body of a message without a majority: the ordinary one, from render.py and digests.py.
+
+Those describe notifications, so each incident gets one that is never stored. The numbers that connect the two
+are only keys. The ledger may give them to other incidents, so no text, link or field of the result has them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from watchtower.core.model import (
+    Evidence,
+    Incident,
+    Level,
+    Notice,
+    NoticeKind,
+    Notification,
+    Opinion,
+    Stage,
+    State,
+)
+from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.status import Content, Outgoing
+from watchtower.notify import digests, render, wording
+from watchtower.notify.message import LINE_MAX, Message, clean
+
+MEMBERS_MAX: Final = 1_000
+"""A message describes this many incidents, and counts the others."""
+
+
+def body_of(outgoing: Outgoing, settings: Settings, at_wall: float) -> Message:
+    """The ordinary message about `outgoing.incidents`, of which there must be at least one."""
+    needed = settings.graph.dependents
+    ranked = sorted(outgoing.incidents, key=lambda one: (one.severity.rank, one.service not in needed))
+    shown = ranked[:MEMBERS_MAX]
+    keyed = _keyed([*shown, *outgoing.rest], outgoing.state)
+    items = [_notification(key, one, outgoing, settings, at_wall) for key, one in keyed.items()]
+    own = items[: len(shown)]
+    rest = [replace(item, kind=NoticeKind.FIRING) for item in items[len(shown) :]]
+    state = replace(
+        outgoing.state,
+        incidents=outgoing.state.incidents | keyed,
+        notifications={item.id: item for item in own},
+    )
+    if outgoing.content is Content.MISSED:
+        message = digests.missed(_container(NoticeKind.MISSED, own, len(ranked)), state, settings)
+    elif len(own) > 1 or CLUSTER_SUBJECT in outgoing.subjects:
+        message = _digest(own, len(ranked), state, settings)
+    else:
+        message = _single(own[0], outgoing, state, settings)
+    if outgoing.group and outgoing.content is not Content.MISSED:
+        message = digests.with_group(message, own[0], rest, state, settings)
+    return replace(
+        message,
+        severity=shown[0].severity.value,
+        members=tuple(replace(member, incident=0) for member in message.members),
+        root="",
+        ended=(),
+    )
+
+
+def _keyed(incidents: list[Incident], state: State) -> dict[int, Incident]:
+    """The incidents by key. An open one keeps its key in `state`, by which its dependents refer to it."""
+    keyed = {}
+    for unused, incident in enumerate(incidents, max([state.last_incident, *state.incidents]) + 1):
+        is_known = incident.is_open and state.open_incident(incident.service)
+        keyed[state.service(incident.service).incident if is_known else unused] = incident
+    return keyed
+
+
+def _single(item: Notification, outgoing: Outgoing, state: State, settings: Settings) -> Message:
+    message = replace(
+        render.of_incident(item, state, settings, is_alone=True),
+        links=wording.links(item.service, settings, absent=outgoing.obstacles.missing),
+        service=clean(item.service, LINE_MAX),
+        title=wording.name_of(item.service, settings),
+        reason=clean(item.notice.reason, LINE_MAX),
+    )
+    return wording.with_alert(message, state.incidents[item.incident])
+
+
+def _digest(members: list[Notification], count: int, state: State, settings: Settings) -> Message:
+    message = digests.digest(_container(NoticeKind.DIGEST, members, count), state, settings, is_alone=True)
+    if message.outline is None or count == len(members):
+        return message
+    headline = f"{message.outline.headline}, and {count - len(members)} that are not listed"
+    return replace(message, summary=f"{headline}.", outline=replace(message.outline, headline=headline))
+
+
+def _container(kind: NoticeKind, members: list[Notification], count: int) -> Notification:
+    """The digest or summary of `count` incidents, of which `members` are the first."""
+    began = (member.notice.since_wall for member in members)
+    notice = replace(
+        members[0].notice, reason="", since_wall=min(filter(None, began), default=0.0), step=count
+    )
+    return replace(members[0], kind=kind, notice=notice, members=tuple(member.id for member in members))
+
+
+def _notification(
+    key: int, incident: Incident, outgoing: Outgoing, settings: Settings, at_wall: float
+) -> Notification:
+    kind = _kind(incident, outgoing)
+    notice = Notice(
+        level=incident.level,
+        reason=incident.reason,
+        since_wall=incident.since_wall,
+        at_wall=at_wall,
+        evidence=incident.evidence,
+        severity=incident.severity,
+        group=outgoing.group or UNSET,
+    )
+    return Notification(
+        id=str(key),
+        order=0,
+        incident=key,
+        service=incident.service,
+        kind=kind,
+        channel=outgoing.channels[0],
+        lane="",
+        sender=settings.me,
+        notice=_recovery(notice, incident, outgoing, settings) if kind is NoticeKind.RESOLVED else notice,
+        stage=Stage.DIGESTED,
+    )
+
+
+def _kind(incident: Incident, outgoing: Outgoing) -> NoticeKind:
+    if outgoing.content is Content.RESOLVED and not incident.is_open:
+        return NoticeKind.RESOLVED
+    if outgoing.is_escalation:
+        return NoticeKind.ESCALATION
+    if incident.is_flapping:
+        return NoticeKind.FLAPPING
+    was_milder = any(step.level in (Level.DEGRADED, Level.PARTIAL) for step in incident.timeline)
+    return NoticeKind.WORSENED if was_milder and incident.level is Level.DOWN else NoticeKind.FIRING
+
+
+def _recovery(alert: Notice, incident: Incident, outgoing: Outgoing, settings: Settings) -> Notice:
+    reason = incident.timeline[-1].reason
+    notice = replace(alert, level=Level.UP, reason=reason, at_wall=incident.closed_wall, evidence=())
+    service = settings.services.get(incident.service)
+    if service is None or outgoing.is_confirmed:
+        return notice
+    seen = Evidence(peer=outgoing.seen_by.get(service.name, settings.me), opinion=Opinion.UP)
+    return replace(notice, reason=f"1 of {len(service.voters)} peers see it up", evidence=(seen,))
