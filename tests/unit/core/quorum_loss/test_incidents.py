@@ -143,6 +143,17 @@ def test_news_from_the_ledger_replace_the_private_incidents() -> None:
     assert (peer.local.is_open("web"), peer.local.changed_wall("web")) == (False, WALL)
 
 
+def test_messages_can_show_an_outage_until_the_next_loss() -> None:
+    peer = Peer()
+    peer.sees(0, "web")
+    assert peer.local.shown_state(peer.state, peer.own).open_incident("web")
+    peer.sees(1, up="web")
+    peer.local = LocalIncidents(peer.local.outages)
+    assert peer.local.outages.latest("web").closed_wall == WALL + 1
+    peer.sees(2)
+    assert peer.local.outages.latest("web") is None
+
+
 def test_a_flapping_service_stays_open_until_it_has_settled() -> None:
     peer = Peer()
     for boot in range(0, 20, 2):
