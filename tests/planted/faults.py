@@ -1369,7 +1369,7 @@ def _(patch):
 
     def faulty_sent(self, *arguments, **named):
         sent(self, *arguments, **named)
-        self._turns.is_refused = False
+        self._turns.note_refusal(is_refused=False)
 
     patch(QuorumLossSender, "sent", faulty_sent)
 

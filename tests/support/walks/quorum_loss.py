@@ -28,9 +28,10 @@ from watchtower.core.model import (
     Verdict,
 )
 from watchtower.core.quorum_loss.flapping import STABLE_S
+from watchtower.core.quorum_loss.majority import LOST_S
 from watchtower.core.quorum_loss.peer_answers import PRESENT_S
 from watchtower.core.quorum_loss.sender import QuorumLossSender
-from watchtower.core.quorum_loss.turns import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
+from watchtower.core.quorum_loss.turns import ASK_EVERY_S, AWAY_S, HANDOVER_S
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
 from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
 from watchtower.core.view import HeldVerdict, View

@@ -78,7 +78,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
     @property
     def is_back(self) -> bool:
         """True once the majority has returned and is stable."""
-        return self.turns.is_back(self.boot)
+        return self.turns.majority.is_stable
 
     def is_sender(self, *, of_posted: bool = False) -> bool:
         """True if it is this peer's turn to send new messages."""

@@ -42,6 +42,11 @@ class PeerAnswers:
         self._replies: dict[str, Reply] = {}
         self._absent: frozenset[str] = frozenset()
 
+    @property
+    def has_completed_round(self) -> bool:
+        """True once the peers have been asked, even if none has answered."""
+        return math.isfinite(self.answered_boot)
+
     def complete_round(self, answers: Mapping[str, PeerState], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         for peer, answer in answers.items():

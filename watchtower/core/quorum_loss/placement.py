@@ -11,7 +11,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
-from watchtower.core.quorum_loss.turns import LOST_S, SenderTurns
+from watchtower.core.quorum_loss.majority import LOST_S
+from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.settings import Settings
 from watchtower.core.status import OwnVotes, PinnedVotes
 
@@ -25,9 +26,15 @@ def must_cover(context: Context, turns: SenderTurns) -> bool:
     """True if this peer may soon be the sender, and so needs its own result for every service."""
     cluster, me = context.settings.cluster, context.settings.me
     policy = cluster.without_quorum
-    if turns.has_quorum or policy.policy != "alert" or turns.without_s < max(LOST_S, policy.after_s - LEAD_S):
+    if (
+        turns.majority.is_held
+        or policy.policy != "alert"
+        or turns.majority.without_s < max(LOST_S, policy.after_s - LEAD_S)
+    ):
         return False
-    is_early = turns.without_s < policy.after_s  # the others may not have said yet whether they can notify
+    is_early = (
+        turns.majority.without_s < policy.after_s
+    )  # the others may not have said yet whether they can notify
     ahead = sum(
         peer < me and peer in cluster.voter_names and (is_early or reply.answer.can_notify)
         for peer, reply in turns.others.present(context.now.boot).items()

@@ -61,7 +61,7 @@ class MissedAlerts:
 def _unannounced(step: StepContext) -> Iterator[tuple[tuple[str, str], Period]]:
     context, turns = step.context, step.turns
     # Other peers may have sent and resolved the alerts that this peer knew before an absence.
-    since_wall = context.now.wall - turns.without_s - PAUSED_S if turns.is_behind else 0.0
+    since_wall = context.now.wall - turns.majority.without_s - PAUSED_S if turns.is_behind else 0.0
     for incident in filter(None, map(step.incidents.opened, filter(is_posted, step.unmuted()))):
         alert = (context.state.alerts or {})[incident.service]
         if incident.number in step.ledger.incidents or alert.received_wall < since_wall:

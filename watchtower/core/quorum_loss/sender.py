@@ -192,7 +192,7 @@ class QuorumLossSender:
 
     @property
     def _has_quorum(self) -> bool:
-        return self._turns.has_quorum
+        return self._turns.majority.is_held
 
     @property
     def is_notice_undelivered(self) -> bool:
@@ -260,7 +260,7 @@ class QuorumLossSender:
         )
         self._recoveries.follow_clock(context.now)
         self._turns.observe(context, status, own, self._alerts)
-        if self._turns.is_back(context.now.boot):
+        if self._turns.majority.is_stable:
             self._incidents = LocalIncidents(None if self.is_idle else self._incidents.outages)
             self.covers_all = False
             self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
@@ -270,7 +270,7 @@ class QuorumLossSender:
             own = self._adopted.added_to(own, context, self._turns)
         self._has_stranded = scope.has_stranded(context.state, context.settings)
         self._state, self._latest_step = context.state, None
-        self._note_crossed(context.now.boot)
+        self._note_crossed()
         self._note_outdated(context)
         self._tidy_posted(context.state, context.now)
         if self.is_idle:
@@ -338,7 +338,7 @@ class QuorumLossSender:
         self.posted.listen(now.boot)
         needed = [subject for alert in self._alerts.values() for subject in alert.subjects]
         needed += [outage.service for outage in self.unsent] + self._missed_alerts.subjects
-        self.posted.tidy(needed, state, now.wall, is_back=self._turns.is_back(now.boot))
+        self.posted.tidy(needed, state, now.wall, is_back=self._turns.majority.is_stable)
 
     def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
         state, now = context.state, context.now
@@ -395,7 +395,7 @@ class QuorumLossSender:
             # A notice that is open already proves nothing about this peer's way to the channels now.
             has_tried_all = message.content is Content.DOWN and message.channels == self._primary_chain
             if message.content is Content.NO_MAJORITY or (has_tried_all and failures):
-                self._turns.note_refusal(now.boot)
+                self._turns.note_refusal(is_refused=True)
         for original in message.recorded:
             alert = self._alerts.get(original.id, original)
             perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
@@ -416,7 +416,8 @@ class QuorumLossSender:
 
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
         first = message.channels[0]
-        self._turns.is_refused &= message.content is Content.FEED
+        if message.content is not Content.FEED:
+            self._turns.note_refusal(is_refused=False)
         self._retries.pop(first, None)
         if message.content is Content.NO_MAJORITY:
             self._noticed_boot = now.boot
@@ -449,7 +450,7 @@ class QuorumLossSender:
             if channel != alert.taken_by:
                 self._alerts.setdefault(copy.id, copy)
 
-    def _note_crossed(self, boot: float) -> None:
+    def _note_crossed(self) -> None:
         """Retract the ledger's alerts of open incidents that a recovery from here has followed.
 
         This peer did not know of them then. It keeps checking until the majority is stable, as its ledger may
@@ -458,7 +459,7 @@ class QuorumLossSender:
         if not (self._has_quorum and self._recoveries.recovered_wall):
             return
         known = retraction.replaced(self._alerts.values())
-        crossed = self._recoveries.crossed(self._state, known, is_final=self._turns.is_back(boot))
+        crossed = self._recoveries.crossed(self._state, known, is_final=self._turns.majority.is_stable)
         for (channel, at_wall), ids in crossed.items():
             id_ = self._new_id()
             self._alerts[id_] = UnconfirmedAlert(
@@ -476,7 +477,9 @@ class QuorumLossSender:
         """Check for alerts that were queued just before a long loss. Their outages may have ended since."""
         long_s, now = context.settings.cluster.without_quorum.after_s / 2, context.now
         is_just_back = (
-            0 <= now.boot - self._turns.back_boot < REEVALUATE_S and self._turns.without_s >= long_s
+            self._has_quorum
+            and self._turns.majority.held_s(now.boot) < REEVALUATE_S
+            and self._turns.majority.without_s >= long_s
         )
         self._has_outdated_alerts = is_just_back and any(
             item.kind is NoticeKind.FIRING

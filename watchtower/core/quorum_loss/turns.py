@@ -1,16 +1,17 @@
-"""Which peers have a majority, since when, and whose turn it is to send without one.
+"""Which peers have a majority, and whose turn it is to send without one.
 
 Among the peers that reach each other over HTTP, the sender is the first by name that is able to send.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
+from enum import Enum, auto
 from typing import Final
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import Instant
+from watchtower.core.quorum_loss.majority import LOST_S, MajorityTimer
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.progress import BACK_S, PAUSED_S
 from watchtower.core.quorum_loss.scope import is_excluded
@@ -30,10 +31,22 @@ ASK_FOR_S: Final = 60.0
 """After the first round, a peer that has not answered is polled for this long. Nothing waits for it."""
 HANDOVER_S: Final = 15.0
 """A peer advertises for this long that it can send before it does, so that the others have stopped."""
-LOST_S: Final = 3.0
-"""For this long after a loss of the majority, other peers may still claim to have one."""
 AWAY_S: Final = 8.0
 """A peer that did not run for longer cannot know what the others have reported meanwhile."""
+ELECTION_S: Final = 5.0
+"""A shorter loss leaves the majority stable, or frequent elections would keep a notice open."""
+
+
+class Role(Enum):
+    """What a peer offers the others. It is decided anew in every step."""
+
+    UNFIT = auto()
+    """It is a witness, lacks the ledger or a way to the channels, or has lost the majority only just now."""
+    RESERVE = auto()
+    """It is unhealthy, and sends only if no peer is able to."""
+    ABLE = auto()
+    REMOVED = auto()
+    """It is no longer a member, and only closes what it has opened."""
 
 
 class SenderTurns:
@@ -52,25 +65,22 @@ class SenderTurns:
         self.alerter = ""
         """Another peer that the log shows alerting while this peer has no majority."""
         self._unanswered: frozenset[str] = frozenset()
-        # These track when this peer lost and regained the majority, and since when it can notify.
-        self._stepped_boot = self._lost_boot = -math.inf
-        self.back_boot = self._able_boot = math.inf
-        self._healed_boot = math.inf
+        self.majority = MajorityTimer()
+        self._stepped_boot: float | None = None
+        self._role, self._role_boot = Role.UNFIT, 0.0
+        self._healed_boot: float | None = None
         """Its first return to health since a loss began. Later ones would let flapping block alerts."""
-        self.without_s = 0.0
-        self._following_boot, self._applied_boot = math.inf, -math.inf
-        """Since when entries of the log keep arriving, and when the latest did."""
-        self.is_refused = self._is_reserve = self._is_due = False
-        self._refused_boot = -math.inf
-        self._entries = 0
-        self.is_removed = self._is_excluded = False
+        self._following_boot: float | None = None
+        """Since when entries of the log keep arriving."""
+        self._entries, self._applied_boot = 0, 0.0
+        self._is_refused = self._is_refused_in_this_loss = self._is_due = self._is_excluded = False
         self._unstable_boot: dict[str, float] = {}
         """By peer, the latest time at which it is known to have been without a majority."""
 
     @property
-    def has_quorum(self) -> bool:
-        """True if this peer had a majority in the latest step."""
-        return self.back_boot < math.inf
+    def is_removed(self) -> bool:
+        """True if this peer knows that it is no longer a member."""
+        return self._role is Role.REMOVED
 
     @property
     def is_behind(self) -> bool:
@@ -80,9 +90,9 @@ class SenderTurns:
     @property
     def is_notice_undelivered(self) -> bool:
         """True while no channel accepts the notice of the loss, and no other peer is known to notify."""
-        if not self.is_refused or self._refused_boot < self._lost_boot:
+        if not self._is_refused_in_this_loss:
             return False
-        answers = (reply.answer for reply in self.others.present(self._stepped_boot).values())
+        answers = (reply.answer for reply in self.others.present(self._stepped_boot or 0.0).values())
         return not any(answer.can_notify or answer.has_quorum for answer in answers)
 
     @property
@@ -97,32 +107,34 @@ class SenderTurns:
         If the log advances while this peer has no majority, the latest answers are enough, because the
         alerter may assign notifications to this peer.
         """
-        is_following = not self.has_quorum and self.others.answered_boot >= self._following_boot
-        return is_following or not self.must_ask
+        return not self.must_ask or (not self.majority.is_held and self._has_asked_while_following)
+
+    @property
+    def _has_asked_while_following(self) -> bool:
+        return self._following_boot is not None and self.others.answered_boot >= self._following_boot
 
     @property
     def has_asked_since_loss(self) -> bool:
         """True without a majority, once the other peers have been asked whether they have one."""
-        answered_boot = self.others.answered_boot
-        return not self.has_quorum and answered_boot > -math.inf and answered_boot >= self._lost_boot + LOST_S
+        return not self.majority.is_held and self.others.answered_boot >= self.majority.known_lost_boot
 
-    def note_refusal(self, boot: float) -> None:
-        """Record that no channel accepts this peer's messages."""
-        self.is_refused, self._refused_boot = True, boot
+    def note_refusal(self, *, is_refused: bool) -> None:
+        """Record that no channel accepts this peer's messages, or that one does."""
+        self._is_refused = self._is_refused_in_this_loss = is_refused
 
     def answer(self) -> PeerState:
         """This peer's answer to the others, without its alerts."""
-        can_notify = self._able_boot < math.inf
         return PeerState(
-            has_quorum=self.has_quorum,
-            can_notify=can_notify,
-            is_reserve=self._is_reserve,
+            has_quorum=self.majority.is_held,
+            can_notify=self._role is Role.ABLE,
+            is_reserve=self._role is Role.RESERVE,
         )
 
     def asks(self, now: Instant) -> bool:
         """Begin a round of polling if one is due, and return whether it began."""
         # When the majority returns, new alerts wait for the first answers, so that round starts at once.
-        is_awaited = self.must_ask and self.others.asked_boot < self.back_boot <= now.boot
+        is_first = self.majority.is_held and self.others.asked_boot < self.majority.since_boot
+        is_awaited = self.must_ask and is_first
         if not (is_awaited or now.boot - self.others.asked_boot >= ASK_EVERY_S):
             return False
         self.others.asked_boot = now.boot
@@ -133,7 +145,7 @@ class SenderTurns:
         self.others.complete_round(answers, boot)
         self._is_excluded = is_excluded(self._me, answers.values(), was_excluded=self._is_excluded)
         self._unstable_boot |= {peer: boot for peer, answer in answers.items() if not answer.has_quorum}
-        if self.others.answered_boot >= self.back_boot:
+        if self.majority.is_held and self.others.answered_boot >= self.majority.since_boot:
             self.must_ask, self._unanswered = False, self._unanswered - answers.keys()
 
     def elsewhere(self, context: Context) -> tuple[str, ...]:
@@ -144,9 +156,9 @@ class SenderTurns:
         """
         boot = context.now.boot
         without = 1 + sum(not reply.answer.has_quorum for reply in self.others.present(boot).values())
-        if self.others.answered_boot >= self._following_boot and without >= context.settings.majority:
+        if self._has_asked_while_following and without >= context.settings.majority:
             return ()
-        answered = self.others.with_quorum(boot, self._lost_boot + LOST_S)
+        answered = self.others.with_quorum(boot, self.majority.known_lost_boot)
         is_unreachable = self.alerter and self.alerter not in self.others.present(boot)
         return answered or ((self.alerter,) if is_unreachable else ())
 
@@ -174,42 +186,45 @@ class SenderTurns:
     def is_my_turn(
         self, boot: float, alert: UnconfirmedAlert | None = None, *, of_posted: bool = False
     ) -> bool:
-        """True on the first peer by name that can notify and knows `alert` (None: for new alerts).
-
-        A removed peer only closes what it has opened. A record with a `key` is about a page of the ledger.
-        """
+        """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
         if self.is_removed:
-            is_mine = alert is not None and self._me in (alert.by, *alert.attempts)
-            return alert is not None and is_mine and not (alert.key or alert.replaces)
-        present = self.others.present(boot)
+            return alert is not None and self._has_opened(alert)
+        present, has_quorum = self.others.present(boot), self.majority.is_held
         sender = present.get(alert.by) if alert else None
-        is_sender_alone = sender and self.has_quorum and not sender.answer.has_quorum
+        is_sender_alone = sender and has_quorum and not sender.answer.has_quorum
         is_spreading = alert and self._may_be_spreading(alert, boot)
-        if is_spreading or is_sender_alone or self.others.answered_boot == -math.inf:
+        if is_spreading or is_sender_alone or not self.others.has_completed_round:
             return False
         rivals = {
             peer: reply.answer
             for peer, reply in present.items()
-            if reply.answer.has_quorum is self.has_quorum and (alert is None or alert.id in reply.knows)
+            if reply.answer.has_quorum is has_quorum and (alert is None or alert.id in reply.knows)
             if not of_posted or reply.answer.kept is not None
         }
+        return self._comes_before(rivals, boot)
+
+    def _has_opened(self, alert: UnconfirmedAlert) -> bool:
+        is_of_ledger = alert.key or alert.replaces
+        return self._me in (alert.by, *alert.attempts) and not is_of_ledger
+
+    def _comes_before(self, rivals: Mapping[str, PeerState], boot: float) -> bool:
+        is_able = self._role is Role.ABLE
         if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
-            return boot - self._able_boot >= HANDOVER_S and self._me < min(able)
+            return is_able and boot - self._role_boot >= HANDOVER_S and self._me < min(able)
         if self._leaves_to_first(rivals):
             return False
         reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
-        is_able = self._able_boot < math.inf
         # A reserve may still be sending, or may have become healthy at the same time.
-        is_taking_over = 0 <= boot - self._healed_boot < HANDOVER_S
+        is_taking_over = self._healed_boot is not None and boot - self._healed_boot < HANDOVER_S
         if not reserve or (is_able and not is_taking_over):
             return True
-        return (is_able or self._is_reserve) and self._me < min(reserve)
+        return self._role is not Role.UNFIT and self._me < min(reserve)
 
     def _may_be_spreading(self, alert: UnconfirmedAlert, boot: float) -> bool:
         """True for one round if an earlier peer may be learning the alert from its sender just now."""
         present = self.others.present(boot)
         is_new = alert.by in present and alert.id in present[alert.by].new
-        return self.has_quorum and is_new and min(present) < self._me
+        return self.majority.is_held and is_new and min(present) < self._me
 
     def may_share_turn(self, boot: float) -> bool:
         """True without a majority if an earlier peer can notify.
@@ -217,7 +232,9 @@ class SenderTurns:
         This peer then ends only the alerts that the other did not know, but may have learned since.
         """
         earlier = (reply.answer for peer, reply in self.others.present(boot).items() if peer < self._me)
-        return not self.has_quorum and any(answer.can_notify and not answer.has_quorum for answer in earlier)
+        return not self.majority.is_held and any(
+            answer.can_notify and not answer.has_quorum for answer in earlier
+        )
 
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
@@ -225,12 +242,15 @@ class SenderTurns:
 
     def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
         """True if there has been no majority for `after_s`, and it is this peer's turn to send."""
-        is_due = self.has_asked_since_loss and self.without_s >= after_s
+        is_due = self.has_asked_since_loss and self.majority.without_s >= after_s
         return is_due and self.is_my_turn(boot, of_posted=of_posted)
 
     def awaits_sender(self, cluster: ClusterSettings) -> bool:
         """True from the loss of the majority until the peers have had the time to agree on a sender."""
-        return not self.has_quorum and self.without_s < cluster.without_quorum.after_s + HANDOVER_S
+        return (
+            not self.majority.is_held
+            and self.majority.without_s < cluster.without_quorum.after_s + HANDOVER_S
+        )
 
     def is_first(self, boot: float, cluster: ClusterSettings) -> bool:
         """True if this is the first by name of the reachable peers that buffer alerts.
@@ -240,66 +260,82 @@ class SenderTurns:
         rivals = (peer for peer, reply in self.others.present(boot).items() if reply.answer.kept is not None)
         return self._me == min((self._me, *rivals), key=lambda peer: (peer in cluster.witness_names, peer))
 
-    def _follow_log(self, context: Context) -> None:
-        boot = context.now.boot
-        if boot - self._applied_boot > min(STILL_S, context.settings.cluster.without_quorum.after_s / 2):
-            self._following_boot = math.inf
-        if context.state.entries != self._entries:
-            self._entries = context.state.entries
-            self._following_boot, self._applied_boot = min(self._following_boot, boot), boot
-
-    def observe(self, context: Context, status: ClusterStatus, own: OwnVotes, ids: Iterable[str]) -> None:
-        """Update the time without a majority, and whether this peer can notify.
-
-        `ids` are the ids of its alerts.
-        """
-        boot, cluster = context.now.boot, context.settings.cluster
-        self._follow_log(context)
-        passed_s, self._stepped_boot = boot - self._stepped_boot, boot
-        is_paused = passed_s > PAUSED_S
-        # Only the wall clock spans a restart. If it was set back, the length of the absence is unknown.
-        away_s = context.now.wall - self.stepped_wall if passed_s == math.inf else passed_s
-        self.stepped_wall = context.now.wall
-        if not 0 <= away_s <= AWAY_S:
-            self.must_ask, self.maybe_outdated = True, tuple(ids)
-        if status.has_quorum:
-            self.others.slow_s.clear()
-            self.back_boot = boot if is_paused else min(self.back_boot, boot)
-            self.without_s = 0.0 if self.is_back(boot) else self.without_s
-            if boot - self.back_boot >= LOST_S:
-                self.maybe_outdated = None
-        else:
-            self._lost_boot = boot if self.has_quorum else self._lost_boot
-            self._healed_boot = math.inf if self.is_back(boot) else self._healed_boot
-            self.back_boot = math.inf
-            self.without_s += 0.0 if is_paused else passed_s
-            if status.stall and status.can_write:  # a stall is noticed later than a lost link
-                self.without_s = max(self.without_s, status.stall.for_s)
-            # Another peer may have lost the majority earlier and sent alerts already.
-            self.must_ask |= self.without_s >= cluster.without_quorum.after_s / 2
-        # An election does not count, or frequent ones would keep the notice open.
-        if is_paused or (not status.has_quorum and self.without_s >= BACK_S / 2):
-            self._unstable_boot[self._me] = boot
-        self.alerter = "" if status.has_quorum else status.alerter
-        self.must_ask &= len(cluster.peers) > 1
-        if self.must_ask:
-            self._unanswered = frozenset(cluster.peer_names) - {self._me}
-        elif boot - self.back_boot > ASK_FOR_S:
-            self._unanswered = frozenset()
-        self._is_due = self.has_quorum or self.without_s >= cluster.without_quorum.after_s - HANDOVER_S
-        self._is_excluded &= not status.has_quorum
-        self.is_removed = not status.has_quorum and (status.is_removed or self._is_excluded)
-        has_ledger = status.had_quorum and not (status.quarantine or self.is_removed)
-        is_fit = self._is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
-        self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
-        if self._is_reserve and not own.unhealthy_reason:
-            self._healed_boot = min(self._healed_boot, boot)
-        self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
-
     def stable_s(self, boot: float, sender: str) -> float:
         """For how long this peer and the sender of a notice have had a majority, as far as it knows."""
         return boot - max(self._unstable_boot.get(peer, 0.0) for peer in (self._me, sender))
 
-    def is_back(self, boot: float) -> bool:
-        """True once the majority has returned and is stable."""
-        return boot - self.back_boot >= BACK_S
+    # One step
+
+    def observe(self, context: Context, status: ClusterStatus, own: OwnVotes, ids: Iterable[str]) -> None:
+        """Update the state of the majority and the role of this peer. `ids` are those of its alerts."""
+        boot, cluster = context.now.boot, context.settings.cluster
+        self._follow_log(context)
+        self._follow_majority(status, boot, self._follow_time(context.now, ids))
+        self._plan_polling(cluster, boot)
+        self._choose_role(cluster, status, own, boot)
+
+    def _follow_log(self, context: Context) -> None:
+        boot = context.now.boot
+        if boot - self._applied_boot > min(STILL_S, context.settings.cluster.without_quorum.after_s / 2):
+            self._following_boot = None
+        if context.state.entries != self._entries:
+            self._entries, self._applied_boot = context.state.entries, boot
+            if self._following_boot is None:
+                self._following_boot = boot
+
+    def _follow_time(self, now: Instant, ids: Iterable[str]) -> float | None:
+        """Notice an absence. Return the time since the previous step, or None if the process did not run."""
+        before_boot = self._stepped_boot
+        # Only the wall clock spans a restart. If it was set back, the length of the absence is unknown.
+        passed_s = now.wall - self.stepped_wall if before_boot is None else now.boot - before_boot
+        self._stepped_boot, self.stepped_wall = now.boot, now.wall
+        if not 0 <= passed_s <= AWAY_S:
+            self.must_ask, self.maybe_outdated = True, tuple(ids)
+        return None if before_boot is None or passed_s > PAUSED_S else passed_s
+
+    def _follow_majority(self, status: ClusterStatus, boot: float, watched_s: float | None) -> None:
+        majority = self.majority
+        if status.has_quorum:
+            self.others.slow_s.clear()
+            self._is_excluded = False
+        elif majority.is_held:
+            self._is_refused_in_this_loss = False
+            if majority.held_s(boot) >= BACK_S:
+                self._healed_boot = None
+        majority.observe(status, boot, watched_s)
+        if majority.held_s(boot) >= LOST_S:
+            self.maybe_outdated = None
+        if watched_s is None or (not majority.is_held and majority.without_s >= ELECTION_S):
+            self._unstable_boot[self._me] = boot
+        self.alerter = "" if majority.is_held else status.alerter
+
+    def _plan_polling(self, cluster: ClusterSettings, boot: float) -> None:
+        if not self.majority.is_held:
+            # Another peer may have lost the majority earlier and sent alerts already.
+            self.must_ask |= self.majority.without_s >= cluster.without_quorum.after_s / 2
+        self.must_ask &= len(cluster.peers) > 1
+        if self.must_ask:
+            self._unanswered = frozenset(cluster.peer_names) - {self._me}
+        elif self.majority.held_s(boot) > ASK_FOR_S:
+            self._unanswered = frozenset()
+
+    def _choose_role(
+        self, cluster: ClusterSettings, status: ClusterStatus, own: OwnVotes, boot: float
+    ) -> None:
+        due_s = cluster.without_quorum.after_s - HANDOVER_S
+        self._is_due = status.has_quorum or self.majority.without_s >= due_s
+        has_ledger = status.had_quorum and not status.quarantine
+        is_fit = (
+            self._is_due and has_ledger and not self._is_refused and self._me not in cluster.witness_names
+        )
+        role = Role.UNFIT
+        if not status.has_quorum and (status.is_removed or self._is_excluded):
+            role = Role.REMOVED
+        elif is_fit and not own.unhealthy_reason:
+            role = Role.ABLE
+        elif is_fit and (own.down or own.up):
+            role = Role.RESERVE
+        if self._role is Role.RESERVE and not own.unhealthy_reason and self._healed_boot is None:
+            self._healed_boot = boot
+        if role is not self._role:
+            self._role, self._role_boot = role, boot
