@@ -38,6 +38,7 @@ from watchtower.core.quorum_loss.pending import PendingMessage
 from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer, overlaid
 from watchtower.core.quorum_loss.prometheus_missed import MissedAlerts
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
+from watchtower.core.quorum_loss.states import ABANDONED, OPEN, subjects_in
 from watchtower.core.quorum_loss.statuses import unconfirmed_statuses
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import Alert as PostedAlert
@@ -171,7 +172,7 @@ class QuorumLossSender:
             (service, alert.taken_by): alert.at_wall
             for alert in sorted(self._alerts.values(), key=lambda alert: alert.at_wall)
             if alert.taken_by and alert.taken_by not in self._pagers and not alert.copy_of
-            for service in unconfirmed.unended(alert)
+            for service in subjects_in(alert, ABANDONED, OPEN)
             if service != CLUSTER_SUBJECT and not self._ledger.contradicts(service, alert)
         }
 
@@ -757,8 +758,12 @@ class QuorumLossSender:
     def _note_missed(self, step: StepContext) -> None:
         """Stop waiting for outages that were alerted, became incidents in the ledger, or have ended."""
         alerts = [alert for alert in self._alerts.values() if alert.taken_by]
-        alerted = {(subject, alert.taken_by) for alert in alerts for subject in unconfirmed.unended(alert)}
-        routed = {(subject, alert.channel) for alert in alerts for subject in unconfirmed.unended(alert)}
+        alerted = {
+            (subject, alert.taken_by) for alert in alerts for subject in subjects_in(alert, ABANDONED, OPEN)
+        }
+        routed = {
+            (subject, alert.channel) for alert in alerts for subject in subjects_in(alert, ABANDONED, OPEN)
+        }
         anywhere = {service for service, _ in alerted}
         sending = {
             subject

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.model import Level
-from watchtower.core.quorum_loss import unconfirmed
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.incidents import is_outage
+from watchtower.core.quorum_loss.states import ABANDONED, IN_DOUBT, OPEN, subjects_in
 from watchtower.core.status import Recovery, UnconfirmedAlert, UnconfirmedStatus
 
 
@@ -43,7 +43,7 @@ def _first_alerts(step: StepContext, alerts: Iterable[UnconfirmedAlert]) -> dict
         subject: alert
         for alert in sorted(alerts, key=lambda alert: -alert.at_wall)
         if not alert.replaces
-        for subject in unconfirmed.unended(alert)
+        for subject in subjects_in(alert, IN_DOUBT, ABANDONED, OPEN)
         if subject in step.settings.services or subject in posted
     }
 

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
+from watchtower.core.quorum_loss.states import OPEN, UNACCEPTED, delivery_of, subjects_in
 from watchtower.core.rules import oncall
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
@@ -34,14 +35,14 @@ class SentAlerts:
         self.perhaps: set[tuple[str, str]] = set()
         self.forwarded: set[tuple[str, str]] = set()
         self.first_wall: dict[str, float] = {}
-        for alert in (alert for alert in alerts if alert.taken_by and alert.subjects):
+        for alert in (alert for alert in alerts if alert.subjects and delivery_of(alert) not in UNACCEPTED):
             self.perhaps |= {
                 (subject, name) for subject in alert.subjects for name in (alert.channel, alert.taken_by)
             }
-            if alert.copy_of or alert.id in maybe_outdated:
+            if alert.id in maybe_outdated:
                 continue
             is_own = alert.taken_by in own_chain(context, alert.channel)
-            for subject in unended(alert):
+            for subject in subjects_in(alert, OPEN):
                 self.first_wall[subject] = min(alert.at_wall, self.first_wall.get(subject, math.inf))
                 self.steps.setdefault((subject, alert.taken_by), 0)
                 if is_own:
@@ -50,12 +51,6 @@ class SentAlerts:
                     )
                 else:
                     self.forwarded.add((subject, alert.channel))
-
-
-def unended(alert: UnconfirmedAlert) -> list[str]:
-    """The alert's subjects whose recovery has certainly not been delivered."""
-    ending = set(alert.ending)
-    return [subject for subject in alert.subjects if subject not in ending]
 
 
 def with_ending(alert: UnconfirmedAlert, subjects: Iterable[str]) -> UnconfirmedAlert:
@@ -131,7 +126,7 @@ def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
     The exception is an attempt that the resolving peer did not know of. It may have arrived after the
     recovery, so it needs another one.
     """
-    if not (mine.taken_by or other.taken_by):
+    if delivery_of(mine) in UNACCEPTED and delivery_of(other) in UNACCEPTED:
         if not has_unknown_attempt(other, mine) or has_unknown_attempt(mine, other):
             return mine
         return replace(
