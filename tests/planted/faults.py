@@ -58,10 +58,13 @@ from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext
+from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.placement import AdoptedVotes
+from watchtower.core.quorum_loss.records import AlertRecords
 from watchtower.core.quorum_loss.sender import QuorumLossSender
+from watchtower.core.quorum_loss.sending import Sending
 from watchtower.core.records import prometheus
 from watchtower.core.rules import placement
 from watchtower.core.settings import Channel, Settings
@@ -1365,25 +1368,25 @@ def _(patch):
 @fault("holds-the-word", PlanFile("without-handing-on"))
 def _(patch):
     """A peer that reaches no channel does not hand over to another."""
-    sent = QuorumLossSender.sent
+    sent = Sending.sent
 
     def faulty_sent(self, *arguments, **named):
         sent(self, *arguments, **named)
         self._turns.note_refusal(is_refused=False)
 
-    patch(QuorumLossSender, "sent", faulty_sent)
+    patch(Sending, "sent", faulty_sent)
 
 
 @fault("tells-no-ends", PlanFile("without-ends-by-one"))
 def _(patch):
     """An alert sent without a majority is never resolved."""
-    patch(QuorumLossSender, "_due_recoveries", lambda _self, _now: iter(()))
+    patch(Sending, "_due_recoveries", lambda _self, _now: iter(()))
 
 
 @fault("forgets-who-may-know", PlanFile("without-ends-for-who-may-know"))
 def _(patch):
     """A channel where the alert may have been delivered gets no resolution."""
-    patch(QuorumLossSender, "_note_copies", lambda *_: None)
+    patch(AlertRecords, "_leave_copies", lambda *_: None)
 
 
 @fault("forgets-at-restart", PlanFile("without-a-file-of-alerts"))
@@ -1420,7 +1423,7 @@ def _(patch):
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
     """An outage that was alerted before the loss of the majority gets no recovery during it."""
-    patch(loss_context.StepContext, "recovered_ledger_alerts", lambda *_: ())
+    patch(Handover, "inherit_recovered", lambda *_: ())
 
 
 @fault("keeps-no-alerts", PlanFile("posted-without-a-majority"))
@@ -1451,7 +1454,7 @@ def _(patch):
 @fault("summarizes-nothing-alone", PlanFile("short-outages-alone"))
 def _(patch):
     """Without a majority, an outage that ends behind the rate limit is never mentioned."""
-    patch(QuorumLossSender, "_summaries", lambda *_: iter(()))
+    patch(Sending, "_summaries", lambda *_: iter(()))
 
 
 @fault("trusts-old-alerts", PlanFile("second-loss"))
@@ -1469,7 +1472,7 @@ def _(patch):
 )
 def _(patch):
     """An alert without a majority stands for a new outage, though another peer has just ended it."""
-    patch(QuorumLossSender, "_with_possible_recoveries", lambda _self, _now, alert: alert)
+    patch(Handover, "mark_possible_recoveries", lambda *_: None)
 
 
 @fault(
@@ -1481,19 +1484,18 @@ def _(patch):
 )
 def _(patch):
     """An alert whose recovery a cut-off peer could not send stands for the next outage."""
-    in_doubt, sent = QuorumLossSender._with_possible_recoveries, QuorumLossSender.sent
+    mark, failed = Handover.mark_possible_recoveries, AlertRecords.failed
 
-    def faulty_sent(self, message, taken_by, *rest):
-        sent(self, message, taken_by, *rest)
-        for alert in () if taken_by else message.alerts:
+    def faulty_failed(self, message, *rest):
+        failed(self, message, *rest)
+        for alert in message.alerts:
             if alert.id in self._alerts:
                 self._alerts[alert.id] = replace(self._alerts[alert.id], ending=alert.ending)
 
-    def faulty_in_doubt(self, now, alert):
-        return in_doubt(self, now, alert) if self._has_quorum else alert
-
-    patch(QuorumLossSender, "_with_possible_recoveries", faulty_in_doubt)
-    patch(QuorumLossSender, "sent", faulty_sent)
+    patch(
+        Handover, "mark_possible_recoveries", lambda self, step: step.status.has_quorum and mark(self, step)
+    )
+    patch(AlertRecords, "failed", faulty_failed)
 
 
 @fault(
@@ -1516,12 +1518,7 @@ def _(patch):
 @fault("doubts-by-an-old-verdict", PlanFile("up-before-the-loss"))
 def _(patch):
     """The status from before a loss of the majority resolves a newer alert, which is then sent again."""
-
-    def faulty_in_doubt(self, now, alert):
-        up = (one for one in alert.subjects if self._has_quorum and now.is_agreed_up(one))
-        return unconfirmed.with_ending(alert, up)
-
-    patch(QuorumLossSender, "_with_possible_recoveries", faulty_in_doubt)
+    patch(Handover, "_may_have_ended", lambda _self, step, subject, _alert: step.is_agreed_up(subject))
 
 
 @fault(
@@ -1545,7 +1542,7 @@ def _(patch):
 )
 def _(patch):
     """A late recovery stays the last message about a new outage."""
-    patch(QuorumLossSender, "_note_crossed", lambda *_: None)
+    patch(Handover, "_inherit_crossed", lambda *_: None)
 
 
 @fault(
@@ -1706,10 +1703,10 @@ def _(patch):
 def _(patch):
     """An alert of the ledger takes over although another peer has sent its recovery."""
 
-    def faulty_is_taken_over(self, now, subject, alert):
-        return self._has_quorum and now.ledger.has_taken_over(subject, alert)
+    def faulty_is_taken_over(self, subject, alert):
+        return self.status.has_quorum and self.ledger.has_taken_over(subject, alert)
 
-    patch(QuorumLossSender, "_is_taken_over", faulty_is_taken_over)
+    patch(StepContext, "is_taken_over", faulty_is_taken_over)
 
 
 @fault("goes-on-in-the-next-loss", PlanFile("alert-from-an-earlier-loss"))
@@ -1722,14 +1719,14 @@ def _(patch):
 @fault("reuses-an-id", UnitTest("unit.core.quorum_loss.test_sender", "test_an_id_stands_for_one_text"))
 def _(patch):
     """An undelivered alert keeps its id when its subjects change."""
-    draft = QuorumLossSender._draft
+    draft = Sending._draft
 
     def faulty_draft(self, now, wanted):
-        before = set(self._alerts)
+        before = {one.id for one in self._records}
         alert = draft(self, now, wanted)
-        return replace(alert, id=min(before - set(self._alerts), default=alert.id))
+        return replace(alert, id=min(before - {one.id for one in self._records}, default=alert.id))
 
-    patch(QuorumLossSender, "_draft", faulty_draft)
+    patch(Sending, "_draft", faulty_draft)
 
 
 @fault(
@@ -1745,7 +1742,7 @@ def _(patch):
     def faulty_merge(self, known, other):
         self._alerts[known.id] = unconfirmed.merged(known, other)
 
-    patch(QuorumLossSender, "_merge", faulty_merge)
+    patch(AlertRecords, "_merge", faulty_merge)
 
 
 @fault("believes-a-clock-ahead", PlanFile("alerts-at-a-clock-ahead"))
@@ -1805,7 +1802,7 @@ def _(patch):
 @fault("last-resort-unmarked", PlanFile("last-resort-has-the-alert"))
 def _(patch):
     """A channel gets an alert by its route and as a last resort, both times as new."""
-    patch(QuorumLossSender, "for_channel", lambda _self, message, _channel: message)
+    patch(Sending, "for_channel", lambda _self, message, _channel: message)
 
 
 @fault("all-send-early-recoveries", PlanFile("restart-with-an-unconfirmed-alert"))

@@ -33,7 +33,7 @@ from watchtower.core.commands import Ping
 from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Level, Opinion, Stage, State
-from watchtower.core.quorum_loss.sender import QuorumLossSender
+from watchtower.core.quorum_loss.sending import Sending
 from watchtower.core.settings import CLUSTER_SUBJECT, LAN, PEER_PREFIX
 from watchtower.core.status import Outgoing
 from watchtower.core.view import is_clock_off
@@ -125,8 +125,8 @@ class World:
         watch = LogWatch(self.history)
         move = incidents.move
         incidents.move = self._counted(move)
-        sent = QuorumLossSender.sent
-        QuorumLossSender.sent = self._recorded(sent)
+        sent = Sending.sent
+        Sending.sent = self._recorded(sent)
         # Snapshots are small here, and must travel in many parts all the same.
         setattr(adapter, "CHUNK_BYTES_MAX", PART_BYTES)  # noqa: B010 - a constant of the product
         try:
@@ -135,7 +135,7 @@ class World:
             self._finish()
         finally:
             incidents.move = move
-            QuorumLossSender.sent = sent
+            Sending.sent = sent
             setattr(adapter, "CHUNK_BYTES_MAX", CHUNK_BYTES_MAX)  # noqa: B010 - as above
             watch.end()
             adapter.use()
@@ -158,7 +158,7 @@ class World:
     def _recorded(self, sent: Callable[..., None]) -> Callable[..., None]:
         """A peer's bookkeeping without a majority, noting what it takes to be accepted."""
 
-        def recorded(sender: QuorumLossSender, message: Outgoing, taken_by: str, *rest: object) -> None:
+        def recorded(sender: Sending, message: Outgoing, taken_by: str, *rest: object) -> None:
             if taken_by:
                 self.history.accepted_unconfirmed.append((self.time.now, taken_by, message.id))
             sent(sender, message, taken_by, *rest)
@@ -452,6 +452,8 @@ class LogWatch(logging.Handler):
         if record.name.startswith("pysyncobj"):
             # pysyncobj logs a problem and continues, so anything that it logs fails the run.
             self._history.problem(record.getMessage())
+        elif record.name == "watchtower.quorum_loss" and record.levelno >= logging.ERROR and error is None:
+            self._history.problem(record.getMessage())  # a move that the transition table lacks
         elif error is not None and not isinstance(error, SimCrash):
             self._history.problem(f"{record.getMessage()} {type(error).__name__}: {error}")
         elif self._history.trace is not None:

@@ -92,7 +92,7 @@ _STATUS: Final = {200: "pass", 503: "fail"}
 
 
 class QuorumLossNotices:
-    """Drives QuorumLoss for one peer. The `sealed` attributes are its alerts and votes for `/quorum`."""
+    """Drives QuorumLossSender for one peer. The `sealed` attributes are served at `/quorum`."""
 
     def __init__(
         self,
@@ -128,6 +128,7 @@ class QuorumLossNotices:
         self._only_small: frozenset[str] = frozenset()
         self._awaited: set[str] = set()
         self._probed_boot = 0.0
+        self._illegal_move = ""
         self._quorum_boot = self._next_step_boot = -math.inf
         self._critical: set[str] | None = None
         """The critical outages at the latest step; None if there was a majority."""
@@ -193,6 +194,9 @@ class QuorumLossNotices:
             self._probe_now(own.probe_again)
         context = Context(self._cluster.state, self._settings(), self._view(), now)
         messages = loss.step(context, status, own)
+        if loss.illegal_move != self._illegal_move:
+            self._illegal_move = loss.illegal_move
+            log.error("internal error in the records of unconfirmed alerts: %s", clean(loss.illegal_move))
         self._cover(loss.covers_all)
         for outgoing in messages:
             group.create_task(self._send(outgoing, group))
@@ -317,9 +321,9 @@ class QuorumLossNotices:
         is_wanted = partial(self._is_wanted, outgoing, self._clock.now().boot)
         try:
             for channel in outgoing.channels:
-                self._loss.tries(outgoing, channel)
+                self._loss.sending.tries(outgoing, channel)
                 await self._save()
-                message = self._loss.for_channel(outgoing, channel)
+                message = self._loss.sending.for_channel(outgoing, channel)
                 outcome = await self._dispatcher.notify(channel, message, is_wanted)
                 log.warning(
                     "no majority: notification %s to %s %s: %s",
@@ -334,7 +338,7 @@ class QuorumLossNotices:
                 maybe_delivered += [channel] if outcome is Outcome.AMBIGUOUS else []
         except Exception:  # task root: the message is retried
             log.exception("a notification without a majority failed")
-        self._loss.sent(outgoing, taken_by, self._clock.now(), tuple(maybe_delivered))
+        self._loss.sending.sent(outgoing, taken_by, self._clock.now(), tuple(maybe_delivered))
         self._publish()
         await self._save()
         if taken_by and outgoing.is_apart:  # the next group does not wait for a whole second

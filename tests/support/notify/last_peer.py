@@ -146,7 +146,7 @@ class Cluster(Alerter):
             if channel:
                 self.outgoing.append(one)
                 self.got.append((now.boot, channel, describe(one, self.settings, now.wall, may_repeat=False)))
-            self.sender.sent(one, channel, now)
+            self.sender.sending.sent(one, channel, now)
         if self._posted:
             assert self.sender.posted.receive(self._posted, self.book.state, now.wall)
             self._posted = {}

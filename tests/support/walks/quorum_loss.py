@@ -1,7 +1,7 @@
 """A walk of the real `QuorumLoss` while peers die and the network is partitioned.
 
-One peer of each partition notifies, nothing is sent twice, and every alert is resolved. There is no log
-without a majority, so `Partitions` stands in for it, a second at a time.
+One peer of each partition notifies, nothing is sent twice, every alert is resolved, and every record follows
+the transition table. There is no log without a majority, so `Partitions` stands in for it, second by second.
 """
 
 from __future__ import annotations
@@ -260,6 +260,7 @@ class Partitions:
         context = Context(self._state(), self._configs[name], self._view(name), now)
         for outgoing in machine.step(context, status, own):
             self._due.append((self.now + SENT_S, name, machine, outgoing))
+        assert not machine.illegal_move, f"states.TRANSITIONS lacks a move: {machine.illegal_move}"
         self._files[name] = machine.alerts
         self._stepped_wall[name] = machine.stepped_wall
         self._outdated[name] = machine.maybe_outdated
@@ -275,7 +276,7 @@ class Partitions:
             return
         assert isinstance(what, Outgoing)
         taken_by = "" if name in self.mute else what.channels[0]
-        machine.sent(what, taken_by, now)
+        machine.sending.sent(what, taken_by, now)
         self._files[name] = machine.alerts
         if taken_by:
             alerts = tuple(alert.id for alert in what.alerts)

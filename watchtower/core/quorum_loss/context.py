@@ -2,39 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
-from watchtower.core.alerting.incidents import GONE, PAUSED
 from watchtower.core.alerting.missed import READ_LATER
-from watchtower.core.ledger import outbox
 from watchtower.core.model import (
     Incident,
     Level,
     Notice,
-    Notification,
     Opinion,
     Severity,
-    Step,
     Verdict,
     Vote,
 )
 from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
-from watchtower.core.quorum_loss.outages import with_own_vote
-from watchtower.core.quorum_loss.placement import unprobed
 from watchtower.core.quorum_loss.scope import Scope
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.schema.prometheus import alert_level, alert_summary
+from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
-from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
-from watchtower.core.verdicts.prometheus import EXPIRED, RESOLVED
+from watchtower.core.status import ClusterStatus, OwnVotes, UnconfirmedAlert
 from watchtower.core.verdicts.quorum import FRESH_S
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
@@ -134,6 +126,14 @@ class StepContext(Struct, frozen=True, kw_only=True):
         is_up = subject in self.own.up and not self.incidents.is_open(subject)
         return (is_up or is_removed) and self.scope.covers(subject)
 
+    def is_taken_over(self, subject: str, alert: UnconfirmedAlert) -> bool:
+        """True if the ledger has taken over the subject from the alert.
+
+        The other peers must have been polled first, because one of them may have resolved the ledger's alert.
+        """
+        is_informed = self.status.has_quorum and not self.turns.must_ask
+        return is_informed and self.ledger.has_taken_over(subject, alert)
+
     def wants_recovery(self, subject: str, channel: str, instead_of: str = "") -> bool:
         """True if the channel is to be notified when the subject recovers. It may be another's fallback."""
         incident = self.incident(subject)
@@ -174,44 +174,6 @@ class StepContext(Struct, frozen=True, kw_only=True):
             alert=alert or UNSET,
         )
 
-    def described(self, subject: str, *, has_ended: bool = False, alerted_wall: float = 0.0) -> Incident:
-        """Like `incident`, with all that this peer has seen of the outage, for a message.
-
-        `alerted_wall` is the time of another peer's alert. An outage that had ended by then is not its own.
-        """
-        bare, seen = self.incident(subject), self.incidents.outages.latest(subject)
-        if has_ended:
-            end = Step(at_wall=self.context.now.wall, level=Level.UP, reason=self._end_reason(bare))
-            bare = replace(bare, closed_wall=end.at_wall, timeline=(end,))
-        if bare.alert:
-            reason = bare.reason or alert_summary(bare.alert)
-            return replace(
-                bare,
-                reason=reason,
-                is_flapping=self.incidents.is_flapping(subject),
-                ack=seen.ack if seen else None,
-            )
-        if seen is None or 0 < seen.closed_wall < alerted_wall:
-            is_unknown = has_ended and not is_posted(subject)
-            return (
-                replace(bare, since_wall=0.0) if is_unknown else with_own_vote(bare, self.own, self.settings)
-            )
-        if has_ended:
-            return replace(
-                seen,
-                severity=bare.severity,
-                closed_wall=seen.closed_wall or bare.closed_wall,
-                timeline=bare.timeline,
-            )
-        return replace(seen, level=bare.level, severity=bare.severity, closed_wall=0.0)
-
-    def _end_reason(self, incident: Incident) -> str:
-        if is_posted(incident.service):
-            return RESOLVED if incident.alert and incident.alert.is_resolved else EXPIRED
-        if incident.service in self.settings.services:
-            return ""
-        return PAUSED if incident.service in self.settings.paused else GONE
-
     def unmuted(self) -> list[str]:
         """The subjects that fail and are not muted."""
         opened = self.context.state.open_incident if self.status.has_quorum else self.incidents.opened
@@ -231,50 +193,6 @@ class StepContext(Struct, frozen=True, kw_only=True):
         """True if the channel takes Alertmanager's JSON, where a message is about one group."""
         return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
 
-    def with_details(self, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
-        """Add to the message its incidents, the rest of their group, and why there is no majority."""
-        channel, skipped = message.alerts[0].channel, {CLUSTER_SUBJECT, *message.goes_on}
-        subjects = dict.fromkeys(subject for subject in message.subjects if subject not in skipped)
-        keys = {self.group(subject, channel) for subject in subjects}
-        key = keys.pop() if len(keys) == 1 else ""
-        rest = [subject for subject in self.unmuted() if self.group(subject, channel) == key] if key else []
-        is_end = message.content in (Content.RESOLVED, Content.MISSED)
-        ledger = self.context.state
-        foreign = (alert for alert in message.alerts if alert.by != self.settings.me and not alert.replaces)
-        alerted_wall = {subject: alert.at_wall for alert in foreign for subject in alert.subjects}
-        return replace(
-            message,
-            incidents=tuple(
-                self.described(
-                    subject,
-                    alerted_wall=alerted_wall.get(subject, 0.0),
-                    has_ended=is_end
-                    and (message.content is Content.RESOLVED or subject not in self.own.down),
-                )
-                for subject in subjects
-            ),
-            state=ledger if self.status.has_quorum else self.incidents.shown_state(ledger, self.own),
-            seen_by={name: peer for name, peer in self.own.seen_by.items() if name in subjects},
-            unprobed=unprobed(self.context, self.turns) if message.content is Content.NO_MAJORITY else (),
-            thread=self._thread(message, alerts),
-            group=key,
-            rest=tuple(self.described(subject) for subject in rest if subject not in subjects),
-            obstacles=self.turns.obstacles(self.status, self.own, self.boot),
-        )
-
-    def _thread(self, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> str:
-        """The mail thread of the first alert, for an escalation of one subject or a recovery."""
-        if len(message.subjects) > 1:
-            return ""
-        if not message.is_escalation:
-            return next((alert.key for alert in message.alerts if alert.key), "")
-        subject, channel, state = message.subjects[0], message.channels[0], self.context.state
-        own = (alert for alert in alerts if alert.taken_by == channel and subject in alert.subjects)
-        number = self.described(subject).number
-        if number and self.ledger.sent_wall(subject, channel):
-            return outbox.incident_key(state, number)
-        return next((alert.thread for alert in own), "")
-
     def has_critical(self, subjects: Iterable[str]) -> bool:
         """True if the outage of any of the subjects is critical."""
         return any(
@@ -290,48 +208,3 @@ class StepContext(Struct, frozen=True, kw_only=True):
             else vote
             for subject, vote in votes.items()
         }
-
-    def recovered_ledger_alerts(self, me: str, new_id: Callable[[], str]) -> Iterator[UnconfirmedAlert]:
-        """Yield records for the ledger's alerts whose subjects `me` has seen recover.
-
-        With these records, this peer takes over sending the recoveries.
-        """
-        state, settings, reported_kinds = self.context.state, self.settings, self.reported_kinds
-        if state.gate < RETRACTIONS_SINCE or not reported_kinds:
-            return
-        pages: dict[tuple[str, str, bool], list[Notification]] = {}
-        for channel, page, items in self.ledger.unended():
-            if settings.is_pager(channel):
-                if page:
-                    pages.setdefault((channel, page, False), []).extend(items)
-            elif channel in settings.alert_channels and self._has_ended(items, me):
-                pages.setdefault((channel, "", is_posted(items[0].service)), []).extend(items)
-        for (channel, page, _), items in pages.items():
-            has_posted = any(is_posted(item.service) for item in items)
-            if has_posted not in reported_kinds or not self._has_ended(items, me):
-                continue
-            is_single = len({item.incident for item in items}) == 1
-            yield UnconfirmedAlert(
-                id=new_id(),
-                by=me,
-                channel=channel,
-                taken_by=channel,
-                subjects=tuple(dict.fromkeys(item.service for item in items)),
-                at_wall=self.context.now.wall,
-                replaces=tuple(item.id for item in items),
-                may_cross=any(outbox.is_unfinished(state, item) for item in items),
-                key=page or (outbox.incident_key(state, items[0].incident) if is_single else ""),
-                has_posted=has_posted,
-            )
-
-    def _has_ended(self, items: list[Notification], me: str) -> bool:
-        state = self.context.state
-        opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
-        return (
-            all(item.service in self.own.up and self.is_resolved(item.service) for item in items)
-            and any(self.wants_recovery(item.service, item.channel) for item in items)
-            and all(
-                self.incidents.has_seen_failing(incident, state, self.own.seen_by.get(incident.service, me))
-                for incident in opened
-            )
-        )

@@ -39,12 +39,12 @@ class LocalGroups:
         self._sent_boot: dict[str, tuple[float, ...]] = {}
         self._fed_boot: dict[tuple[str, str], float] = {}
 
-    def begin(self, step: StepContext, alerts: Iterable[UnconfirmedAlert]) -> None:
+    def begin(self, step: StepContext, unresolved: Iterable[UnconfirmedAlert]) -> None:
         """Find the groups that are still active, and forget the others."""
         known: dict[_Row, float] = {}
         if step.settings.grouping_routes and step.reported_kinds:
             members = [(channel, items[0].service, 0.0) for channel, _, items in step.ledger.unended()]
-            for alert in (alert for alert in alerts if alert.taken_by):
+            for alert in unresolved:
                 at_wall = 0.0 if alert.replaces else zero_if_future(alert.at_wall, step.context.now.wall)
                 members += ((alert.channel, subject, at_wall) for subject in alert.subjects)
             for channel, subject, at_wall in members:

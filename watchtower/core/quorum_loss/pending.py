@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting.groups import is_in_group_wait, route_of
 from watchtower.core.model import Level
 from watchtower.core.quorum_loss.context import StepContext
+from watchtower.core.quorum_loss.details import described
 from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.incidents import DueStep
 from watchtower.core.quorum_loss.missed import MissedOutages
@@ -119,7 +120,7 @@ def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMe
     alerts = (entry for entry in needed if entry.content is Content.DOWN)
     first = (entry for entry in alerts if entry.channel == channel and not entry.step)
     news = tuple(name for entry in first for name in entry.subjects if step.group(name, channel) == end.group)
-    rest = {incident.service: incident for incident in (*end.rest, *map(step.described, news))}
+    rest = {incident.service: incident for incident in (*end.rest, *(described(step, one) for one in news))}
     return replace(end, news=news, rest=tuple(rest.values()))
 
 

@@ -51,7 +51,7 @@ class MissedAlerts:
                     unsent.wait(subject, channel, period)
         elif step.turns.awaits_sender(cluster):
             self._is_first = step.turns.is_first(step.boot, cluster)
-            sent = {subject for alert in alerts if alert.taken_by for subject in alert.subjects}
+            sent = {subject for alert in alerts for subject in alert.subjects}
             noted = ended | dict(_unannounced(step))
             self._periods = {pair: period for pair, period in noted.items() if pair[0] not in sent}
             unsummarized = (pair for pair in ended if pair in self._periods)

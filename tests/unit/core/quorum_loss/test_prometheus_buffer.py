@@ -92,7 +92,7 @@ class Peers(Alerter):
             self.got.append(
                 (now.boot, one.channels[0], describe(one, self.settings, now.wall, may_repeat=False))
             )
-            loss.sent(one, one.channels[0], now)
+            loss.sending.sent(one, one.channels[0], now)
         if loss.asks(now):
             answers = {peer: other.answer() for peer, other in self.losses.items() if peer != name}
             loss.on_answers(answers | self.others, now)

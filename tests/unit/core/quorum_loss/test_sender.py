@@ -202,13 +202,13 @@ def test_a_recovery_is_marked_where_it_falls_back_to_a_channel_with_its_own(has_
     peer.live(30, ALONE, "web")
     peer.live(5, ALONE, up=("web",))
     recovery = peer.sent[-1][1]
-    peer.loss.tries(recovery, "mail")
-    assert not peer.loss.for_channel(recovery, "mail").is_again
+    peer.loss.sending.tries(recovery, "mail")
+    assert not peer.loss.sending.for_channel(recovery, "mail").is_again
     of_mail = replace(recovery, channels=("mail",))
-    peer.loss.tries(of_mail, "mail")
+    peer.loss.sending.tries(of_mail, "mail")
     if has_arrived:
-        peer.loss.sent(of_mail, "mail", instant(peer.now))
-    assert peer.loss.for_channel(recovery, "mail").is_again
+        peer.loss.sending.sent(of_mail, "mail", instant(peer.now))
+    assert peer.loss.sending.for_channel(recovery, "mail").is_again
 
 
 def test_a_lost_link_is_named_rather_than_the_stall_that_it_causes() -> None:
@@ -499,7 +499,7 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
     book.settle(item, Outcome.ACCEPTED)
     peer.broken = peer.lossy = {"chat"}
     if restarts:
-        peer.loss.sent = lambda *_: None
+        peer.loss.sending.sent = lambda *_: None
     peer.live(3, ALONE, up=("web",))
     if restarts:
         peer.loss = QuorumLossSender(
@@ -726,15 +726,15 @@ def test_an_alert_in_flight_is_ended_although_its_first_sender_has_ended_it() ->
     theirs = replace(theirs, attempts={"b": 1})
     peer.loss.on_answers({"b": PeerState(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
     in_flight = []
-    peer.loss.sent = lambda message, *_: in_flight.append(message)
+    peer.loss.sending.sent = lambda message, *_: in_flight.append(message)
     peer.live(9, ALONE, "web")
     ended = replace(theirs, subjects=(), taken_by="chat", maybe_delivered=())
     peer.answers = {"b": PeerState(has_quorum=False, alerts=(ended,))}
     peer.live(20, ALONE, "web")
-    del peer.loss.sent
+    del peer.loss.sending.sent
     (message,) = in_flight
     assert message.id == "x"
-    peer.loss.sent(message, "chat", instant(peer.now))
+    peer.loss.sending.sent(message, "chat", instant(peer.now))
     assert ("chat", Content.RESOLVED, "web") in peer.live(60, ALONE, up=("web",))
 
 
@@ -829,7 +829,7 @@ def test_a_fallback_that_was_being_tried_at_a_stop_gets_the_recovery() -> None:
     peer.live(30)
     context = Context(peer.state, peer.settings, view(), instant(peer.now + 1))
     (message,) = peer.loss.step(context, ALONE, OwnVotes(down={"web": down(WALL)}))
-    peer.loss.tries(message, "mail")
+    peer.loss.sending.tries(message, "mail")
     peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, WALL + peer.now)
     assert ("mail", Content.RESOLVED, "web") in peer.live(30, WELL)
 
@@ -971,11 +971,11 @@ def test_an_outage_that_ends_while_its_alert_is_sent_is_not_called_missed() -> N
     """The channel is slow."""
     peer = Peer(config())
     peer.live(20)
-    sent, held = peer.loss.sent, []
-    peer.loss.sent = lambda *arguments: held.append(arguments)
+    sent, held = peer.loss.sending.sent, []
+    peer.loss.sending.sent = lambda *arguments: held.append(arguments)
     assert peer.live(3, ALONE, "web") == [("chat", Content.DOWN, "web")]
     peer.live(3, ALONE, up=("web",))
-    peer.loss.sent = sent
+    peer.loss.sending.sent = sent
     sent(*held[0])
     assert peer.live(90, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
 

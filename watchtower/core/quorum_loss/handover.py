@@ -1,0 +1,193 @@
+"""The handover of alerts between the ledger and the peers without a majority, in both directions.
+
+Without a majority, a peer *inherits* an alert of the ledger when it sees the recovery, and later retracts it
+(retraction.py). When the majority returns, the ledger *takes over* what is still down. It does not repeat
+what `notified` lists. A pager gets the confirmed alert, and the unconfirmed page is closed after that.
+
+An alert and a recovery *cross* if they come from different peers and may arrive in either order.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context
+from watchtower.core.ledger import outbox
+from watchtower.core.model import NoticeKind, Notification, State
+from watchtower.core.quorum_loss import retraction
+from watchtower.core.quorum_loss.context import StepContext
+from watchtower.core.quorum_loss.incidents import LedgerAlerts
+from watchtower.core.quorum_loss.records import AlertRecords
+from watchtower.core.quorum_loss.recoveries import SentRecoveries
+from watchtower.core.quorum_loss.states import OPEN, subjects_in
+from watchtower.core.quorum_loss.turns import SenderTurns
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import Notified, UnconfirmedAlert
+from watchtower.core.versions import RETRACTIONS_SINCE
+
+REEVALUATE_S: Final = 2.0
+"""After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
+
+
+class Handover:
+    """Compares the records with the ledger. Call `observe` in every step."""
+
+    def __init__(self, records: AlertRecords, turns: SenderTurns, recoveries: SentRecoveries) -> None:
+        self._records = records
+        self._turns = turns
+        self._recoveries = recoveries
+        self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
+        self._pagers: frozenset[str] = frozenset()
+        self._has_outdated_alerts = False
+
+    def notified(self, state: State) -> Notified | None:
+        """The alerts that the ledger need not send again.
+
+        This is None until the other peers have been polled, and the ledger knows which of its alerts have
+        ended.
+        """
+        is_early = self._has_outdated_alerts or not self._turns.is_informed
+        if is_early or retraction.pending(state, self._records):
+            return None
+        return {
+            (subject, alert.taken_by): alert.at_wall
+            for alert in sorted(self._records.unresolved, key=lambda alert: alert.at_wall)
+            if alert.taken_by not in self._pagers
+            for subject in subjects_in(alert, OPEN)
+            if subject != CLUSTER_SUBJECT and not self._ledger.contradicts(subject, alert)
+        }
+
+    def observe(self, context: Context) -> None:
+        """Look for alerts of the ledger that the loss of the majority has made wrong."""
+        self._pagers = frozenset(filter(context.settings.is_pager, context.settings.channels))
+        self._has_outdated_alerts = self._finds_outdated_alerts(context)
+        if self._turns.majority.is_held and self._recoveries.recovered_wall:
+            self._inherit_crossed(context.state)
+
+    def _finds_outdated_alerts(self, context: Context) -> bool:
+        """True for alerts that were queued just before a long loss. Their outages may have ended since."""
+        majority, now = self._turns.majority, context.now
+        long_s = context.settings.cluster.without_quorum.after_s / 2
+        is_just_back = majority.is_held and majority.held_s(now.boot) < REEVALUATE_S
+        if not is_just_back or majority.without_s < long_s:
+            return False
+        return any(
+            item.kind is NoticeKind.FIRING
+            and not item.is_held
+            and now.wall - item.created_wall >= long_s
+            and outbox.is_unfinished(context.state, item)
+            for item in context.state.notifications.values()
+        )
+
+    # From the ledger to this peer
+
+    def inherit_recovered(self, step: StepContext) -> None:
+        """Take over the ledger's alerts whose subjects this peer has seen recover."""
+        state, settings, reported_kinds = step.context.state, step.settings, step.reported_kinds
+        if state.gate < RETRACTIONS_SINCE or not reported_kinds:
+            return
+        pages: dict[tuple[str, str, bool], list[Notification]] = {}
+        for channel, page, items in step.ledger.unended():
+            if settings.is_pager(channel):
+                if page:
+                    pages.setdefault((channel, page, False), []).extend(items)
+            elif channel in settings.alert_channels and _have_ended(step, items):
+                pages.setdefault((channel, "", is_posted(items[0].service)), []).extend(items)
+        for (channel, page, _), items in pages.items():
+            subjects = tuple(dict.fromkeys(item.service for item in items))
+            if any(map(is_posted, subjects)) not in reported_kinds or not _have_ended(step, items):
+                continue
+            is_single = len({item.incident for item in items}) == 1
+            alert = replace(
+                self._records.draft(channel, subjects, step.context.now.wall),
+                taken_by=channel,
+                replaces=tuple(item.id for item in items),
+                may_cross=any(outbox.is_unfinished(state, item) for item in items),
+                key=page or (outbox.incident_key(state, items[0].incident) if is_single else ""),
+            )
+            self._records.inherit(alert)
+
+    def _inherit_crossed(self, state: State) -> None:
+        """Take over the ledger's alerts of open incidents that a recovery from here has followed.
+
+        This peer did not know of them then. It keeps checking until the majority is stable, as its ledger may
+        lag.
+        """
+        known = retraction.replaced(self._records)
+        crossed = self._recoveries.crossed(state, known, is_final=self._turns.majority.is_stable)
+        for (channel, at_wall), ids in crossed.items():
+            alert = self._records.draft(channel, (), at_wall)
+            self._records.inherit(replace(alert, taken_by=channel, replaces=tuple(ids), may_cross=True))
+
+    def follow_retractions(self, context: Context) -> LedgerAlerts:
+        """Note which inherited alerts the ledger has retracted. Return the alerts that are still its own."""
+        state, channels = context.state, context.settings.channels
+        of_alertmanager = {name for name, channel in channels.items() if channel.is_alertmanager}
+        for alert in (alert for alert in self._records if alert.replaces and self._turns.majority.is_held):
+            self._records.note_retracted(retraction.without_settled_ids(state, alert))
+            is_listed = alert.taken_by in of_alertmanager and retraction.is_listed_again(state, alert)
+            if again := retraction.second_recovery(
+                state, replace(alert, may_cross=alert.may_cross or is_listed)
+            ):
+                self._records.inherit(again)
+        self._ledger = LedgerAlerts(state, retraction.replaced(self._records), of_alertmanager)
+        return self._ledger
+
+    # From this peer to the ledger, or to another peer
+
+    def release(self, step: StepContext) -> None:
+        """Release the subjects that the ledger has taken over, or that have recovered and need no message."""
+        in_flight = self._records.in_flight
+        for alert in (alert for alert in self._records.unresolved if alert.id not in in_flight):
+            unwanted = (one for one in _resolved_here(step, alert) if not step.is_owed_recovery(one, alert))
+            self._records.release(alert, (*_left_to_ledger(step, alert), *unwanted))
+
+    def mark_possible_recoveries(self, step: StepContext) -> None:
+        """Mark the subjects that are up as ENDING.
+
+        Another peer may send their recovery, and this peer may learn of it too late, or never.
+        """
+        for alert in self._records.unresolved:
+            if step.status.has_quorum:
+                up = [subject for subject in alert.subjects if self._may_have_ended(step, subject, alert)]
+            else:
+                up = _resolved_here(step, alert)
+            self._records.mark_ending(alert, up)
+
+    def _may_have_ended(self, step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:
+        if self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0) > alert.at_wall:
+            return True  # the alert's sender may not know of that recovery
+        # Just after the majority is back, the status of an ongoing outage may date from before the loss.
+        is_outdated = step.is_ongoing(subject) or step.has_status_from_before(subject, alert)
+        return step.is_agreed_up(subject) and not is_outdated
+
+
+def _resolved_here(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
+    """Only the peer that would send the recovery decides: the others may see up what it sees down."""
+    mine = alert.subjects if step.turns.is_my_turn(step.boot, alert) else ()
+    return list(filter(step.is_resolved, mine))
+
+
+def _left_to_ledger(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
+    services = [subject for subject in alert.subjects if subject != CLUSTER_SUBJECT]
+    taken_over = [subject for subject in services if step.is_taken_over(subject, alert)]
+    if not step.settings.is_pager(alert.taken_by):
+        return taken_over
+    # A page is closed from here, unless the ledger has continued under its key.
+    return services if any(step.ledger.has_page(subject, alert) for subject in taken_over) else []
+
+
+def _have_ended(step: StepContext, items: list[Notification]) -> bool:
+    state, own, me = step.context.state, step.own, step.settings.me
+    opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
+    return (
+        all(item.service in own.up and step.is_resolved(item.service) for item in items)
+        and any(step.wants_recovery(item.service, item.channel) for item in items)
+        and all(
+            step.incidents.has_seen_failing(incident, state, own.seen_by.get(incident.service, me))
+            for incident in opened
+        )
+    )
