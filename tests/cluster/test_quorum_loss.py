@@ -66,14 +66,15 @@ class Recipients:
         wait_for(lambda: self.kinds_of(service) == [*kinds], timeout_s, f"{service} {kinds}: {self.titles}")
 
     def wait_for_linked_page(self, phrase: str) -> None:
-        """Until the page behind the link of the latest message says that."""
-        (url,) = self._sink.received[-1].json["links"].values()
+        """Until the page behind each link of the latest message says that."""
+        urls = self._sink.received[-1].json["links"].values()
+        assert urls
 
-        def says_it() -> bool:
+        def says_it(url: str) -> bool:
             with urllib.request.urlopen(url, timeout=30) as page:  # noqa: S310 - a peer of this test
                 return phrase in page.read().decode()
 
-        wait_for(says_it, 10, f"{phrase} at {url}", every_s=0.5)
+        wait_for(lambda: all(map(says_it, urls)), 10, f"{phrase} at {urls}", every_s=0.5)
 
 
 def pause(seconds: float) -> None:

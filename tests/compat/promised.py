@@ -30,6 +30,11 @@ def offered(*releases: Release) -> Facts:
     return facts.merged(*(facts.read(one.interfaces.read_text()) for one in releases or RELEASES))
 
 
+def sent_without_majority() -> Facts:
+    """What the records of all releases hold of the messages without a majority."""
+    return facts.merged(*(facts.read(one.notices.read_text()) for one in RELEASES if one.has_revisions))
+
+
 def about(topic: str, record: Facts) -> Facts:
     """The facts of one topic."""
     return {

@@ -10,7 +10,7 @@ import re
 import pytest
 from compat.command_line import command_line
 from compat.configuration import configuration
-from compat.promised import INTENDED, INTENDED_LINES, about, is_recorded, keep, offered
+from compat.promised import INTENDED, INTENDED_LINES, about, is_recorded, keep, offered, sent_without_majority
 from compat.python_names import PREFIX, listed, python_names
 from compat.release import ROOT
 from compat.routes import declared_metrics, routes
@@ -72,6 +72,6 @@ def test_intended_changes_are_documented() -> None:
     changelog = " ".join((ROOT / "CHANGELOG.md").read_text().split())
     for quote in QUOTE.findall(INTENDED.read_text()):
         assert quote in changelog, f"{INTENDED.name}: CHANGELOG.md does not say: {quote}"
-    record = offered()
+    record = offered() | sent_without_majority()
     for line in INTENDED_LINES:
         assert is_recorded(line, record), f"{INTENDED.name}: no record has this line: {line}"
