@@ -1466,7 +1466,7 @@ def _(patch):
 @fault(
     "misses-the-end-of-another",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_handover",
         "test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage",
     ),
 )
@@ -1478,7 +1478,7 @@ def _(patch):
 @fault(
     "trusts-an-alert-that-it-could-not-end",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_handover",
         "test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage",
     ),
 )
@@ -1524,7 +1524,7 @@ def _(patch):
 @fault(
     "retracts-what-came-later",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_handover",
         "test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted",
     ),
 )
@@ -1537,7 +1537,7 @@ def _(patch):
 @fault(
     "recoveries-cross-alerts",
     UnitTest(
-        "unit.core.quorum_loss.test_sender", "test_an_alert_that_a_recovery_may_have_overtaken_is_retracted"
+        "unit.core.quorum_loss.test_handover", "test_an_alert_that_a_recovery_may_have_overtaken_is_retracted"
     ),
 )
 def _(patch):
@@ -1547,7 +1547,7 @@ def _(patch):
 
 @fault(
     "orders-by-two-clocks",
-    UnitTest("unit.core.quorum_loss.test_sender", "test_a_second_end_waits_for_a_slow_alert"),
+    UnitTest("unit.core.quorum_loss.test_handover", "test_a_second_end_waits_for_a_slow_alert"),
     PlanFile("sent-after-its-retraction"),
 )
 def _(patch):
@@ -1558,7 +1558,7 @@ def _(patch):
 @fault(
     "trusts-an-end-in-flight",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_handover",
         "test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again",
     ),
 )
@@ -1632,7 +1632,7 @@ def _(patch):
 @fault(
     "repeats-need-no-end",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_records",
         "test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived",
     ),
 )
@@ -1644,7 +1644,7 @@ def _(patch):
 @fault(
     "ignores-a-begun-recovery",
     UnitTest(
-        "unit.core.quorum_loss.test_sender", "test_a_recovery_that_another_peer_has_begun_may_have_arrived"
+        "unit.core.quorum_loss.test_records", "test_a_recovery_that_another_peer_has_begun_may_have_arrived"
     ),
 )
 def _(patch):
@@ -1656,7 +1656,7 @@ def _(patch):
 @fault(
     "shares-a-turn-unmarked",
     UnitTest(
-        "unit.core.quorum_loss.test_sender", "test_a_recovery_is_marked_if_an_earlier_peer_may_send_it_too"
+        "unit.core.quorum_loss.test_turns", "test_a_recovery_is_marked_if_an_earlier_peer_may_send_it_too"
     ),
 )
 def _(patch):
@@ -1667,7 +1667,7 @@ def _(patch):
 @fault(
     "leaves-the-end-to-the-idle",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_turns",
         "test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before",
     ),
 )
@@ -1696,7 +1696,7 @@ def _(patch):
 @fault(
     "yields-before-asking",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_handover",
         "test_the_ledger_takes_nothing_over_before_the_other_peers_are_asked",
     ),
 )
@@ -1716,7 +1716,7 @@ def _(patch):
     patch(notices.QuorumLossNotices, "_is_wanted", lambda self, one, _: is_wanted(self, one, math.inf))
 
 
-@fault("reuses-an-id", UnitTest("unit.core.quorum_loss.test_sender", "test_an_id_stands_for_one_text"))
+@fault("reuses-an-id", UnitTest("unit.core.quorum_loss.test_sending", "test_an_id_stands_for_one_text"))
 def _(patch):
     """An undelivered alert keeps its id when its subjects change."""
     draft = Sending._draft
@@ -1732,7 +1732,7 @@ def _(patch):
 @fault(
     "one-channel-for-an-id",
     UnitTest(
-        "unit.core.quorum_loss.test_sender",
+        "unit.core.quorum_loss.test_records",
         "test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels",
     ),
 )
@@ -1782,7 +1782,7 @@ def _(patch):
 @fault(
     "second-recovery-unmarked",
     UnitTest(
-        "unit.core.quorum_loss.test_sender", "test_a_second_recovery_is_marked_by_a_peer_that_sent_no_first"
+        "unit.core.quorum_loss.test_handover", "test_a_second_recovery_is_marked_by_a_peer_that_sent_no_first"
     ),
 )
 def _(patch):
@@ -2018,25 +2018,25 @@ def _(patch):
     patch(providers, "_RINGING", {})
 
 
-def _sender(test: str) -> UnitTest:
-    return UnitTest("unit.core.quorum_loss.test_sender", f"test_{test}")
+def _sending(test: str) -> UnitTest:
+    return UnitTest("unit.core.quorum_loss.test_sending", f"test_{test}")
 
 
-@fault("majority-calls", _sender("no_recovery_calls_a_phone"))
+@fault("majority-calls", _sending("no_recovery_calls_a_phone"))
 def _(patch):
     """The return of the majority is a phone call."""
     real = StepContext.is_owed_recovery
     patch(StepContext, "is_owed_recovery", lambda self, name, one: name == "cluster" or real(self, name, one))
 
 
-@fault("failed-channel-decides", _sender("the_fallback_of_a_phone_gets_its_recoveries"))
+@fault("failed-channel-decides", _sending("the_fallback_of_a_phone_gets_its_recoveries"))
 def _(patch):
     """Without a majority, a fallback follows the `resolved` of the channel that it replaces."""
     real = StepContext.wants_recovery
     patch(StepContext, "wants_recovery", lambda self, name, *to: real(self, name, to[-1]))
 
 
-@fault("recoveries-fall-back-to-calls", _sender("a_recovery_does_not_fall_back_to_a_phone"))
+@fault("recoveries-fall-back-to-calls", _sending("a_recovery_does_not_fall_back_to_a_phone"))
 def _(patch):
     """Without a majority, a recovery falls back to a channel that wants none."""
     patch(StepContext, "takes_recoveries", lambda *_: True)
