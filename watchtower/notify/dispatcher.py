@@ -38,7 +38,7 @@ from watchtower.notify import amendments, pagers, plain_form, quorum_loss
 from watchtower.notify.amendment_queue import AmendmentQueue, Job
 from watchtower.notify.channels import Redactor, build, is_unconfirmed, redacting, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
-from watchtower.notify.message import Message, Tone, direct
+from watchtower.notify.message import NOTICE, Message, Tone, direct
 from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
 from watchtower.notify.render import opened, render
 from watchtower.notify.slack.channel import is_receipt
@@ -195,7 +195,7 @@ class Dispatcher:
     def _notice(self, title: str, lines: tuple[str, ...]) -> Message:
         return direct(
             settings=self._settings,
-            kind="notice",
+            kind=NOTICE,
             title=title,
             lines=lines,
             delivery_id=self._new_id(),

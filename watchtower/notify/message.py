@@ -24,6 +24,8 @@ from watchtower.core.statuspage.post_text import clean_line, split_links
 
 SUBJECT_MAX: Final = 150
 LINE_MAX: Final = 300
+NOTICE: Final = "notice"
+"""The kind of the messages that bypass the ledger, as all do without a majority."""
 UNCONFIRMED: Final = "unconfirmed"
 MARK: Final = f", {UNCONFIRMED}"
 UNSEEN_ACKS: Final = "This peer cannot see acknowledgements."

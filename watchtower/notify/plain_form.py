@@ -22,8 +22,7 @@ from watchtower.core.records.statuspage import PostStatus
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify.digests import ended_keys
-from watchtower.notify.message import MARK, SUBJECT_MAX, UNSEEN_ACKS, Member, Message, Tone
-from watchtower.notify.quorum_loss import NOTICE
+from watchtower.notify.message import MARK, NOTICE, SUBJECT_MAX, UNSEEN_ACKS, Member, Message, Tone
 from watchtower.notify.quorum_loss_body import MEMBERS_MAX
 from watchtower.notify.render import opened, thread_of
 

@@ -25,6 +25,7 @@ from watchtower.notify import alertmanager, digests
 from watchtower.notify.layout import WHY, layout_of
 from watchtower.notify.message import (
     LINE_MAX,
+    NOTICE,
     SUBJECT_MAX,
     UNCONFIRMED,
     UNSEEN_ACKS,
@@ -51,7 +52,6 @@ from watchtower.notify.wording import (
     subject_line,
 )
 
-NOTICE: Final = "notice"
 LISTED_WHEN_CUT_OFF_MAX: Final = 3
 """If every probe fails, the peer's own network is the likely cause, and a long list would mislead."""
 HINDERING_SYNC_S: Final = 0.4

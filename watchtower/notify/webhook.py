@@ -15,11 +15,12 @@ from apprise.plugins.custom_json import NotifyJSON
 from msgspec import to_builtins
 
 from watchtower.core.formatting import rfc3339
+from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import shown_annotations, shown_labels
 from watchtower.core.settings import Channel
 from watchtower.notify import recorder
 from watchtower.notify.alertmanager import alertmanager_body
-from watchtower.notify.message import Message
+from watchtower.notify.message import NOTICE, Message, Tone
 from watchtower.notify.recorder import Found, Trace
 from watchtower.notify.text_formats import plain
 
@@ -42,7 +43,7 @@ def webhook_body(message: Message) -> Json:
         "version": WEBHOOK_VERSION,
         "kind": message.kind,
         "state": message.state,
-        "severity": message.severity,
+        "severity": _severity(message),
         "tone": message.tone.value,
         "delivery": {
             "id": message.delivery_id,
@@ -71,6 +72,13 @@ def webhook_body(message: Message) -> Json:
         "title": message.subject,
         "message": plain(message),
     }
+
+
+def _severity(message: Message) -> str:
+    """A notice has one `kind` for outages and recoveries, so receivers may tell them apart by this field."""
+    is_recovery = message.kind == NOTICE and message.tone is Tone.SUCCESS
+    is_of_services = not any(is_posted(member.service) for member in message.members)
+    return "" if is_recovery and is_of_services else message.severity
 
 
 def _incident(message: Message) -> Json | None:
