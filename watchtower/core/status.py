@@ -327,6 +327,7 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     - `has_posted`: it is about Prometheus alerts. It is hidden from older releases, which would resolve these
       as removed services.
     - `is_notice`: it is about the loss of the majority, which `subjects` no longer shows once that has ended.
+      `is_partial`: that notice has said that other peers continue.
     """
 
     id: str
@@ -345,6 +346,7 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     may_cross: bool = True
     has_posted: bool = False
     is_notice: bool = False
+    is_partial: bool = False
 
     @property
     def thread(self) -> str:

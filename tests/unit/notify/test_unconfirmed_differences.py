@@ -190,6 +190,7 @@ DIFFERENCES = (
         r"^incident\..*",
         r"^members\..*|^incident> None",
     ),
+    differs("A webhook's recovery has no severity.", {"recovery", "recovered-list"}, r"^severity> .*"),
     Difference("`Since` is only a time.", SINGLE - ENDS, r" \([^()]* before this alert\)"),
     Difference(
         "It links to all incidents.",
@@ -230,8 +231,8 @@ DIFFERENCES = (
         r"(header.Date>|> at:|> duration:) .*",
     ),
     Difference(
-        "A channel's second alert, and a summary after a failed attempt, are marked as possible repeats.",
-        ESCALATIONS | {"summary"},
+        "A summary after a failed attempt is marked as a possible repeat.",
+        {"summary"},
         r"^delivery.may_repeat> False",
         r"^delivery.may_repeat> True| This may be a repeat: .*",
     ),

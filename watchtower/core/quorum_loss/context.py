@@ -109,7 +109,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
         return is_older and not self.is_back and alert.by in self.turns.others.present(self.boot)
 
     def is_resolved(self, subject: str) -> bool:
-        """True if the subject has recovered or was removed.
+        """True if the subject has recovered or was deleted.
 
         A stable majority decides this. Without a majority, this peer's own probes do. A peer that was
         removed from the cluster has nothing left to follow.
@@ -120,11 +120,11 @@ class StepContext(Struct, frozen=True, kw_only=True):
             return self.is_back and not self.is_unstable
         if self.status.has_quorum:
             is_kept = is_posted(subject) and subject in self.own.down
-            is_removed = subject not in self.context.view.held_verdicts and not is_kept
-            return self.is_back and (is_removed or self.is_agreed_up(subject))
-        is_removed = subject not in self.settings.services and not is_posted(subject)
+            is_deleted = subject not in self.context.view.held_verdicts and not is_kept
+            return self.is_back and (is_deleted or self.is_agreed_up(subject))
+        is_deleted = subject not in self.settings.services and not is_posted(subject)
         is_up = subject in self.own.up and not self.incidents.is_open(subject)
-        return (is_up or is_removed) and self.scope.covers(subject)
+        return is_deleted or (is_up and self.scope.covers(subject))
 
     def is_taken_over(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has taken over the subject from the alert.
@@ -132,7 +132,9 @@ class StepContext(Struct, frozen=True, kw_only=True):
         The other peers must have been polled first, because one of them may have resolved the ledger's alert.
         """
         is_informed = self.status.has_quorum and not self.turns.must_ask
-        return is_informed and self.ledger.has_taken_over(subject, alert)
+        return (
+            is_informed and subject not in self.scope.stranded and self.ledger.has_taken_over(subject, alert)
+        )
 
     def wants_recovery(self, subject: str, channel: str, instead_of: str = "") -> bool:
         """True if the channel is to be notified when the subject recovers. It may be another's fallback."""

@@ -43,14 +43,14 @@ class Handover:
         self._pagers: frozenset[str] = frozenset()
         self._has_outdated_alerts = False
 
-    def notified(self, state: State) -> Notified | None:
+    def notified(self, state: State, stranded: frozenset[str]) -> Notified | None:
         """The alerts that the ledger need not send again.
 
         This is None until the other peers have been polled, and the ledger knows which of its alerts have
         ended.
         """
         is_early = self._has_outdated_alerts or not self._turns.is_informed
-        if is_early or retraction.pending(state, self._records):
+        if is_early or retraction.pending(state, self._records, stranded):
             return None
         return {
             (subject, alert.taken_by): alert.at_wall

@@ -47,7 +47,9 @@ def pending_messages(
     turns = step.turns
     if not (step.is_sender() or step.reported_kinds):
         return
-    sent = SentAlerts(step.context, alerts, frozenset(turns.maybe_outdated or ()))
+    sent = SentAlerts(
+        step.context, alerts, frozenset((*(turns.maybe_outdated or ()), *_outdated_notices(step, alerts)))
+    )
     notice = CLUSTER_SUBJECT, step.primary
     # The notice says where alerts come from, so it waits while that is known only from an earlier round.
     is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.scope.elsewhere)
@@ -68,14 +70,13 @@ def pending_messages(
         is_announced = step.ledger.covers(due)
         if sent.steps.get(key, -1) >= due.step or (is_announced and not turns.is_behind):
             continue
-        is_again = is_announced or key in sent.perhaps
-        if not (is_again or key in sent.forwarded) and would_be_missed(step, due):
+        if not (is_announced or key in sent.perhaps) and would_be_missed(step, due):
             unsent.wait(*key, (due.incident.since_wall, step.context.now.wall))
         kind = PendingMessage(
             content=Content.DOWN,
             channel=due.channel,
             step=due.step,
-            is_again=is_again or step.ledger.may_cover(due) or not step.status.had_quorum,
+            is_again=is_announced or _may_repeat(step, due, sent),
             is_forwarded=key in sent.forwarded,
             has_posted=is_posted(subject),
         )
@@ -92,6 +93,22 @@ def pending_messages(
     ):
         for group, some in groups.messages(step, kind.channel, needed[kind], may_wait=not kind.step).items():
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
+
+
+def _outdated_notices(step: StepContext, alerts: Iterable[UnconfirmedAlert]) -> Iterator[str]:
+    """The ids of the notices that no longer stand for this loss of the majority."""
+    have_all_lost = step.boot - step.turns.elsewhere_boot > step.settings.cluster.without_quorum.after_s
+    # A peer without a network begins with a notice, or its outdated failures would leave when that is back.
+    is_offline = step.own.is_cut_off and step.turns.is_notice_undelivered
+    return (one.id for one in alerts if (one.is_partial and have_all_lost) or (one.is_notice and is_offline))
+
+
+def _may_repeat(step: StepContext, due: DueStep, sent: SentAlerts) -> bool:
+    """True if the channel may have this step from another message. An earlier step is no such message."""
+    key, service = (due.incident.service, due.channel), step.settings.services.get(due.incident.service)
+    may_be_judged = service is not None and any(map(service.allows, step.scope.elsewhere))
+    may_be_in_ledger = step.ledger.may_cover(due) or may_be_judged or not step.status.had_quorum
+    return may_be_in_ledger or (key in sent.perhaps and key not in sent.steps)
 
 
 def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:

@@ -178,7 +178,8 @@ class AlertRecords:
     def _merge(self, known: UnconfirmedAlert, other: UnconfirmedAlert) -> None:
         if known.taken_by and other.taken_by not in ("", known.taken_by):
             # Two channels have accepted it. On every peer, the first keeps the id and the other gets a copy.
-            self._alerts[known.id], second = sorted((known, other), key=lambda alert: alert.taken_by)
+            first, second = sorted((known, other), key=lambda alert: alert.taken_by)
+            self._alerts[known.id] = first  # no move: each channel keeps its own states
             other = unconfirmed.copy_for(second, second.taken_by)
             known = self._alerts.get(other.id, other)
         elif other.taken_by and not known.taken_by and unconfirmed.has_unknown_attempt(known, other):

@@ -39,9 +39,11 @@ def replaced(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
     return {id_ for alert in alerts for id_ in alert.replaces}
 
 
-def command(state: State, alerts: Iterable[UnconfirmedAlert], now: Instant) -> Retract | None:
+def command(
+    state: State, alerts: Iterable[UnconfirmedAlert], now: Instant, stranded: AbstractSet[str] = frozenset()
+) -> Retract | None:
     """The next retraction, if any is pending."""
-    by_id = pending(state, alerts)
+    by_id = pending(state, alerts, stranded)
     ids = tuple(by_id)[:RETRACTED_MAX]
     # Sort by the time of recovery, so that the latest time wins for each incident.
     items = filter(None, map(state.notifications.get, sorted(ids, key=by_id.__getitem__)))
@@ -49,13 +51,19 @@ def command(state: State, alerts: Iterable[UnconfirmedAlert], now: Instant) -> R
     return Retract(ids=ids, at_wall=now.wall, ended_wall=tuple(ended_wall.items())) if ids else None
 
 
-def pending(state: State, alerts: Iterable[UnconfirmedAlert]) -> dict[str, float]:
-    """The ids to retract now, each with the time of its recovery. Alerts in flight are left for later."""
+def pending(
+    state: State, alerts: Iterable[UnconfirmedAlert], stranded: AbstractSet[str] = frozenset()
+) -> dict[str, float]:
+    """The ids to retract now, each with the time of its recovery.
+
+    Alerts in flight, and those of `stranded` services, are left for later.
+    """
     return {
         id_: alert.at_wall
         for alert in alerts
         for id_ in alert.replaces
-        if id_ not in state.notifications or outbox.can_retract(state, state.notifications[id_])
+        if (item := state.notifications.get(id_)) is None
+        or (item.service not in stranded and outbox.can_retract(state, item))
     }
 
 

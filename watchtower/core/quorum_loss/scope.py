@@ -11,12 +11,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.model import State
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, PeerState
 
 
 class Scope(Struct, frozen=True, kw_only=True):
-    """`elsewhere` names the other peers that are known to have a majority."""
+    """`elsewhere` names the other peers that are known to have a majority, if this one has none.
+
+    `stranded` is known on both sides. The majority neither takes over nor retracts their alerts, because it
+    would do so by an outdated incident.
+    """
 
     elsewhere: tuple[str, ...] = ()
     stranded: frozenset[str] = frozenset()
@@ -36,23 +40,27 @@ class Scope(Struct, frozen=True, kw_only=True):
         return replace(own, down=down, suspects=own.suspects & self.stranded)
 
 
-def beside(elsewhere: tuple[str, ...], settings: Settings) -> Scope:
-    """The scope while these peers have a majority. In doubt a service is stranded, which costs a repeat."""
+def beside(elsewhere: tuple[str, ...], settings: Settings, unfit: frozenset[str] = frozenset()) -> Scope:
+    """The scope while these peers have a majority, of which the `unfit` ones may be unable to vote.
+
+    In doubt a service is stranded, which costs a repeat.
+    """
     others = set(settings.cluster.peer_names) - {settings.me}
-    stranded = (
-        service.name
-        for service in (settings.pinned if elsewhere else ())
-        if set(elsewhere).isdisjoint(service.voters)
-        # Otherwise the majority must include one of its peers, even if that does not answer.
-        if len(others.difference(service.voters)) >= settings.majority
-    )
-    return Scope(elsewhere=elsewhere, stranded=frozenset(stranded))
+
+    def is_stranded(service: Service) -> bool:
+        voters = set(service.voters) - unfit
+        # A majority that needs one of the voters has one, even if that does not answer.
+        return voters.isdisjoint(elsewhere) and len(others - voters) >= settings.majority
+
+    stranded = filter(is_stranded, settings.pinned if elsewhere else ())
+    return Scope(elsewhere=elsewhere, stranded=frozenset(service.name for service in stranded))
 
 
-def has_stranded(state: State, settings: Settings) -> bool:
-    """True if the ledger has lost all peers of a service. They may be alerting of it on their own."""
+def stranded_in(state: State, settings: Settings) -> frozenset[str]:
+    """The services of which the ledger has lost all peers. Those may be alerting of them on their own."""
     absent = {peer for peer in state.members if not state.row(peer).boot_id}
-    return bool(absent) and any(absent.issuperset(service.voters) for service in settings.pinned)
+    pinned = settings.pinned if absent else ()
+    return frozenset(service.name for service in pinned if absent.issuperset(service.voters))
 
 
 def is_excluded(me: str, answers: Iterable[PeerState], *, was_excluded: bool) -> bool:

@@ -75,7 +75,7 @@ class QuorumLossSender:
         self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
         self._state = State()
         self._latest_step: StepContext | None = None
-        self._has_stranded = False
+        self._scope = scope.Scope()
         self.covers_all = False
         """Whether this peer must probe every service that it may."""
 
@@ -84,9 +84,9 @@ class QuorumLossSender:
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """Return the messages to send now. The caller must call `sending.sent` for each of them."""
         self._state, self._latest_step = context.state, None
-        self._has_stranded = scope.has_stranded(context.state, context.settings)
         self._recoveries.follow_clock(context.now)
         self._turns.observe(context, status, own, [alert.id for alert in self._records])
+        self._follow_scope(context, status)
         own = self._follow_placement(context, status, own)
         self._handover.observe(context)
         self._tidy_posted(context.now)
@@ -107,6 +107,13 @@ class QuorumLossSender:
         self._handover.mark_possible_recoveries(step)
         return self.sending.messages(step)
 
+    def _follow_scope(self, context: Context, status: ClusterStatus) -> None:
+        """A peer without a ledger keeps the scope that it had beside a majority: it knows no silences."""
+        if status.has_quorum:
+            self._scope = scope.Scope(stranded=scope.stranded_in(context.state, context.settings))
+        elif (elsewhere := self._turns.elsewhere(context)) or status.had_quorum:
+            self._scope = scope.beside(elsewhere, context.settings, self._turns.unfit(context.now.boot))
+
     def _follow_placement(self, context: Context, status: ClusterStatus, own: OwnVotes) -> OwnVotes:
         """Add the votes of other peers on the services that name them. A stable majority ends all that."""
         if self._turns.majority.is_stable:
@@ -122,11 +129,10 @@ class QuorumLossSender:
         ledger = self._handover.follow_retractions(context)
         context, own = self._with_posted(context, own)
         primary = unconfirmed.primary_channel(context)
-        mine = scope.beside(() if status.has_quorum else self._turns.elsewhere(context), context.settings)
-        if not (primary and (status.had_quorum or mine.elsewhere)):
+        if not (primary and (status.had_quorum or self._scope.elsewhere)):
             return None
         if not status.has_quorum:
-            self._incidents.advance(context, mine.narrowed(own))
+            self._incidents.advance(context, self._scope.narrowed(own))
         return StepContext(
             context=context,
             status=status,
@@ -135,7 +141,7 @@ class QuorumLossSender:
             incidents=self._incidents,
             turns=self._turns,
             primary=primary,
-            scope=mine,
+            scope=self._scope,
             is_unstable=any(
                 self._turns.stable_s(context.now.boot, alert.by) < flapping.STABLE_S
                 for alert in self._records
@@ -216,14 +222,14 @@ class QuorumLossSender:
     @property
     def notified(self) -> Notified | None:
         """As in Handover."""
-        return self._handover.notified(self._state)
+        return self._handover.notified(self._state, self._scope.stranded)
 
     def retraction(self, now: Instant) -> Retract | None:
         """The pending command, if any, that retracts the ledger's alerts which this peer has resolved."""
         # Resolved Prometheus alerts are written first, or the ledger would send those alerts again.
         if not self._turns.majority.is_held or self.posted.unwritten(self._state, now.wall):
             return None
-        return retraction.command(self._state, self._records, now)
+        return retraction.command(self._state, self._records, now, self._scope.stranded)
 
     def unwritten(self, state: State, now: Instant) -> dict[str, PostedAlert]:
         """The buffered alerts to write now. The other peers are polled first, for newer copies."""
@@ -244,7 +250,7 @@ class QuorumLossSender:
 
     def asks(self, now: Instant) -> bool:
         """Begin a round of polling if one is due. If this returns True, `on_answers` must follow."""
-        return (self._has_stranded or not self.is_idle) and self._turns.asks(now)
+        return (bool(self._scope.stranded) or not self.is_idle) and self._turns.asks(now)
 
     def on_answers(self, answers: Mapping[str, PeerState], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""

@@ -185,6 +185,7 @@ class Sending:
             if self._is_rate_limited(step, missing) or not self._is_free(step, missing.channel):
                 continue
             alert = self._draft(step, missing)
+            alert = replace(alert, is_partial=alert.is_notice and bool(step.scope.elsewhere))
             is_probed_here = not missing.has_posted and step.own.seen_by.keys().isdisjoint(alert.subjects)
             message = replace(
                 unconfirmed.message_about(step.context, missing.content, (alert,), alert.subjects),

@@ -5,14 +5,16 @@ which is derived from the stored fields, so that all releases can share the reco
 
     WAITING -> IN_DOUBT -> OPEN -> ENDING -> DONE
 
-TRANSITIONS has every move. records.py makes them, and checks each against that table. The invariants are:
+TRANSITIONS has every move. records.py makes them, and checks them against that table. The invariants are:
 
 1. A subject is IN_DOUBT before its alert leaves, and ENDING before its recovery does. A process that dies
-   while it sends therefore leaves a record of what the channel may have.
+   while it sends therefore leaves a record of what the channel may have, if its disk works. The exception is
+   an alert that is only listed in its group's recovery, which is recorded once that is accepted.
 2. Only OPEN stands for an alert. In any other state, an outage that is still there is alerted again.
 3. Nothing returns to OPEN. The next alert has a record of its own.
 4. A channel that may have an alert is owed its recovery. It is released from that only if the ledger has
    taken over, or it wants none. An alert that is dropped IN_DOUBT leaves an ABANDONED copy for that channel.
+   A removed peer sends its closing message as the recovery.
 5. While its message is in flight, what other peers know does not change a record.
 
 A pending retraction (`replaces`) is a flag beside these states. It keeps the record, even if all subjects are
@@ -56,11 +58,13 @@ class Event(Enum):
     ALERT_ACCEPTED = auto()
     """From NEW, the alert was part of its group's recovery."""
     ALERT_DROPPED = auto()
+    """A channel gets no further attempt. From NEW, this is the copy for a channel that may have the alert."""
     RECOVERY_DUE = auto()
     RECOVERY_ACCEPTED = auto()
     INHERITED = auto()
     """This peer takes over the recovery of the ledger's alerts."""
     RETRACTED = auto()
+    """It changes only the flag."""
     RELEASED = auto()
     """The ledger has taken over, or the channel wants no recovery."""
     LEARNED = auto()

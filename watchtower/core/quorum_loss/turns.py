@@ -65,6 +65,8 @@ class SenderTurns:
         self.alerter = ""
         """Another peer that the log shows alerting while this peer has no majority."""
         self._unanswered: frozenset[str] = frozenset()
+        self.elsewhere_boot = 0.0
+        """The latest time at which this peer, without a majority, knew of one elsewhere."""
         self.majority = MajorityTimer()
         self._stepped_boot: float | None = None
         self._role, self._role_boot = Role.UNFIT, 0.0
@@ -161,6 +163,11 @@ class SenderTurns:
         answered = self.others.with_quorum(boot, self.majority.known_lost_boot)
         is_unreachable = self.alerter and self.alerter not in self.others.present(boot)
         return answered or ((self.alerter,) if is_unreachable else ())
+
+    def unfit(self, boot: float) -> frozenset[str]:
+        """The peers that have a majority but cannot notify, usually because they are unhealthy."""
+        answers = ((peer, reply.answer) for peer, reply in self.others.present(boot).items())
+        return frozenset(peer for peer, answer in answers if answer.has_quorum and not answer.can_notify)
 
     def obstacles(self, status: ClusterStatus, own: OwnVotes, boot: float) -> Obstacles:
         """What this peer and the others know of why there is no majority."""
@@ -271,6 +278,8 @@ class SenderTurns:
         boot, cluster = context.now.boot, context.settings.cluster
         self._follow_log(context)
         self._follow_majority(status, boot, self._follow_time(context.now, ids))
+        if not status.has_quorum and self.elsewhere(context):
+            self.elsewhere_boot = boot
         self._plan_polling(cluster, boot)
         self._choose_role(cluster, status, own, boot)
 

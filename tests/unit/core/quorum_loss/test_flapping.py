@@ -86,3 +86,11 @@ def test_a_sender_whose_notice_is_open_gives_way_if_no_channel_takes_its_alerts(
     assert peer.loss.answer().can_notify
     peer.live(30, ALONE, "web")
     assert peer.loss.answer().can_notify is can_notify
+
+
+def test_failures_from_a_time_without_a_network_do_not_leave_when_it_is_back() -> None:
+    peer = flapping()
+    peer.broken = {"chat"}
+    peer.live(12, ALONE, "web", "db", is_cut_off=True)
+    peer.broken = set()
+    assert peer.live(10, ALONE, "web", "db", is_cut_off=True) == [LOSS]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import WALL, Book, service
+from support.core.builders import WALL, Book, instant, service
 from support.core.lone_peer import ALONE, DB, LOSS, WEB, WELL, Peer, announced, config, restart, with_pager
 
 from watchtower.core.quorum_loss.scope import beside
@@ -97,6 +97,80 @@ def test_the_majority_learns_the_alerts_of_a_stranded_service(voters: str, known
     peer.answers = {"a": sender.loss.answer()}
     assert peer.live(30, WELL, "wiki") == []
     assert peer.loss.notified.keys() == known
+
+
+def without_a(state):
+    return replace(state, peers={**state.peers, "a": replace(state.row("a"), boot_id="")})
+
+
+def test_the_majority_retracts_a_stranded_alert_only_when_its_peer_is_back() -> None:
+    """Its incident is still open, and would be alerted again."""
+    sender, book = announced(config(WIKI), "wiki")
+    sender.answers = MAJORITY
+    assert sender.live(30, ALONE, "wiki") + sender.live(3, ALONE, up=("wiki",)) == [LOSS, RECOVERED]
+    peer = Peer(config(WIKI, me="b"), without_a(book.state))
+    peer.answers = {"a": sender.loss.answer()}
+    peer.live(20, WELL, "wiki")
+    assert (peer.loss.retraction(instant(peer.now)), peer.loss.notified) == (None, {})
+    peer.state = book.state
+    peer.live(1, WELL, "wiki")
+    assert peer.loss.retraction(instant(peer.now)).ids == tuple(book.state.notifications)
+
+
+def test_an_old_incident_does_not_take_over_a_stranded_alert() -> None:
+    """Its peer would learn that, and alert again and again."""
+    sender, empty = Peer(config(WIKI)), replace(ALONE, had_quorum=False)
+    peer = Peer(config(WIKI, me="b"), without_a(announced(config(WIKI), "wiki")[1].state))
+    for _ in range(10):
+        peer.live(5, WELL, "wiki")
+        sender.answers = {"b": peer.loss.answer()}
+        sender.live(5, empty, "wiki")
+        peer.answers = {"a": sender.loss.answer()}
+    assert [one.content for _, one in sender.sent] == [Content.DOWN]
+
+
+def test_a_peer_without_a_ledger_keeps_its_scope_when_the_majority_is_gone() -> None:
+    peer, empty = beside_a_majority(WIKI, WEB), replace(ALONE, had_quorum=False)
+    peer.live(20, empty)
+    peer.answers = {}
+    assert peer.live(30, empty, "web") + peer.live(5, empty, "web", "wiki") == [DOWN]
+
+
+def test_a_service_is_not_left_to_an_unhealthy_peer() -> None:
+    peer = beside_a_majority(replace(WIKI, voters=("a", "b")))
+    assert peer.live(30, ALONE, "wiki") == [LOSS]
+    peer.answers = MAJORITY | {"b": replace(MAJORITY["b"], can_notify=False)}
+    assert peer.live(10, ALONE, "wiki") == [DOWN]
+    assert peer.sent[-1][1].is_again
+
+
+def test_the_alert_of_a_deleted_service_is_closed() -> None:
+    peer = beside_a_majority(WIKI)
+    peer.live(20, ALONE, "wiki")
+    peer.settings = config(WEB)
+    assert peer.live(3) == [RECOVERED]
+
+
+def test_the_majority_ends_the_alert_of_a_dead_peer_once_another_probes_its_service() -> None:
+    sender = beside_a_majority(WIKI)
+    sender.live(20, ALONE, "wiki")
+    peer = Peer(config(WIKI, me="b"), without_a(Book().state))
+    peer.answers = {"a": sender.loss.answer()}
+    peer.live(10, WELL, "wiki")
+    peer.answers = {}
+    peer.live(30, WELL, "wiki")
+    peer.settings = config(replace(WIKI, voters=("b",)), me="b")
+    assert peer.live(3, WELL) == [RECOVERED]
+
+
+def test_a_notice_that_the_others_continue_does_not_stand_for_their_loss() -> None:
+    peer = beside_a_majority(WEB)
+    peer.live(30)
+    for seconds, answers in ((5, dict.fromkeys("bc", PeerState(has_quorum=False))), (30, MAJORITY), (90, {})):
+        assert len(peer.sent) == 1
+        peer.answers = answers
+        peer.live(seconds)
+    assert [one.elsewhere for _, one in peer.sent] == [("b", "c"), ()]
 
 
 # ---- a removed peer
