@@ -284,7 +284,8 @@ class LatencyReader:
 class OwnVotes(Struct, frozen=True, kw_only=True):
     """This peer's unconfirmed votes.
 
-    `down`: failures shown not to be due to its own network; with `is_cut_off`, no target answers at all.
+    `down`: failures shown not to be due to its own network; with `is_cut_off`, no other host answers.
+    `proven`: with `is_cut_off`, the failures on this machine and their causes, which are beyond that doubt.
     `up`: those of the requested services that are up.
     `suspects`: the services with a probe pending that may change the vote. They can be in `down` too.
     `unhealthy_reason`: why some of its probes are inconclusive. `down` has none of those.
@@ -297,6 +298,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     suspects: frozenset[str] = frozenset()
     unhealthy_reason: str = ""
     is_cut_off: bool = False
+    proven: frozenset[str] = frozenset()
     probe_again: tuple[str, ...] = ()
     seen_by: Mapping[str, str] = {}
 

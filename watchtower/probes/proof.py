@@ -105,16 +105,15 @@ class Proof:
             name: one
             for name, one in tracks.items()
             if name not in useless
-            and not isinstance(one.service.target, PeerTarget)
+            and one.service.target.proves_network
             and not may_be_unreachable(one.service)
         }
-        if all(track.is_failing for track in watched.values()):
-            if useless.isdisjoint(proven):
-                again = tuple(islice(down, CONTROL_PROBES))
-                return OwnVotes(down=down, up=up, is_cut_off=True, probe_again=again)
-            # No proof can come. Without its cause, each dependent on this machine would alert by itself.
-            proven |= {name: down[name] for name in dependencies_of(settings, *proven) if name in down}
-        controls = (
-            name for name, track in watched.items() if track.is_plain and track.service.target.proves_network
-        )
+        is_proof_near = any(self.has_answer_since(tracks[name].down_since_boot) for name in unproven)
+        if not is_proof_near and all(track.is_failing or track.is_inconclusive for track in watched.values()):
+            # No proof can come. A failure on this machine needs none, and vouches for its causes.
+            local = useless.intersection(proven)
+            certain = frozenset(down.keys() & {*local, *dependencies_of(settings, *local)})
+            again = tuple(islice((name for name in down if name not in local), CONTROL_PROBES))
+            return OwnVotes(down=down, up=up, is_cut_off=True, proven=certain, probe_again=again)
+        controls = (name for name, track in watched.items() if track.is_plain)
         return OwnVotes(down=proven, up=up, probe_again=(*islice(controls, CONTROL_PROBES), *unproven))

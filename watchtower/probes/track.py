@@ -99,6 +99,11 @@ class Track:
         return self.is_failing or bool(self._unanswered)
 
     @property
+    def is_inconclusive(self) -> bool:
+        """Whether the latest probe could not judge the service."""
+        return bool(self._inconclusive)
+
+    @property
     def is_settled(self) -> bool:
         """True once this peer has any opinion."""
         return self.opinion is not Opinion.UNKNOWN

@@ -70,6 +70,7 @@ class Peer:
         *fails: str,
         up: tuple[str, ...] = (),
         is_cut_off: bool = False,
+        proven: tuple[str, ...] = (),
     ) -> Any:
         """Run for some seconds with these services failing; returns the messages with their channels."""
         before = len(self.sent)
@@ -79,7 +80,7 @@ class Peer:
             verdict = Verdict(level=level, reason="")
             held_verdicts[name] = HeldVerdict(verdict=verdict, level=level, since_boot=0.0, held_boot=0.0)
         own = OwnVotes(down={name: down(WALL) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off)
-        own = replace(own, unhealthy_reason=self.unhealthy_reason)
+        own = replace(own, unhealthy_reason=self.unhealthy_reason, proven=frozenset(proven))
         for _ in range(seconds):
             self.now += 1
             now = replace(instant(self.now), wall=instant(self.now).wall + self.ahead_s)

@@ -126,7 +126,8 @@ def test_an_answer_from_loopback_proves_only_failures_there() -> None:
         watch.pass_s(1.0)
         watch.vantage.take(one, watch.now)
     assert (watch.vote("web").opinion, watch.vote("cache").opinion) == (UNKNOWN, DOWN)
-    assert list(watch.vantage.own_votes((), watch.now).down) == ["cache"]
+    own = watch.vantage.own_votes((), watch.now)
+    assert (list(own.down), own.is_cut_off, own.proven) == (["web", "cache"], True, {"cache"})
     for _ in range(3):
         watch.vantage.take(replace(good, service="cache"), watch.now)
     assert watch.vantage.own_votes((), watch.now).is_cut_off

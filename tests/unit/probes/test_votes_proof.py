@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from support.core.builders import service
 from support.probes.vantage import DOWN, UP, Watch, result, watching
 
-from watchtower.core.model import ResultKind
+from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.schema.parts import Need
 from watchtower.core.status import OwnVotes, Trouble
 from watchtower.probes.health import Reach
+from watchtower.probes.kinds.domain import DomainTarget
 from watchtower.probes.votes import Vantage
 
 
@@ -120,14 +121,42 @@ def test_an_unhealthy_peer_alerts_on_nothing_that_its_trouble_explains() -> None
     assert list(watch.own().down) == ["db"]
 
 
-def test_a_failure_on_this_machine_proves_its_cause_if_nothing_else_can() -> None:
-    """Otherwise the dependents would alert one by one, and the database never."""
+@pytest.mark.parametrize(("needs", "proven"), [((), {"app"}), ((Need(names=("db",)),), {"app", "db"})])
+def test_a_failure_on_this_machine_hides_no_other(needs: tuple[Need, ...], proven: set[str]) -> None:
     watch = Alone("app", "db", "other")
-    app = service("app", needs=(Need(names=("db",)),))
+    app = service("app", needs=needs)
     watch.vantage = Vantage(watching(app, service("db"), service("other")), watch.now)
     for name, ip in (("app", "127.0.0.1"), ("db", "192.0.2.1"), ("other", "192.0.2.2")) * 4:
         watch.pass_s(1.0)
         kind = ResultKind.STATUS if name == "app" else ResultKind.REFUSED
         watch.vantage.take(replace(result(name, DOWN, kind=kind), facts={"ip": ip}), watch.now)
     own = watch.vantage.own_votes((), watch.now)
-    assert (sorted(own.down), own.is_cut_off) == (["app", "db"], False)
+    assert (sorted(own.down), own.is_cut_off, own.proven) == (["app", "db", "other"], True, proven)
+    assert own.probe_again == ("db", "other")
+
+
+def test_no_proof_is_awaited_from_a_check_that_cannot_give_it() -> None:
+    watch = Alone("web", "name")
+    name = service("name", DomainTarget(name="example.com"))
+    watch.vantage = Vantage(watching(service("web"), name), watch.now)
+    watch.take("name", UP)
+    watch.fails("web")
+    assert (list(watch.own().down), watch.own().is_cut_off) == (["web"], True)
+
+
+def test_no_proof_is_awaited_from_an_inconclusive_probe() -> None:
+    watch = Alone("web", "ping")
+    watch.fails("web")
+    assert watch.own().down == {}
+    unknown = result("ping", Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE)
+    watch.vantage.take(replace(unknown, text="not permitted"), watch.now)
+    assert (list(watch.own().down), watch.own().is_cut_off) == (["web"], True)
+
+
+def test_a_peer_that_has_just_had_an_error_response_is_not_cut_off() -> None:
+    watch = all_up("web", "db")
+    watch.fails("db")
+    watch.take("web", DOWN, ResultKind.STATUS)
+    assert watch.own() == OwnVotes(probe_again=("db",))
+    watch.fails("db", times=1)
+    assert (list(watch.own().down), watch.own().is_cut_off) == (["db"], False)

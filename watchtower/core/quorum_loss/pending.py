@@ -33,6 +33,8 @@ class PendingMessage(Struct, frozen=True, kw_only=True):
     is_again: bool = False
     is_forwarded: bool = False
     has_posted: bool = False
+    is_proven: bool = False
+    """True for outages in `OwnVotes.proven`, which must not get lost in a count of unreachable services."""
     is_apart: bool = False
     """True if the message is about a single group. Such messages have their own rate limit."""
 
@@ -79,6 +81,7 @@ def pending_messages(
             is_again=is_announced or _may_repeat(step, due, sent),
             is_forwarded=key in sent.forwarded,
             has_posted=is_posted(subject),
+            is_proven=subject in step.own.proven,
         )
         needed.setdefault(kind, {})[subject] = None
     for kind in sorted(

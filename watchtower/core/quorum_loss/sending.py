@@ -169,8 +169,8 @@ class Sending:
 
     def _is_unproven(self, step: StepContext, missing: PendingMessage) -> bool:
         """True if the message names services that an isolated peer must first probe again."""
-        is_of_services = missing.content is Content.DOWN and not missing.has_posted
-        return is_of_services and step.own.is_cut_off and step.boot - self._noticed_boot < PROBED_S
+        needs_proof = missing.content is Content.DOWN and not (missing.has_posted or missing.is_proven)
+        return needs_proof and step.own.is_cut_off and step.boot - self._noticed_boot < PROBED_S
 
     def _is_rate_limited(self, step: StepContext, missing: PendingMessage) -> bool:
         if missing.content is not Content.DOWN or missing.is_apart:
@@ -190,7 +190,7 @@ class Sending:
             message = replace(
                 unconfirmed.message_about(step.context, missing.content, (alert,), alert.subjects),
                 seen=step.seen(alert.subjects),
-                is_cut_off=step.own.is_cut_off and is_probed_here,
+                is_cut_off=step.own.is_cut_off and is_probed_here and not missing.is_proven,
                 elsewhere=step.scope.elsewhere,
                 stranded=tuple(sorted(step.scope.stranded)),
                 is_unstable=flapping.follows_all_clear(alert, self._records),
