@@ -47,6 +47,7 @@ from watchtower.notify.wording import (
     ending,
     level_word,
     name_of,
+    on_this_peer,
     overview,
     short_reason,
     subject_line,
@@ -89,12 +90,14 @@ def describe(
     if outgoing.incidents and channel in settings.channels and settings.channels[channel].is_alertmanager:
         alerts = [_grouped_alert(one, message, settings) for one in outgoing.incidents + outgoing.rest]
         message = replace(message, alert_group=alertmanager.group_of(outgoing.group, alerts, settings))
-    outline, me, cluster = message.outline, settings.me, settings.cluster.name
-    own_thread = outgoing.alerts[0].thread
+    me, cluster, own_thread = settings.me, settings.cluster.name, outgoing.alerts[0].thread
+    outline = message.outline
+    if outline and outline.links:
+        outline = replace(outline, links=_working(outline.links, outgoing, settings))
     return replace(
         message,
-        links=_reachable(message.links, outgoing),
-        outline=outline and replace(outline, links=outline.links and _reachable(outline.links, outgoing)),
+        links=_working(message.links, outgoing, settings),
+        outline=outline,
         notes=(*_notes(outgoing, channel, may_repeat=may_repeat), *message.notes),
         mentions=_mentions(outgoing, channel, settings, at_wall),
         footer=clean(f"sent by peer {me} | cluster {cluster} | delivery {outgoing.id}", LINE_MAX),
@@ -171,8 +174,10 @@ def _grouped_alert(incident: Incident, message: Message, settings: Settings) -> 
     return replace(alert, annotations={UNCONFIRMED: mark} | alert.annotations)
 
 
-def _reachable(links: tuple[Link, ...], outgoing: Outgoing) -> tuple[Link, ...]:
-    return tuple(link for link in links if link.peer not in outgoing.obstacles.missing)
+def _working(links: tuple[Link, ...], outgoing: Outgoing, settings: Settings) -> tuple[Link, ...]:
+    """Leave out lost peers, and add the sender: a load balancer shuns a peer that has no majority."""
+    reachable = tuple(link for link in links if link.peer not in outgoing.obstacles.missing)
+    return reachable if outgoing.is_confirmed else (*reachable, *on_this_peer(links, settings))
 
 
 def _notes(outgoing: Outgoing, channel: str, *, may_repeat: bool) -> Iterator[str]:
@@ -409,8 +414,9 @@ def _taken_over(outgoing: Outgoing, settings: Settings) -> Message:
 def _missed(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
     """Outages that ended while their alert waited for the channel."""
     names, headline = outgoing.subjects, layout_of(body).headline
+    source = f"Seen by {_seen_by(outgoing, settings)} alone: there was no majority that could confirm it."
     return replace(
-        _with_sentence(body, f"Seen by {_seen_by(outgoing, settings)} alone: there was no majority."),
+        _with_sentence(body, source),
         subject=subject_line([f"[MISSED] {headline},", _unconfirmed(names[0], settings)], settings),
         groups=(replace(body.groups[0], title=f"Outages ({len(names)})"),),
         level=Level.UP.value,
@@ -434,9 +440,10 @@ def _posted(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
         lines.setdefault(heading, []).append(_line(names[one.service], one.reason * one.is_open))
     lines[digests.REST] = [_line(names[one.service], one.reason) for one in outgoing.rest]
     lists = tuple(group for title, some in lines.items() for group in _listing(title, some, len(some)))
+    began = utc_and_local(lead.since_wall, settings.alerting.timezone) if lead.since_wall else ""
     facts = {
         WHY: why,
-        "Since" if lead.is_open else "Began": utc_and_local(lead.since_wall, settings.alerting.timezone),
+        "Since" if lead.is_open else "Began": began,
         "Expired": digests.EXPIRY * (state == "EXPIRED"),
     }
     return replace(

@@ -6,7 +6,7 @@ All text is cleaned and truncated here. Escaping is left to the channel's format
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from itertools import accumulate
 from typing import Final
 from urllib.parse import quote
@@ -35,7 +35,7 @@ from watchtower.core.records.prometheus import Alert, alert_title, is_posted
 from watchtower.core.rules import action_links
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.schema.prometheus import alert_links, shown_labels
-from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
+from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, PeerSettings, Settings
 from watchtower.core.verdicts.evaluate import LAST_REPORTED
 from watchtower.core.verdicts.placement import is_unconfirmed
 from watchtower.core.verdicts.quorum import LAST_VOTE, is_last_vote
@@ -65,6 +65,8 @@ AFFECTS_MAX: Final = 100
 NOBODY: Final = "Nobody has acknowledged it."
 UNKNOWN_ENDING: Final = "it no longer fires"
 """The reason for the end of a posted alert that may have been resolved or have expired."""
+_STATUS: Final = "Status"
+_INCIDENTS: Final = "All incidents"
 _PHRASE: Final = {
     Level.DOWN: "is down",
     Level.DEGRADED: "is degraded",
@@ -329,13 +331,13 @@ def links(
     wanted = (
         *(_action_links(subject, incident, mark, settings, absent) if incident else ()),
         *configured,
-        *_pages("Status", page, settings, absent),
+        *_pages(_STATUS, page, settings, absent),
     )
     return tuple(link for link in wanted if is_web(link.url))
 
 
 def overview(
-    settings: Settings, label: str = "All incidents", page: str = "incidents", absent: Collection[str] = ()
+    settings: Settings, label: str = _INCIDENTS, page: str = "incidents", absent: Collection[str] = ()
 ) -> tuple[Link, ...]:
     """Links to a page about all services."""
     return tuple(link for link in _pages(label, page, settings, absent) if is_web(link.url))
@@ -365,14 +367,26 @@ def _pages(label: str, page: str, settings: Settings, absent: Collection[str]) -
         return [Link(label=label, url=f"{settings.http.public_url.rstrip('/')}/{page}")]
     peers = sorted(settings.cluster.peers, key=lambda peer: peer.name != settings.me)
     answering = [peer for peer in peers if peer.name not in absent]
-    base = settings.http.base_path.strip("/")
-    return [
-        Link(
-            label=f"{label} (peer {peer.name})",
-            url="/".join(part for part in (peer.http_url.rstrip("/"), base) if part) + f"/{page}",
-        )
-        for peer in answering[:2] or peers[:1]
-    ]
+    return [_on_peer(peer, label, page, settings) for peer in answering[:2] or peers[:1]]
+
+
+def on_this_peer(given: Iterable[Link], settings: Settings) -> list[Link]:
+    """For each link to a status or the incidents at the public URL, one to the same page on this peer."""
+    start = f"{settings.http.public_url.rstrip('/')}/"
+    public = [link for link in given if link.label in (_STATUS, _INCIDENTS) and link.url.startswith(start)]
+    direct = (
+        _on_peer(peer, link.label, link.url.removeprefix(start), settings)
+        for peer in settings.cluster.peers
+        if peer.name == settings.me
+        for link in public
+    )
+    known = {link.url for link in public}
+    return [link for link in direct if is_web(link.url) and link.url not in known]
+
+
+def _on_peer(peer: PeerSettings, label: str, page: str, settings: Settings) -> Link:
+    root = "/".join(filter(None, (peer.http_url.rstrip("/"), settings.http.base_path.strip("/"))))
+    return Link(label=f"{label} (peer {peer.name})", url=f"{root}/{page}")
 
 
 # Dependencies and history
@@ -491,8 +505,7 @@ def before(
     earlier = [
         other
         for other in state.incidents.values()
-        if other.service == incident.service and not other.is_open
-        if other.number < incident.number or not incident.number
+        if other.service == incident.service and not other.is_open and _is_earlier(other, incident)
     ]
     if not earlier:
         return ""
@@ -502,6 +515,12 @@ def before(
     lasted = rounded_duration(last.closed_wall - last.since_wall)
     ended = utc_and_local(last.closed_wall, zone)
     return f"up since {ended}; the previous incident{number} lasted {lasted}"
+
+
+def _is_earlier(one: Incident, other: Incident) -> bool:
+    if one.number and other.number:
+        return one.number < other.number
+    return one.opened_wall < other.opened_wall
 
 
 def _named(grouped: list[Incident], settings: Settings) -> str:

@@ -148,3 +148,24 @@ def test_a_storm_is_counted_beyond_the_limit() -> None:
         "s0 is down, unconfirmed, and 999 more alerts, and 500 that are not listed"
     )
     assert (len(message.members), message.groups[0].title) == (MEMBERS_MAX, "Down as seen by peer a (1500)")
+
+
+@pytest.mark.parametrize(
+    ("http", "wanted"),
+    [
+        ('"https://wiki.test"', ["http://a.test/services/db"]),
+        ('"https://lb.test/watch", base_path: /watch', ["http://a.test/watch/services/db"]),
+        ('"http://a.test/"', []),
+    ],
+)
+def test_a_link_leads_past_the_load_balancer(tmp_path: Path, http: str, wanted: list[str]) -> None:
+    cluster = Cluster(tmp_path, STEADY.replace('"https://watchtower.example.com"', http))
+    alert = cluster.wait(1).lose_majority().wait(10).fail("db").wait(2).messages("mail")[-1]
+    assert [link.url for link in alert.links if link.peer] == wanted
+    assert all(url in plain(alert) for url in wanted)
+
+
+def test_a_repeat_after_the_recovery_is_not_its_own_previous_incident(alone: Cluster) -> None:
+    alert = alone.fail("db").wait(2).outgoing[-1]
+    repeat = replace(alert, state=alone.fail().wait(2).outgoing[-1].state)
+    assert "previous incident" not in plain(describe(repeat, alone.settings, NOW.wall, may_repeat=True))

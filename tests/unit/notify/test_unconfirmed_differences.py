@@ -163,6 +163,11 @@ DIFFERENCES = (
         {"escalation", "escalated-list"},
         r"(?<=\d UTC) (affected: |https).*",
     ),
+    Difference(
+        "It also links to its sender, past any load balancer.",
+        ALL,
+        unconfirmed=r".*(Via peer a|http://a\.test/).*",
+    ),
     # No incident in the ledger
     Difference(
         "Nothing can be acknowledged or silenced.",
