@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from watchtower.core.alerting.incidents import GONE, PAUSED
 from watchtower.core.ledger import outbox
-from watchtower.core.model import (
-    Incident,
-    Level,
-    Step,
-)
+from watchtower.core.model import Incident, Level, Step
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.outages import with_own_vote
 from watchtower.core.quorum_loss.placement import unprobed
@@ -30,21 +26,10 @@ def with_details(step: StepContext, message: Outgoing, alerts: Iterable[Unconfir
     keys = {step.group(subject, channel) for subject in subjects}
     key = keys.pop() if len(keys) == 1 else ""
     rest = [subject for subject in step.unmuted() if step.group(subject, channel) == key] if key else []
-    is_end = message.content in (Content.RESOLVED, Content.MISSED)
     ledger = step.context.state
-    foreign = (alert for alert in message.alerts if alert.by != step.settings.me and not alert.replaces)
-    alerted_wall = {subject: alert.at_wall for alert in foreign for subject in alert.subjects}
     return replace(
         message,
-        incidents=tuple(
-            described(
-                step,
-                subject,
-                alerted_wall=alerted_wall.get(subject, 0.0),
-                has_ended=is_end and (message.content is Content.RESOLVED or subject not in step.own.down),
-            )
-            for subject in subjects
-        ),
+        incidents=tuple(_incidents(step, message, subjects)),
         state=ledger if step.status.has_quorum else step.incidents.shown_state(ledger, step.own),
         seen_by={name: peer for name, peer in step.own.seen_by.items() if name in subjects},
         unprobed=unprobed(step.context, step.turns) if message.content is Content.NO_MAJORITY else (),
@@ -69,36 +54,47 @@ def _thread(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAl
     return next((alert.thread for alert in own), "")
 
 
-def described(
-    step: StepContext, subject: str, *, has_ended: bool = False, alerted_wall: float = 0.0
-) -> Incident:
-    """Like `StepContext.incident`, with all that this peer has seen of the outage, for a message.
+def described(step: StepContext, subject: str) -> Incident:
+    """Like `StepContext.incident`, with all that this peer has seen of the outage."""
+    return _as_open(step, subject, step.incidents.outages.latest(subject))
 
-    `alerted_wall` is the time of another peer's alert. An outage that had ended by then is not its own.
-    """
-    bare, seen = step.incident(subject), step.incidents.outages.latest(subject)
-    if has_ended:
-        end = Step(at_wall=step.context.now.wall, level=Level.UP, reason=_end_reason(step, bare))
-        bare = replace(bare, closed_wall=end.at_wall, timeline=(end,))
-    if bare.alert:
-        reason = bare.reason or alert_summary(bare.alert)
-        return replace(
-            bare,
-            reason=reason,
-            is_flapping=step.incidents.is_flapping(subject),
-            ack=seen.ack if seen else None,
-        )
-    if seen is None or 0 < seen.closed_wall < alerted_wall:
-        is_unknown = has_ended and not is_posted(subject)
-        return replace(bare, since_wall=0.0) if is_unknown else with_own_vote(bare, step.own, step.settings)
-    if has_ended:
-        return replace(
-            seen,
-            severity=bare.severity,
-            closed_wall=seen.closed_wall or bare.closed_wall,
-            timeline=bare.timeline,
-        )
-    return replace(seen, level=bare.level, severity=bare.severity, closed_wall=0.0)
+
+def _incidents(step: StepContext, message: Outgoing, subjects: Iterable[str]) -> Iterator[Incident]:
+    """The outage of each subject, open or closed as the message reports it."""
+    foreign = (alert for alert in message.alerts if alert.by != step.settings.me and not alert.replaces)
+    alerted_wall = {subject: alert.at_wall for alert in foreign for subject in alert.subjects}
+    for subject in subjects:
+        seen = step.incidents.outages.latest(subject)
+        if seen and not seen.is_open and subject in alerted_wall and seen.closed_wall < alerted_wall[subject]:
+            seen = None  # another peer has alerted of a later outage
+        is_over = message.content is Content.MISSED and subject not in step.own.down
+        if is_over or message.content is Content.RESOLVED:
+            yield _as_closed(step, subject, seen)
+        else:
+            yield _as_open(step, subject, seen)
+
+
+def _as_open(step: StepContext, subject: str, seen: Incident | None) -> Incident:
+    """`seen` may have ended, because an alert that is in doubt is repeated with all its subjects."""
+    current = step.incident(subject)
+    if current.alert:
+        current = replace(current, reason=current.reason or alert_summary(current.alert))
+        return replace(current, is_flapping=seen.is_flapping, ack=seen.ack) if seen else current
+    if seen is None:
+        return with_own_vote(current, step.own, step.settings)
+    return replace(seen, level=current.level, severity=current.severity, closed_wall=0.0)
+
+
+def _as_closed(step: StepContext, subject: str, seen: Incident | None) -> Incident:
+    """Its start is unknown unless this peer has seen the outage, or has the alert from Prometheus."""
+    incident = _as_open(step, subject, seen)
+    closed_wall = seen.closed_wall if seen and not seen.is_open else step.context.now.wall
+    return replace(
+        incident,
+        since_wall=incident.since_wall if seen or incident.alert else 0.0,
+        closed_wall=closed_wall,
+        timeline=(Step(at_wall=closed_wall, level=Level.UP, reason=_end_reason(step, incident)),),
+    )
 
 
 def _end_reason(step: StepContext, incident: Incident) -> str:

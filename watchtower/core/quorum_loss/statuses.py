@@ -22,9 +22,11 @@ def unconfirmed_statuses(
     step: StepContext, alerts: Iterable[UnconfirmedAlert], recoveries: Iterable[Recovery]
 ) -> dict[str, UnconfirmedStatus]:
     """The outages and recoveries by subject. With a majority, only alerts that have no incident yet."""
+    if step.turns.is_removed:
+        return {}
     state, is_alone = step.context.state, step.status.is_quorum_lost
     alerted = _first_alerts(step, alerts)
-    subjects = dict.fromkeys((*alerted, *(step.own.down if is_alone else ())))
+    subjects = dict.fromkeys((*alerted, *(step.scope.narrowed(step.own).down if is_alone else ())))
     failing = {subject: _failing(step, subject, alerted.get(subject)) for subject in subjects}
     causes = Causes(step.settings.graph, {subject: one.level for subject, one in failing.items()})
     found = {subject: _recovered(step, subject) for subject in _ended(step, recoveries)} if is_alone else {}
@@ -73,7 +75,7 @@ def _ended(step: StepContext, recoveries: Iterable[Recovery]) -> list[str]:
 
 
 def _recovered(step: StepContext, subject: str) -> UnconfirmedStatus:
-    return replace(_as_seen(step, subject), level=Level.UP, reason="", since_wall=0.0)
+    return replace(_as_seen(step, subject), level=Level.UP, since_wall=0.0)
 
 
 def _as_seen(step: StepContext, subject: str) -> UnconfirmedStatus:
