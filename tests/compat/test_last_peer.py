@@ -85,7 +85,9 @@ def test_one_alert_and_one_recovery(
         cluster.wait_verdict(name, "up")
 
     cluster.kill("b", "c")
-    channels.wait_for("[test] MONITORING", "chat")
+    # The old release does not wait for a cause that is being confirmed, so it must know all before it sends.
+    if "a" not in old:
+        channels.wait_for("[test] MONITORING", "chat")
     with database.killed():
         failed_wall = time.time()
         channels.wait_for("[DOWN] database", "chat", "mail")
