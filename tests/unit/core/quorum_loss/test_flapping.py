@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL
 from support.core.lone_peer import ALL_CLEAR, ALONE, LOSS, WELL, Peer, config, restart, with_pager
+from support.core.records import record
 from support.walks.quorum_loss import Partitions
 
+from watchtower.core.quorum_loss.flapping import follows_all_clear
 from watchtower.core.status import Content, PeerState
 from watchtower.notify.quorum_loss import UNSTABLE_NOTE, describe
 
@@ -94,3 +96,12 @@ def test_failures_from_a_time_without_a_network_do_not_leave_when_it_is_back() -
     peer.live(12, ALONE, "web", "db", is_cut_off=True)
     peer.broken = set()
     assert peer.live(10, ALONE, "web", "db", is_cut_off=True) == [LOSS]
+
+
+@pytest.mark.parametrize(
+    ("ago_s", "is_notice", "follows"),
+    [(0, True, False), (1, True, True), (600, True, True), (601, True, False), (1, False, False)],
+)
+def test_only_an_all_clear_of_the_last_ten_minutes_makes_a_loss_flapping(ago_s, is_notice, follows) -> None:
+    ended = record(subjects=(), is_notice=is_notice, at_wall=1_000 - ago_s)
+    assert follows_all_clear(record(is_notice=True, at_wall=1_000), [ended]) is follows

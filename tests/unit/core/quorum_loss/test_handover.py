@@ -10,23 +10,11 @@ from support.core.lone_peer import ALONE, LOSS, WELL, Peer, announced, config
 
 from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import incident_key
-from watchtower.core.model import (
-    Arrival,
-    NoticeKind,
-    Notification,
-    Outcome,
-    Stage,
-    State,
-)
+from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage, State
 from watchtower.core.quorum_loss.retraction import second_recovery
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import (
-    Content,
-    PeerState,
-    Recovery,
-    UnconfirmedAlert,
-)
+from watchtower.core.status import Content, PeerState, Recovery, UnconfirmedAlert
 from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE, RETRACTIONS_SINCE
 
 

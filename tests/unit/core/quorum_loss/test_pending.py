@@ -9,17 +9,10 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, service
 from support.core.lone_peer import ALONE, DB, LOSS, WEB, WELL, Peer, announced, config
 
-from watchtower.core.model import (
-    Matcher,
-    Outcome,
-    Severity,
-)
+from watchtower.core.model import Matcher, Outcome, Severity
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import EscalationStep, Window
-from watchtower.core.status import (
-    Content,
-    PeerState,
-)
+from watchtower.core.status import Content, PeerState
 
 
 def test_hold_notifies_of_nothing_but_the_loss() -> None:

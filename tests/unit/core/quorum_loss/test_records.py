@@ -11,12 +11,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.quorum_loss.unconfirmed import merged
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import (
-    Content,
-    OwnVotes,
-    PeerState,
-    UnconfirmedAlert,
-)
+from watchtower.core.status import Content, OwnVotes, PeerState, UnconfirmedAlert
 
 
 def test_a_possible_delivery_gets_the_recovery_too() -> None:

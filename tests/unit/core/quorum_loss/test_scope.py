@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import WALL, Book, instant, service
+from support.core.builders import WALL, Book, down, instant, service
 from support.core.lone_peer import ALONE, DB, LOSS, WEB, WELL, Peer, announced, config, restart, with_pager
 
-from watchtower.core.quorum_loss.scope import beside
+from watchtower.core.quorum_loss.scope import Scope, beside
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import Content, PeerState, Stall
+from watchtower.core.status import Content, OwnVotes, PeerState, Stall
 from watchtower.notify.quorum_loss import describe
 from watchtower.notify.text_formats import plain
 
@@ -245,3 +245,13 @@ def test_a_peer_that_is_added_again_reports() -> None:
     peer.live(20)
     peer.answers = {}
     assert peer.live(20, WELL) + peer.live(20, ALONE, "wiki") == [LOSS, DOWN]
+
+
+def test_nothing_is_stranded_unless_other_peers_have_a_majority() -> None:
+    assert beside((), config(WIKI)) == Scope()
+
+
+def test_a_stranded_service_waits_for_no_cause_that_is_left_to_the_majority() -> None:
+    own = OwnVotes(down={"wiki": down(), "db": down()}, suspects=frozenset({"wiki", "web"}))
+    narrowed = beside(("b", "c"), config(WIKI, WEB, DB)).narrowed(own)
+    assert narrowed == OwnVotes(down={"wiki": down()}, suspects=frozenset({"wiki"}))

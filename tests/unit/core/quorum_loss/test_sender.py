@@ -8,9 +8,7 @@ from support.walks.quorum_loss import Partitions
 
 from watchtower.core.quorum_loss.progress import BACK_S
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import (
-    Content,
-)
+from watchtower.core.status import Content
 
 
 def test_the_loss_an_outage_and_both_recoveries_are_notified_once() -> None:

@@ -7,15 +7,10 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant, service
 from support.core.lone_peer import ALONE, LOSS, WEB, WELL, Peer, config, restart
 
-from watchtower.core.model import (
-    Severity,
-)
+from watchtower.core.model import Severity
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import (
-    ClusterStatus,
-    Content,
-)
+from watchtower.core.status import ClusterStatus, Content
 
 
 @pytest.mark.parametrize("has_arrived", [False, True])

@@ -88,7 +88,7 @@ def test_what_a_channel_has_received(case: str) -> None:
 
 def test_the_first_time_and_the_highest_step_count() -> None:
     alerts = [record(copy_of="other", taken_by="pager"), record(step=2, at_wall=90), record(step=1)]
-    sent = SentAlerts(context(), alerts, frozenset())
+    sent = SentAlerts(context(), [record(id="old", step=3), *alerts], frozenset({"old"}))
     assert (sent.steps, sent.first_wall, sent.perhaps) == ({CHAT: 2}, {"web": 90}, {CHAT, PAGER})
 
 

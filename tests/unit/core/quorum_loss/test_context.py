@@ -1,0 +1,218 @@
+"""What the inputs of one step imply for a service or a Prometheus alert."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+from support.core.builders import down
+from support.core.lone_peer import ALONE, WELL
+from support.core.loss_steps import (
+    BESIDE,
+    DISK,
+    EARLY,
+    LOAD,
+    POSTED_ONLY,
+    REMOVED,
+    RETURNING,
+    SECOND,
+    STABLE,
+    STRANDED,
+    Scene,
+    agreed,
+    posted,
+    routed,
+)
+from support.core.records import incident, item, ledger, record
+
+from watchtower.core.model import Level, Severity, Verdict
+from watchtower.core.quorum_loss.context import with_posted
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import OwnVotes
+
+UP, DOWN = {"held": {"web": agreed()}}, {"held": {"web": agreed(Level.DOWN)}}
+
+
+def test_prometheus_alerts_join_the_votes() -> None:
+    verdicts = {DISK: Verdict(level=Level.DEGRADED, reason="full", since_wall=7), LOAD: agreed().verdict}
+    own = with_posted(OwnVotes(down={"web": down()}, up=frozenset({"db"})), verdicts)
+    assert (own.down, own.up) == ({"web": down(), DISK: down(7, "full")}, {"db", LOAD})
+
+
+@pytest.mark.parametrize(
+    ("position", "is_sender", "kinds"),
+    [
+        ({}, True, [False, True]),
+        (EARLY, False, []),
+        (SECOND, False, []),
+        (POSTED_ONLY, False, [True]),
+        (BESIDE, True, []),
+        (STRANDED, True, [False]),
+        ({"settings": routed("notify: chat", policy="hold")}, True, []),
+    ],
+)
+def test_the_kinds_of_subject_that_a_peer_reports(position, is_sender, kinds) -> None:
+    step = Scene(**position).step()
+    assert (step.is_sender(), step.reported_kinds) == (is_sender, kinds)
+
+
+@pytest.mark.parametrize(
+    ("position", "may_send"), [({}, True), (RETURNING, True), (STABLE, False), (REMOVED, False)]
+)
+def test_a_member_may_alert_until_the_majority_is_stable(position, may_send) -> None:
+    step = Scene(**position).step(fails=["web"])
+    assert list(map(step.is_ongoing, (CLUSTER_SUBJECT, "web", "db"))) == [may_send, may_send, False]
+
+
+@pytest.mark.parametrize(
+    ("subject", "held", "own", "is_up"),
+    [
+        ("web", agreed(), {"fails": ["web"]}, True),
+        ("web", agreed(Level.DOWN), {"up": ["web"]}, False),
+        ("web", replace(agreed(Level.DOWN), level=Level.UP), {}, False),
+        ("web", None, {"up": ["web"]}, False),
+        (DISK, agreed(), {}, True),
+        (DISK, agreed(), {"fails": [DISK]}, False),
+        (DISK, None, {"up": [DISK]}, True),
+        (DISK, None, {}, False),
+        (CLUSTER_SUBJECT, agreed(), {}, False),
+    ],
+)
+def test_what_the_majority_sees_up(subject, held, own, is_up) -> None:
+    step = Scene(**STABLE, held={subject: held} if held else {}).step(**own)
+    assert step.is_agreed_up(subject) is is_up
+
+
+@pytest.mark.parametrize(
+    ("position", "up_since", "alert", "is_older"),
+    [
+        (RETURNING, 0, record(at_wall=100), True),
+        (RETURNING, 0, record(at_wall=101), False),
+        (RETURNING, 0, record(at_wall=86), True),
+        (RETURNING, 0, record(at_wall=85), False),
+        (RETURNING, 90, record(at_wall=90), False),
+        (RETURNING, 0, record(by="c"), False),
+        (STABLE, 0, record(), False),
+    ],
+)
+def test_a_status_may_predate_a_recent_alert(position, up_since, alert, is_older) -> None:
+    step = Scene(**position, **SECOND, held={"web": agreed(since=up_since)}).step()
+    assert [step.has_status_from_before(name, alert) for name in ("web", "db")] == [is_older, False]
+
+
+@pytest.mark.parametrize(
+    ("position", "subject", "own", "is_resolved"),
+    [
+        ({}, "web", {"up": ["web"]}, True),
+        ({}, "web", {}, False),
+        ({}, "removed", {}, True),
+        ({}, DISK, {}, False),
+        (STRANDED, "web", {"up": ["web"]}, True),
+        (STRANDED, "removed", {}, True),
+        (STRANDED, "db", {"up": ["db"]}, False),
+        (REMOVED, "web", {"fails": ["web"]}, True),
+        (RETURNING, CLUSTER_SUBJECT, {}, False),
+        (STABLE, CLUSTER_SUBJECT, {}, True),
+        (RETURNING | UP, "web", {}, False),
+        (STABLE | UP, "web", {}, True),
+        (STABLE | DOWN, "web", {"up": ["web"]}, False),
+        (STABLE, DISK, {}, True),
+        (STABLE, DISK, {"fails": [DISK]}, False),
+    ],
+)
+def test_what_counts_as_resolved(position, subject, own, is_resolved) -> None:
+    assert Scene(**position).step(**own).is_resolved(subject) is is_resolved
+
+
+def test_a_flapping_service_is_named_so_and_is_not_resolved() -> None:
+    scene = Scene()
+    for wall in range(100, 120, 2):
+        scene.step(wall, up=["web"])
+        scene.step(wall + 1, ["web"])
+    seen = scene.step(120, ["web", "db"]).seen(["web", "db", "wiki"])
+    assert seen == {"web": down(90, "flapping; refused"), "db": down(90)}
+    assert not scene.step(121, up=["web"]).is_resolved("web")
+
+
+@pytest.mark.parametrize(
+    ("status", "must_ask", "is_taken"), [(WELL, False, True), (WELL, True, False), (ALONE, False, False)]
+)
+def test_the_ledger_takes_over_once_a_majority_has_been_polled(status, must_ask, is_taken) -> None:
+    step = Scene(status=status, state=ledger(item())).step()
+    step.turns.must_ask = must_ask
+    assert [step.is_taken_over(name, record()) for name in ("web", "db")] == [is_taken, False]
+
+
+@pytest.mark.parametrize(
+    ("subject", "channel", "taken_by", "is_owed"),
+    [
+        ("web", "mail", "mail", False),
+        ("web", "mail", "chat", False),
+        ("wiki", "mail", "mail", True),
+        ("wiki", "mail", "quiet", False),
+    ],
+)
+def test_the_route_and_the_accepting_channel_must_both_want_a_recovery(
+    subject, channel, taken_by, is_owed
+) -> None:
+    endless = "match: {severity: critical}, active: [00:00-01:00 UTC], notify: mail, resolved: false"
+    step = Scene(settings=routed(endless, "notify: mail")).step()
+    assert step.is_owed_recovery(subject, record(channel=channel, taken_by=taken_by)) is is_owed
+    assert step.wants_recovery(subject, "mail") is (subject == "wiki")
+
+
+@pytest.mark.parametrize(
+    ("schema", "resolved", "gets_all_clear", "stands_in"),
+    [
+        ("twilio", True, True, True),
+        ("twilio", False, False, False),
+        ("json", False, True, False),
+        ("pagerduty", False, True, False),
+        ("pagerduty", True, True, False),
+    ],
+)
+def test_the_recoveries_that_a_kind_of_channel_gets(schema, resolved, gets_all_clear, stands_in) -> None:
+    usual = routed("notify: chat")
+    channel = replace(usual.channels["chat"], schema=schema, resolved=resolved)
+    step = Scene(settings=replace(usual, channels={"chat": channel})).step()
+    assert step.is_owed_recovery(CLUSTER_SUBJECT, record()) is gets_all_clear
+    assert step.takes_recoveries("chat") is stands_in
+
+
+@pytest.mark.parametrize(
+    ("subject", "fields"),
+    [
+        ("web", {"number": 1, "reason": "refused", "since_wall": 90}),
+        ("wiki", {"since_wall": 100, "severity": Severity.WARNING}),
+        (
+            DISK,
+            {
+                "level": Level.DEGRADED,
+                "severity": Severity.INFO,
+                "alert": posted(DISK, "info", starts_wall=5),
+            },
+        ),
+    ],
+)
+def test_an_outage_as_an_incident(subject, fields) -> None:
+    state = replace(ledger(item()), alerts={DISK: posted(DISK, "info", starts_wall=5)})
+    step = Scene(state=state).step(fails=["web"])
+    usual = incident(number=0, service=subject, opened_wall=100, severity=Severity.CRITICAL)
+    assert step.incident(subject) == replace(usual, **fields)
+    assert step.has_critical([subject]) is (subject == "web")
+
+
+@pytest.mark.parametrize(("status", "unmuted"), [(ALONE, ["web", "db"]), (WELL, ["web"])])
+def test_with_a_majority_the_ledger_says_what_is_open(status, unmuted) -> None:
+    assert Scene(status=status, state=ledger(item())).step(fails=["web", "db", "shop"]).unmuted() == unmuted
+
+
+def test_a_subject_has_a_group_only_on_the_channels_of_a_grouping_route() -> None:
+    step = Scene(settings=routed("notify: hook, group_by: [severity]")).step()
+    assert step.group("web", "hook") == step.group("db", "hook") != step.group("wiki", "hook")
+    assert step.group("web", "chat") == Scene().step().group("web", "chat") == ""
+    assert list(map(step.is_alertmanager, ("hook", "chat", "removed"))) == [True, False, False]
+
+
+def test_a_group_is_computed_once_a_step() -> None:
+    step = Scene(settings=routed("notify: chat, group_by: []")).step()
+    assert step.group("web", "chat") is step.group("web", "chat")

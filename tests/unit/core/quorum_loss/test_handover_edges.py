@@ -1,0 +1,193 @@
+"""The rules by which alerts pass between the ledger and a peer, one at a time."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+from support.core.lone_peer import ALONE, WELL
+from support.core.loss_steps import DISK, POSTED_ONLY, RETURNING, SECOND, STABLE, Scene, agreed, routed
+from support.core.records import facts, in_digest, incident, item, ledger, record
+
+from watchtower.core.model import Evidence, NoticeKind, Opinion, Stage
+from watchtower.core.quorum_loss.handover import Handover
+from watchtower.core.quorum_loss.recoveries import SentRecoveries
+from watchtower.core.quorum_loss.scope import Scope
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import PeerState, Recovery
+from watchtower.core.versions import RETRACTIONS_SINCE
+
+SEEN_DOWN = Evidence(peer="b", opinion=Opinion.DOWN)
+
+
+def handover_of(scene: Scene, *recoveries: Recovery) -> Handover:
+    return Handover(scene.records, scene.turns, SentRecoveries(recoveries))
+
+
+def notified(scene: Scene, wall: float = 100):
+    handover, context = handover_of(scene), scene.step(wall).context
+    handover.observe(context)
+    return handover.notified(context.state, frozenset())
+
+
+def test_the_ledger_learns_the_time_of_the_latest_open_alert() -> None:
+    alerts = record(id="late", at_wall=90), record(at_wall=80, subjects=("web", CLUSTER_SUBJECT))
+    assert notified(Scene(*alerts, **STABLE)) == {("web", "chat"): 90}
+
+
+@pytest.mark.parametrize(("channel", "kind"), [("chat", NoticeKind.RESOLVED), ("hook", NoticeKind.MISSED)])
+def test_an_alert_that_a_recovery_of_the_ledger_follows_is_not_counted(channel, kind) -> None:
+    end = item("end", channel=channel, kind=kind, members=("n",), settled_wall=101)
+    scene = Scene(
+        record(taken_by=channel), **STABLE, state=ledger(item(channel=channel), end, closed_wall=50)
+    )
+    handover = handover_of(scene)
+    handover.follow_retractions(scene.step().context)
+    assert handover.notified(scene.state, frozenset()) == {}
+
+
+@pytest.mark.parametrize(
+    ("lost_s", "back_s", "fields", "waits"),
+    [
+        (15, 1, {}, True),
+        (14, 1, {}, False),
+        (15, 2, {}, False),
+        (15, 1, {"created_wall": 87}, False),
+        (15, 1, {"kind": NoticeKind.RESOLVED}, False),
+        (15, 1, {"is_held": True}, False),
+        (15, 1, {"stage": Stage.DELIVERED}, False),
+    ],
+)
+def test_an_alert_from_before_a_long_loss_waits_for_new_verdicts(lost_s, back_s, fields, waits) -> None:
+    queued = item(**{"stage": Stage.PENDING, "created_wall": 86} | fields)
+    scene = Scene(since=100 - lost_s, state=ledger(*in_digest(queued)))
+    scene.step()
+    scene.status = WELL
+    assert notified(scene, 100 + back_s) == (None if waits else {})
+
+
+def inherited(*items, up=("web", "db", DISK), gate=RETRACTIONS_SINCE, **position) -> list:
+    """The records after everything has failed, and the subjects in `up` have recovered."""
+    scene = Scene(state=ledger(*items, gate=gate), **position)
+    scene.step(99, ["web", "db", DISK])
+    handover_of(scene).inherit_recovered(scene.step(up=up))
+    return list(scene.records)
+
+
+def test_recoveries_share_a_record_by_channel_and_kind() -> None:
+    items = (
+        item("w"),
+        *in_digest(item("d", incident=2, service="db", stage=Stage.CLAIMED)),
+        item("p", incident=3, service=DISK),
+    )
+    assert inherited(*items) == [
+        record(id="0", by="b", subjects=("web", "db"), replaces=("w", "d")),
+        record(
+            id="1",
+            by="b",
+            subjects=(DISK,),
+            replaces=("p",),
+            key="incident-3",
+            may_cross=False,
+            has_posted=True,
+        ),
+    ]
+    assert [alert.subjects for alert in inherited(*items, up=["db"])] == [("db",)]
+    assert [alert.subjects for alert in inherited(*items, **POSTED_ONLY)] == [(DISK,)]
+
+
+@pytest.mark.parametrize(("up", "keys"), [(["web"], []), (["web", "db"], ["shared"])])
+def test_a_page_is_inherited_when_all_its_services_have_recovered(up, keys) -> None:
+    web = item(channel="pager", notice=facts(page="shared"))
+    assert [
+        alert.key for alert in inherited(web, replace(web, id="d", incident=2, service="db"), up=up)
+    ] == keys
+
+
+@pytest.mark.parametrize(
+    ("channel", "position"),
+    [
+        ("quiet", {}),
+        ("removed", {}),
+        ("chat", SECOND),
+        ("chat", {"gate": RETRACTIONS_SINCE - 1}),
+        ("chat", {"scope": Scope(elsewhere=("a",), stranded=frozenset({"db"}))}),
+        ("chat", {"settings": routed("match: {service: web}, notify: chat, resolved: false")}),
+    ],
+)
+def test_a_recovery_that_this_peer_would_not_send_stays_with_the_ledger(channel, position) -> None:
+    assert inherited(item(channel=channel), **position) == []
+
+
+@pytest.mark.parametrize(("seen_by", "count"), [({}, 1), ({"web": "c"}, 0)])
+def test_only_a_peer_that_saw_the_outage_can_see_its_end(seen_by, count) -> None:
+    disputed = incident(evidence=(SEEN_DOWN, replace(SEEN_DOWN, peer="c", opinion=Opinion.UP)))
+    scene = Scene(state=replace(ledger(item()), incidents={1: disputed}))
+    handover_of(scene).inherit_recovered(scene.step(up=["web"], seen_by=seen_by))
+    assert len(list(scene.records)) == count
+
+
+@pytest.mark.parametrize(("position", "count"), [(RETURNING, 1), (STABLE, 0), ({}, 0)])
+def test_crossed_alerts_are_looked_for_until_the_majority_is_stable(position, count) -> None:
+    scene = Scene(**position)
+    handover = handover_of(scene, Recovery("web", "chat", 80))
+    for scene.state in (ledger(), ledger(item())):
+        handover.observe(scene.step().context)
+    assert list(scene.records) == [record(id="0", by="b", subjects=(), at_wall=80, replaces=("n",))] * count
+
+
+@pytest.mark.parametrize(
+    ("channel", "settled_wall", "count"), [("hook", 99, 1), ("hook", 50, 0), ("chat", 99, 0)]
+)
+def test_a_recovery_is_repeated_if_its_group_may_have_listed_it_as_firing(
+    channel, settled_wall, count
+) -> None:
+    listing = item(channel=channel, notice=facts(group="g"), attempt=1, settled_wall=settled_wall)
+    ended = record(taken_by=channel, subjects=(), replaces=("n",), may_cross=False)
+    scene = Scene(ended, **STABLE, state=ledger(listing))
+    handover_of(scene).follow_retractions(scene.step().context)
+    assert [alert.subjects for alert in scene.records.unresolved] == [("web",)] * count
+
+
+@pytest.mark.parametrize(("knows", "ending"), [((), ("web",)), ((record(),), ())])
+def test_without_a_majority_only_the_peer_that_would_send_a_recovery_marks_it(knows, ending) -> None:
+    scene = Scene(record(), answers={"a": PeerState(has_quorum=False, can_notify=True, alerts=knows)})
+    handover_of(scene).mark_possible_recoveries(scene.step(up=["web"]))
+    assert list(scene.records) == [record(ending=ending)]
+
+
+@pytest.mark.parametrize(
+    ("at_wall", "fails", "recovered_wall", "is_ending"),
+    [
+        (50, [], None, True),
+        (95, [], None, False),
+        (0.5, ["web"], None, False),
+        (50, ["web"], 50, False),
+        (50, ["web"], 51, True),
+    ],
+)
+def test_with_a_majority_a_current_status_or_a_later_recovery_marks_it(
+    at_wall, fails, recovered_wall, is_ending
+) -> None:
+    scene = Scene(record(at_wall=at_wall), **RETURNING, **SECOND, held={"web": agreed()})
+    recoveries = [Recovery("web", "chat", recovered_wall)] if recovered_wall else []
+    handover_of(scene, *recoveries).mark_possible_recoveries(scene.step(fails=fails))
+    assert [alert.ending for alert in scene.records] == [("web",) * is_ending]
+
+
+@pytest.mark.parametrize(("status", "replaces"), [(ALONE, ("n",)), (WELL, ())])
+def test_an_alert_that_the_ledger_lacks_counts_as_pruned_only_with_a_majority(status, replaces) -> None:
+    scene = Scene(record(replaces=("n",)), status=status)
+    handover_of(scene).follow_retractions(scene.step().context)
+    assert list(scene.records) == [record(replaces=replaces)]
+
+
+def test_the_recovery_of_a_removed_service_stays_with_the_ledger() -> None:
+    scene = Scene(
+        state=ledger(
+            item(service="removed"),
+            item("end", service="removed", kind=NoticeKind.RESOLVED, stage=Stage.PENDING),
+            closed_wall=60,
+        )
+    )
+    handover_of(scene).inherit_recovered(scene.step())
+    assert list(scene.records) == []
