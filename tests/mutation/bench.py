@@ -66,10 +66,14 @@ class Bench:
         self._session.config.pluginmanager.register(_ExitAtFailure())
         gc.freeze()
 
-    def kills(self, function: Function, source: str) -> bool:
-        """True if a test fails or does not end when the function has this source."""
-        callers = self._callers[function.place]
-        killer = self._first_failure(callers, [(function, source)])
+    def kills(self, function: Function, source: str, *, is_listed: bool) -> bool:
+        """True if a test fails or does not end when the function has this source.
+
+        A listed survivor gets only the file's own tests. All others would take ten seconds for each.
+        """
+        callers, own = self._callers[function.place], tuple(own_tests(function.file))
+        tests = [test for test in callers if test.nodeid.startswith(own)] if is_listed and own else callers
+        killer = self._first_failure(tests, [(function, source)])
         if killer:
             # The next mutant is probably on the same line.
             callers.sort(key=lambda test: test is not killer)

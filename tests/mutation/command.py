@@ -72,7 +72,8 @@ class Run:
         killed, alive = [], []
         for function in self._functions[file]:
             for mutant in mutants_of(function):
-                if mutant.name in skipped or bench.kills(function, mutant.source):
+                is_listed = mutant.change in self._reasons
+                if mutant.name in skipped or bench.kills(function, mutant.source, is_listed=is_listed):
                     killed.append(mutant.name)
                 else:
                     alive.append(mutant.change)
