@@ -50,6 +50,7 @@ class Peer:
         self.settings = wanted
         self.state = state or State()
         self.now = 100.0
+        self.failed_wall = WALL
         self.ahead_s = 0.0
         self.unhealthy_reason = ""
         self.ids = 0
@@ -79,7 +80,9 @@ class Peer:
             level = Level.DOWN if name in fails else Level.UP
             verdict = Verdict(level=level, reason="")
             held_verdicts[name] = HeldVerdict(verdict=verdict, level=level, since_boot=0.0, held_boot=0.0)
-        own = OwnVotes(down={name: down(WALL) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off)
+        own = OwnVotes(
+            down={name: down(self.failed_wall) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off
+        )
         own = replace(own, unhealthy_reason=self.unhealthy_reason, proven=frozenset(proven))
         for _ in range(seconds):
             self.now += 1

@@ -93,6 +93,11 @@ class StepContext(Struct, frozen=True, kw_only=True):
         may_send = not (self.is_back or self.turns.is_removed)
         return may_send and (subject == CLUSTER_SUBJECT or subject in self.own.down)
 
+    def is_failing(self, subject: str) -> bool:
+        """True if this peer sees the subject down, or its majority has an open incident."""
+        is_confirmed = self.status.has_quorum and self.context.state.service(subject).open
+        return is_confirmed or subject in self.own.down
+
     def is_agreed_up(self, subject: str) -> bool:
         """True if the majority sees the subject up, unless a buffered resend says that it still fires."""
         if subject == CLUSTER_SUBJECT or (is_posted(subject) and subject in self.own.down):

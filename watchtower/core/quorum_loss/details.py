@@ -67,7 +67,7 @@ def _incidents(step: StepContext, message: Outgoing, subjects: Iterable[str]) ->
         seen = step.incidents.outages.latest(subject)
         if seen and not seen.is_open and subject in alerted_wall and seen.closed_wall < alerted_wall[subject]:
             seen = None  # another peer has alerted of a later outage
-        is_over = message.content is Content.MISSED and subject not in step.own.down
+        is_over = message.content is Content.MISSED and not step.is_failing(subject)
         if is_over or message.content is Content.RESOLVED:
             yield _as_closed(step, subject, seen)
         else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,6 +19,9 @@ from watchtower.core.quorum_loss.unconfirmed import SentAlerts
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
+
+FOUND_S: Final = 60.0
+"""A peer that takes over the services of others may need this long to find their outages."""
 
 
 class PendingMessage(Struct, frozen=True, kw_only=True):
@@ -108,10 +112,21 @@ def _outdated_notices(step: StepContext, alerts: Iterable[UnconfirmedAlert]) -> 
 
 def _may_repeat(step: StepContext, due: DueStep, sent: SentAlerts) -> bool:
     """True if the channel may have this step from another message. An earlier step is no such message."""
-    key, service = (due.incident.service, due.channel), step.settings.services.get(due.incident.service)
-    may_be_judged = service is not None and any(map(service.allows, step.scope.elsewhere))
-    may_be_in_ledger = step.ledger.may_cover(due) or may_be_judged or not step.status.had_quorum
+    key = due.incident.service, due.channel
+    may_be_in_ledger = step.ledger.may_cover(due) or _may_be_judged(step, due) or not step.status.had_quorum
     return may_be_in_ledger or (key in sent.perhaps and key not in sent.steps)
+
+
+def _may_be_judged(step: StepContext, due: DueStep) -> bool:
+    """True if a majority that has gone on without this peer may have confirmed the outage."""
+    turns, failing_s = step.turns, step.context.now.wall - due.incident.since_wall
+    if not step.scope.elsewhere:
+        has_gone_on = turns.elsewhere_boot > turns.majority.since_boot
+        return has_gone_on and step.boot - failing_s < turns.elsewhere_boot + FOUND_S
+    service = step.settings.services.get(due.incident.service)
+    has_voter = service is not None and any(map(service.allows, step.scope.elsewhere))
+    # Even without a voter, it still has the last votes that it got from here.
+    return has_voter or failing_s > turns.majority.without_s
 
 
 def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
@@ -119,14 +134,25 @@ def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[Unconf
     channel = message.alerts[0].channel
     if not message.rest or message.content is Content.FEED:
         return message
-    sent = {
-        subject
-        for alert in alerts
-        if channel in (alert.taken_by, *alert.maybe_delivered)
-        for subject in alert.subjects
-    }
-    sent |= {items[0].service for name, _, items in step.ledger.unended() if name == channel}
+    sent = _alerted(step, channel, alerts)
     return replace(message, rest=tuple(incident for incident in message.rest if incident.service in sent))
+
+
+def for_summary(
+    step: StepContext, channel: str, missed: Iterable[str], alerts: Iterable[UnconfirmedAlert]
+) -> list[str]:
+    """The missed subjects that a summary in Alertmanager's JSON can list now.
+
+    One that fails again is listed as firing. It waits for its alert or its end, or nothing would resolve it.
+    """
+    sent = _alerted(step, channel, alerts)
+    return [subject for subject in missed if subject in sent or not step.is_failing(subject)]
+
+
+def _alerted(step: StepContext, channel: str, alerts: Iterable[UnconfirmedAlert]) -> set[str]:
+    received = (alert for alert in alerts if channel in (alert.taken_by, *alert.maybe_delivered))
+    confirmed = {items[0].service for name, _, items in step.ledger.unended() if name == channel}
+    return confirmed | {subject for alert in received for subject in alert.subjects}
 
 
 def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMessage]) -> Outgoing:

@@ -69,14 +69,22 @@ class Sending:
         self._groups.begin(step, self._records.unresolved)
         needed = pending.pending_messages(step, self._records, self._unsent, self._groups)
         wanted = [missing for missing in needed if not self._is_unproven(step, missing)]
-        # A pager takes one request for each page that is closed: new alerts do not wait for those.
         return (
-            *self._new_alerts(step, (missing for missing in wanted if missing.channel in self._pagers)),
+            *self._new_alerts(step, (missing for missing in wanted if self._goes_first(step, missing))),
             *(pending.with_new_alerts(step, end, wanted) for end in self._due_recoveries(step)),
-            *self._new_alerts(step, (missing for missing in wanted if missing.channel not in self._pagers)),
+            *self._new_alerts(step, wanted),
             *self._summaries(step),
             *self._feeds(step),
         )
+
+    def _goes_first(self, step: StepContext, missing: PendingMessage) -> bool:
+        """True if the alert must not wait for the recoveries on its channel.
+
+        A pager takes one request for each page that is closed. On a failing primary channel, a recovery would
+        take every retry, and the alert would reach neither a last resort nor the next sender.
+        """
+        is_failing = missing.channel == step.primary and missing.channel in self._retries
+        return missing.channel in self._pagers or (is_failing and not missing.is_forwarded)
 
     def _is_free(self, step: StepContext, channel: str) -> bool:
         _, retry_boot = self._retries.get(channel, (0, step.boot))
@@ -317,10 +325,13 @@ class Sending:
             if channel not in step.settings.alert_channels or channel in self._pagers:
                 unsent.redirect(channel, summary_channel(step.settings, channel, is_mentioned=False))
         for channel, periods, may_be_reported in unsent.summaries(step.boot, ALERTS_EVERY_S):
-            if not self._is_free(step, channel):
+            subjects = list(periods)
+            if step.is_alertmanager(channel):
+                ready = pending.for_summary(step, channel, periods, self._records)
+                by_group = self._groups.messages(step, channel, ready, may_wait=False)
+                subjects = next(iter(by_group.values()), [])
+            if not (subjects and self._is_free(step, channel)):
                 continue
-            apart = self._groups.messages(step, channel, periods, may_wait=False).values()
-            subjects = next(iter(apart)) if step.is_alertmanager(channel) else list(periods)
             message = self._unrecorded(step, Content.MISSED, channel, subjects)
             message = replace(
                 message,

@@ -12,7 +12,7 @@ from typing import Final
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import Instant
 from watchtower.core.quorum_loss.majority import LOST_S, MajorityTimer
-from watchtower.core.quorum_loss.peer_answers import PeerAnswers
+from watchtower.core.quorum_loss.peer_answers import PRESENT_S, PeerAnswers
 from watchtower.core.quorum_loss.progress import BACK_S, PAUSED_S
 from watchtower.core.quorum_loss.scope import is_excluded
 from watchtower.core.settings import ClusterSettings
@@ -208,7 +208,12 @@ class SenderTurns:
             if reply.answer.has_quorum is has_quorum and (alert is None or alert.id in reply.knows)
             if not of_posted or reply.answer.kept is not None
         }
-        return self._comes_before(rivals, boot)
+        return self._comes_before(rivals, boot) and not (alert and self._may_tie(rivals, boot))
+
+    def _may_tie(self, rivals: Iterable[str], boot: float) -> bool:
+        """True if an earlier peer may have become able with this one, and send the same recovery."""
+        is_new = not self.majority.is_held and boot - self._role_boot < PRESENT_S
+        return is_new and any(peer < self._me for peer in rivals)
 
     def _has_opened(self, alert: UnconfirmedAlert) -> bool:
         is_of_ledger = alert.key or alert.replaces
@@ -234,14 +239,16 @@ class SenderTurns:
         return self.majority.is_held and is_new and min(present) < self._me
 
     def may_share_turn(self, boot: float) -> bool:
-        """True without a majority if an earlier peer can notify.
+        """True if another peer may send the same recoveries.
 
-        This peer then ends only the alerts that the other did not know, but may have learned since.
+        With a majority, all peers send while they know of none that is able to. Without one, this peer ends
+        the alerts that an earlier peer did not know, but may have learned since.
         """
+        if self.majority.is_held:
+            is_known_able = self._role is Role.ABLE and boot - self._role_boot >= PRESENT_S
+            return not is_known_able and bool(self.unfit(boot))
         earlier = (reply.answer for peer, reply in self.others.present(boot).items() if peer < self._me)
-        return not self.majority.is_held and any(
-            answer.can_notify and not answer.has_quorum for answer in earlier
-        )
+        return any(answer.can_notify and not answer.has_quorum for answer in earlier)
 
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
