@@ -56,7 +56,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
-from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
+from watchtower.core.quorum_loss import flapping, pending, retraction, scope, turns, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
@@ -2122,3 +2122,61 @@ def _(patch):
     """The sender forgets which named peers have seen the failure."""
     real = AdoptedVotes.added_to
     patch(AdoptedVotes, "added_to", lambda _self, *arguments: real(AdoptedVotes(), *arguments))
+
+
+# ---- a majority that flaps, or goes on without a peer
+
+
+@fault("every-loss-is-news", PlanFile("flapping-majority"))
+def _(patch):
+    """Each loss of a flapping majority has its own notice and all-clear."""
+    patch(flapping, "STABLE_S", 0.0)
+
+
+@fault("never-stable", PlanFile("flapping-majority"))
+def _(patch):
+    """The second notice gets no all-clear."""
+    patch(flapping, "STABLE_S", math.inf)
+
+
+@fault("strands-nothing", PlanFile("stranded-service"))
+def _(patch):
+    """A peer leaves every service to a majority elsewhere, even if that may not probe it."""
+    patch(scope, "beside", lambda elsewhere, *_: scope.Scope(elsewhere=elsewhere))
+
+
+@fault("takes-over-the-stranded", PlanFile("stranded-after-its-last-vote"))
+def _(patch):
+    """The majority takes over the alert of a stranded service, whose peer then sends it again and again."""
+    real = StepContext.is_taken_over
+    patch(StepContext, "is_taken_over", lambda step, *rest: real(replace(step, scope=scope.Scope()), *rest))
+
+
+@fault("ignores-its-removal", PlanFile("removed-while-cut-off"))
+def _(patch):
+    """A peer that was removed while it was cut off keeps its pages open."""
+    patch(turns, "is_excluded", lambda *_, **__: False)
+
+
+@fault("never-gives-way", PlanFile("sender-loses-its-channels"))
+def _(patch):
+    """A peer stays the sender although no channel accepts its messages."""
+    patch(turns.SenderTurns, "note_refusal", lambda *_, **__: None)
+
+
+@fault("summary-opens-an-alert", PlanFile("missed-and-inhibited"))
+def _(patch):
+    """A summary in Alertmanager's JSON lists as firing what has no alert, and so gets no recovery."""
+    patch(pending, "for_summary", lambda _step, _channel, missed, _alerts: list(missed))
+
+
+@fault("both-end-the-alert", PlanFile("able-at-the-same-time"))
+def _(patch):
+    """Two peers that become able to send within one round both send a recovery."""
+    patch(turns.SenderTurns, "_may_tie", lambda *_: False)
+
+
+@fault("recovery-takes-every-retry", PlanFile("recovery-before-a-refused-alert"))
+def _(patch):
+    """On a failing primary channel, alerts wait for a recovery that is retried forever."""
+    patch(Sending, "_goes_first", lambda self, _step, missing: missing.channel in self._pagers)

@@ -16,8 +16,9 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import combinations
 
 from msgspec import Struct
-from simulation import exemptions, outcome, placement, plans, together
+from simulation import exemptions, outcome, together
 from simulation.outcome import Outcome
+from simulation.plans import Plan
 
 SHARES = (0.5, 0.9, 0.99)
 
@@ -49,6 +50,8 @@ class Campaign(Struct, kw_only=True):
             f"{sum(one.repeats for one in self.outcomes)} of them repeats in the named window, "
             f"{sum(one.moved for one in self.outcomes)} changes of the alerter"
         )
+        unconfirmed = [one.unconfirmed for one in self.outcomes if one.unconfirmed]
+        yield f"  {sum(unconfirmed)} unconfirmed messages, in {len(unconfirmed)} of {runs} seeds"
         gaps = sorted(gap for one in self.outcomes for gap in one.gaps_s)
         if gaps:
             shares = ", ".join(f"{share:.0%} {gaps[int(share * (len(gaps) - 1))]:.1f} s" for share in SHARES)
@@ -65,20 +68,8 @@ class Campaign(Struct, kw_only=True):
             yield f"  seed {one.plan.seed}: {first.checker}: {first.text}"
 
 
-def run(
-    level: str,
-    peers: int,
-    seeds: Sequence[int],
-    jobs: int,
-    *,
-    has_all_features: bool = False,
-    is_placed: bool = False,
-) -> Campaign:
-    """Run the plan of every seed, in `jobs` processes."""
-    name = f"{'ideal log' if level == 'ideal' else 'real Raft'}, {peers} peers"
-    name += ", all features" * has_all_features + ", placed" * is_placed
-    drawn = [(together if has_all_features else plans).draw_plan(seed, peers, level) for seed in seeds]
-    drawn = list(map(placement.placed_plan, drawn)) if is_placed else drawn
+def run(name: str, drawn: Sequence[Plan], jobs: int) -> Campaign:
+    """Run the plans in `jobs` processes."""
     began = time.monotonic()
     if jobs == 1:
         outcomes = _collected(map(outcome.run, drawn))

@@ -400,6 +400,6 @@ def _about(message: Message) -> tuple[tuple[str, str], ...]:
     about = tuple((one.service, one.kind) for one in ordered if one.kind != NoticeKind.MISSED)
     if "MONITORING IS BLIND" in message.subject:
         about += ((CLUSTER_SUBJECT, NoticeKind.FIRING),)
-    elif "Monitoring has a majority again" in message.subject:
+    elif "Monitoring has a majority again" in message.subject or "was removed from" in message.subject:
         about += ((CLUSTER_SUBJECT, NoticeKind.RESOLVED),)
     return about or ((message.service, message.kind),)

@@ -13,7 +13,18 @@ from itertools import islice
 from pathlib import Path
 
 from msgspec.structs import replace
-from simulation import campaign, exemptions, outcome, placement, plans, recording, sabotage, shrink, together
+from simulation import (
+    campaign,
+    exemptions,
+    losses,
+    outcome,
+    placement,
+    plans,
+    recording,
+    sabotage,
+    shrink,
+    together,
+)
 from simulation.campaign import Campaign
 from simulation.coverage import Coverage
 from simulation.plans import Plan
@@ -29,6 +40,7 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--ideal", type=int, default=0, help="so many seeds on an ideal log")
     parser.add_argument("--together", action="store_true", help="plans in which all features meet")
     parser.add_argument("--placed", action="store_true", help="five peers, of which three probe a service")
+    parser.add_argument("--lost", action="store_true", help="plans of all kinds that lose the majority")
     parser.add_argument("--base", type=int, default=0, help="the first seed")
     parser.add_argument("--fresh", action="store_true", help="begin at a seed that nobody has chosen")
     parser.add_argument("--full", action="store_true", help="all of it, with the coverage floors")
@@ -49,6 +61,8 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--messages", type=Path, metavar="FOLDER", help="write down those of the saved plans")
     parser.add_argument("--jobs", type=int, default=campaign.cores())
     arguments = parser.parse_args()
+    if arguments.lost and (arguments.together or arguments.placed):
+        parser.error("--lost chooses by itself which plans have all features or placement")
     if arguments.placed:
         arguments.peers = placement.PEERS
     if arguments.fresh:
@@ -74,10 +88,15 @@ def _plan(arguments: argparse.Namespace) -> Plan:
     if arguments.plan is not None:
         plan = plans.load(arguments.plan)
     else:
-        drawing = together if arguments.together else plans
-        plan = drawing.draw_plan(arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
-        plan = placement.placed_plan(plan) if arguments.placed else plan
+        plan = _drawn(arguments, arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
     return replace(plan, without=(*plan.without, *arguments.without))
+
+
+def _drawn(arguments: argparse.Namespace, seed: int, peers: int, level: str) -> Plan:
+    if arguments.lost:
+        return losses.draw_plan(seed, peers, level)
+    plan = (together if arguments.together else plans).draw_plan(seed, peers, level)
+    return placement.placed_plan(plan) if arguments.placed else plan
 
 
 def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:
@@ -127,26 +146,23 @@ def _many(arguments: argparse.Namespace) -> int:
 
 def _campaigns(arguments: argparse.Namespace) -> Iterator[Campaign]:
     """Run the campaigns, and print each result as soon as it is known."""
-    base, run = (
-        arguments.base,
-        partial(
-            campaign.run, jobs=arguments.jobs, has_all_features=arguments.together, is_placed=arguments.placed
-        ),
-    )
     if arguments.full or (arguments.seeds and arguments.peers == 3):
-        count = FULL["three"] if arguments.full else arguments.seeds
-        yield _printed(run("raft", 3, range(base, base + count)))
+        yield _campaign(arguments, "raft", 3, FULL["three"] if arguments.full else arguments.seeds)
     if arguments.full or (arguments.seeds and arguments.peers == 5):
-        count = FULL["five"] if arguments.full else arguments.seeds
-        yield _printed(run("raft", 5, range(base, base + count)))
+        yield _campaign(arguments, "raft", 5, FULL["five"] if arguments.full else arguments.seeds)
     if arguments.full or arguments.ideal:
         count = FULL["ideal"] if arguments.full else arguments.ideal
-        yield _printed(run("ideal", arguments.peers, range(base, base + count)))
+        yield _campaign(arguments, "ideal", arguments.peers, count)
 
 
-def _printed(one: Campaign) -> Campaign:
-    _say(one.lines())
-    return one
+def _campaign(arguments: argparse.Namespace, level: str, peers: int, count: int) -> Campaign:
+    name = "ideal log" if level == "ideal" else "real Raft"
+    name += ", lost majorities" if arguments.lost else f", {peers} peers"
+    name += ", all features" * arguments.together + ", placed" * arguments.placed
+    drawn = [_drawn(arguments, arguments.base + number, peers, level) for number in range(count)]
+    result = campaign.run(name, drawn, arguments.jobs)
+    _say(result.lines())
+    return result
 
 
 def _say(lines: Iterable[str]) -> None:

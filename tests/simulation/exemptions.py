@@ -33,6 +33,7 @@ class Exemption(Enum):
     NEEDS_MAJORITY = 0, "there is no majority, which heartbeats and incidents of peers need"
     ABSENT_WITNESS = 0, "there is no majority, and only absent peers know of the outage or its alert"
     AWAITS_SENDER = 0, "the sender of an unconfirmed alert answers, but is not back in the majority"
+    FLAPPING_MAJORITY = 300, "the majority was lost again after an all-clear, and is not stable yet"
     OLD_CLAIM = 60, "an earlier message was claimed by a peer that died, or before the sender restarted"
     OWN_INCIDENT = 0, "the message is about watchtower itself, which still has a fault or an incident"
 

@@ -288,6 +288,17 @@ class History:
         """The peers that had a process then."""
         return {one.peer for one in self.processes.values() if one.born <= at < one.died}
 
+    def majority_beside(self, peer: str, at: float) -> set[str]:
+        """The peers with a majority that this one could ask then, if it ran and had none itself."""
+        awake = {name for name in self.running(at) if not self.is_during("paused", name, at)}
+        majority = {name for name in awake if not self.is_during("no quorum", name, at)}
+        return {name for name in majority if peer in awake - majority and not self.is_cut(peer, name, at)}
+
+    def later_notices(self) -> list[Delivery]:
+        """The notices of a lost majority that follow the end of another."""
+        ended_at = min((one.at for one in self.deliveries if one.ends_notice), default=float("inf"))
+        return [one for one in self.deliveries if one.is_notice and one.at > ended_at]
+
     def mutes(self, service: str) -> list[Spell]:
         """The silences and maintenance that were asked for, whether or not they reached the log."""
         return [*self.of("silence", service), *self.of("maintenance", service)]

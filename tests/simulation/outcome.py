@@ -25,6 +25,7 @@ from simulation.checkers import (
     convergence,
     crashes,
     detection,
+    episodes,
     groups,
     lease,
     mentions,
@@ -34,6 +35,7 @@ from simulation.checkers import (
     quiet,
     receipts,
     recipients,
+    removal,
     repeats,
     resources,
     restore,
@@ -68,6 +70,8 @@ CHECKERS: Final[dict[str, Checker]] = {
     "repeats": repeats.check,
     "order": order.check,
     "pages": pages.check,
+    "episodes": episodes.check,
+    "removal": removal.check,
     "wakes": wakes.check,
     "mentions": mentions.check,
     "quiet": quiet.check,
@@ -129,6 +133,8 @@ class Outcome(Struct, kw_only=True):
     entries: int = 0
     incidents: int = 0
     messages: int = 0
+    unconfirmed: int = 0
+    """How many of the messages were sent outside the ledger."""
     repeats: int = 0
     gaps_s: list[float] = []
     """For each change of the alerter, how long there was none."""
@@ -203,6 +209,7 @@ def _outcome(plan: Plan, history: History, replay: Replay, denied: Iterable[str]
         entries=len(history.log),
         incidents=len(replay.opened),
         messages=len(history.receipts),
+        unconfirmed=sum(not receipt.is_confirmed for receipt in history.receipts),
         repeats=sum(count - 1 for count in heard.values()),
         gaps_s=_gaps(history.tenures),
         pairs=together.pairs(history) if plan.shape.features else [],

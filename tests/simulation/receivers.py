@@ -16,6 +16,8 @@ OWN: Final = "watchtower"
 """Stands for peers, channels, experiments and the cluster: all that the monitoring says about itself."""
 _OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Monitoring has", re.IGNORECASE)
 DOUBT: Final = "The alert itself may not have reached you"
+_BLIND: Final = "MONITORING IS BLIND"
+_CLOSED: Final = re.compile(r"^ *Closed:? +(.*)", re.MULTILINE)
 _TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
 _POD: Final = re.compile(r"pod=(\w+)")
 _REST: Final = re.compile(r"^Still firing in this group.*(?:\n[- ] .*)*", re.MULTILINE)
@@ -69,6 +71,22 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
     def is_summary(self) -> bool:
         """True if it can list an outage that has ended without an alert, with its cause."""
         return self.subject.startswith(("[DIGEST]", "[MISSED]"))
+
+    @property
+    def is_notice(self) -> bool:
+        """True if it reports the loss of the majority."""
+        return _BLIND in self.subject
+
+    @property
+    def ends_notice(self) -> bool:
+        """True for the all-clear, and if a removed peer closes its notice."""
+        return "Monitoring has a majority again" in self.subject or _BLIND in self.withdrawn
+
+    @property
+    def withdrawn(self) -> list[str]:
+        """What a removed peer closes with it. That says nothing about the alerts of other peers."""
+        closed = _CLOSED.search(self.text) if "was removed from the cluster" in self.subject else None
+        return re.split(", | and ", closed[1]) if closed else []
 
 
 @lru_cache(maxsize=1_000)
@@ -136,12 +154,16 @@ class Reader:
 
     def __init__(self) -> None:
         self.last: dict[str, tuple[Word, Delivery]] = {}
+        self._confirmed: dict[str, tuple[Word, Delivery]] = {}
 
     def take(self, delivery: Delivery) -> None:
-        """Read one message."""
-        self.last |= {
-            name: (word, delivery) for name, word in read(delivery).items() if word is not Word.PAST
-        }
+        """Read one message. Where a removed peer withdraws its alert, the majority's last word stands."""
+        said = {name: (word, delivery) for name, word in read(delivery).items() if word is not Word.PAST}
+        self.last |= said
+        if delivery.is_confirmed:
+            self._confirmed |= said
+        for name in filter(self.shows_down, delivery.withdrawn):
+            self.last[name] = self._confirmed.get(name, (Word.DROPPED, delivery))
 
     def shows_down(self, service: str) -> bool:
         """Whether its reader takes the service to be down."""

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.slow
 SAVED = {path.stem: plan for path in sorted(SEEDS.glob("*.txt")) if not (plan := plans.load(path)).without}
 IN_CI = (
     "cause-silenced", "leader-newer-than-our-snapshot", "open-before-the-loss", "page-of-a-digest",
-    "worse-and-escalated",
+    "worse-and-escalated", "missed-and-inhibited",
     "posted-without-a-majority", "recovery-overtakes-an-alert", "short-outages-alone",
     "last-resort-has-the-alert", "alerted-before-the-majority-returns", "restart-with-an-unconfirmed-alert",
 )  # fmt: skip

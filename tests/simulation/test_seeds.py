@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
-from simulation import outcome, plans, together
+from simulation import losses, outcome, plans, together
 from simulation.plans import Plan
 
 pytestmark = pytest.mark.slow
@@ -49,6 +49,14 @@ def test_three_peers_on_an_ideal_log(seed: int) -> None:
 def test_all_features_together(seed: int) -> None:
     """Pagers, chats and mailboxes end up with what is down, whatever people do meanwhile."""
     must_be_good(together.draw_plan(seed, 3, "raft" if seed % 3 == 2 else "ideal"))
+
+
+@pytest.mark.parametrize("seed", first_in_ci(2, range(24)))
+def test_lost_majorities(seed: int) -> None:
+    plan = losses.draw_plan(seed, 3, "ideal")
+    result = outcome.run(plan)
+    assert result.violations == [], plan.text()
+    assert result.unconfirmed > 0
 
 
 @pytest.mark.parametrize("place", first_in_ci(1, range(8)))

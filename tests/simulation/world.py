@@ -15,6 +15,7 @@ from typing import Final
 from simulation import audience, configuration, placement, signs
 from simulation.channels import SimChannel
 from simulation.clocks import WALL_S, HostClock
+from simulation.exemptions import Exemption
 from simulation.history import History, Outage, Second, cell
 from simulation.injector import Injector
 from simulation.loop import Timeline
@@ -132,6 +133,7 @@ class World:
         try:
             self._schedule()
             self.time.run(self.faults_s + self.healing_s)
+            self._outlast_flapping()
             self._finish()
         finally:
             incidents.move = move
@@ -145,6 +147,12 @@ class World:
         for spell in self.history.spells:
             spell.until = min(spell.until, self.time.now)
         return self.history
+
+    def _outlast_flapping(self) -> None:
+        """Go on until the all-clear for a second notice is overdue."""
+        if self.history.later_notices():
+            held_until = self.faults_s + Exemption.FLAPPING_MAJORITY.after_s
+            self.time.run(max(self.time.now, held_until + RECOVERY_S))
 
     def _counted(self, move: Callable[[Level | None, Level], Move | None]) -> Callable[..., Move | None]:
         """The table's lookup, counting the cells that decide visits."""
@@ -310,6 +318,8 @@ class World:
             history.begin("wrong time", "")
         else:
             history.end("wrong time", "")
+        for peer in self.peers if history.members else ():
+            (history.end if peer in history.members else history.begin)("removed", peer)
         history.seconds.append(self._second(has_majority=has_majority))
         self._sample_outages(has_majority=has_majority)
         history.peak("frames in flight", self.network.in_flight_max)

@@ -11,6 +11,7 @@ from typing import Final
 
 from simulation import audience, configuration, delays, placement
 from simulation.audience import Promise
+from simulation.checkers.recipients import is_last_resort
 from simulation.exemptions import Exemption, Span, longer
 from simulation.grouping import NO_ENDS
 from simulation.history import History
@@ -56,7 +57,7 @@ def _watched(history: History, promise: Promise) -> Iterator[Span]:
     """Outages entirely without a majority, seen by a peer that reported the loss."""
     name = promise.service
     found_s = max(promise.found_s, audience.round_s(history.shape, name)) + history.slower_s
-    notices = (one for one in history.deliveries if "MONITORING IS BLIND" in one.subject)
+    notices = (one for one in history.deliveries if one.is_notice)
     for notice in notices if promise.is_probed else ():
         process = history.processes[notice.process]
         if not placement.may_probe(process.peer, name, history.shape):
@@ -144,6 +145,7 @@ def _may_be_unsent(history: History, promise: Promise, outage: Span) -> bool:
     wipes = [span for peer in alone for span in history.spans("wiped", peer) if span[0] > until]
     return (
         (is_ended_in_doubt and history.exemptions.grant_during(Exemption.UNCERTAIN_ALERT, outage, faults))
+        or _has_gone_to_last_resort(history, promise, outage)
         or (is_elsewhere and grant(Exemption.BRIEF_OUTAGE, until, [(since, since + history.slower_s)]))
         or grant(
             Exemption.PERMANENT_ERROR, history.ended_at, delays.left_to_fallback(history, *promise.channels)
@@ -153,6 +155,16 @@ def _may_be_unsent(history: History, promise: Promise, outage: Span) -> bool:
             and grant(Exemption.HOURLY_LIMIT, history.ended_at, delays.at_limit(history, *promise.channels))
         )
         or (len(alone) == 1 and grant(Exemption.LOST_DISK, max(until, history.healed_at) + SUMMARY_S, wipes))
+    )
+
+
+def _has_gone_to_last_resort(history: History, promise: Promise, outage: Span) -> bool:
+    """Whether another channel has taken the very alert that the first channel has refused."""
+    first, (since, until) = configuration.FIRST_CHANNEL, outage
+    refused = {one.delivery_id for one in history.rejected if one.channel == first}
+    taken = (one for one in history.deliveries if one.id in refused and since < one.posted_at < until)
+    return first in promise.channels and any(
+        read(one).get(promise.service) is Word.DOWN and is_last_resort(history, one) for one in taken
     )
 
 

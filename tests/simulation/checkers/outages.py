@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from simulation import audience, delays
-from simulation.exemptions import Delay, Exemption
+from simulation.exemptions import Delay, Exemption, Span
 from simulation.history import History, Outage
 from simulation.replay import Replay
 
@@ -24,6 +24,8 @@ ALLOWED_S: Final = {Severity.CRITICAL: 60.0, Severity.WARNING: 300.0, Severity.I
 """docs/guarantees.md: critical alerts are delivered within a minute, the rest within five."""
 TRIES: Final = 2
 """Peers know that nobody can be notified once a channel and then its fallback have failed this long."""
+CLAIM_S: Final = 40.0
+"""docs/guarantees.md: the longest claim, which is that of a mail."""
 POLL_S: Final = 1.0
 
 
@@ -60,6 +62,14 @@ def _found_s(history: History, name: str) -> float:
 def _delays(history: History, name: str) -> Iterator[Delay]:
     yield Delay(Exemption.MUTED, delays.silenced(history, name))
     yield from delays.of_votes(history, name)
+    yield Delay(Exemption.OLD_CLAIM, list(_starts_under_a_claim(history, name)), CLAIM_S)
+
+
+def _starts_under_a_claim(history: History, name: str) -> Iterator[Span]:
+    """The starts of processes while a confirmed alert had no answer. They wait for its whole claim again."""
+    for alert in (one for one in history.swallowed if one.is_confirmed and name in dict(one.about)):
+        starts = (life.born for life in history.processes.values())
+        yield from ((at, at) for at in starts if alert.at < at < alert.at + CLAIM_S)
 
 
 def _unnotified(history: History, seconds: list[Outage], found_s: float) -> Iterator[list[float]]:

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
-from simulation import audience, configuration, delays
+from simulation import audience, configuration, delays, placement
 from simulation.audience import Promise
 from simulation.delays import UNHINDERED_S
 from simulation.exemptions import Delay, Exemption, Span, longer
@@ -120,6 +120,8 @@ def _delays_of_recovery(history: History, replay: Replay, stale: _Stale) -> Iter
     named, by, channel = stale.named, stale.by, stale.by.channel
     if OWN in named:
         yield Delay(Exemption.OWN_INCIDENT, _own_troubles(history, replay))
+    if by in history.later_notices():
+        yield Delay(Exemption.FLAPPING_MAJORITY, history.spans("no quorum") + history.spans("paused"))
     probed = {promise.service for promise in audience.promises(history.shape) if promise.is_probed}
     if named <= probed:
         unknown = history.when(
@@ -129,9 +131,8 @@ def _delays_of_recovery(history: History, replay: Replay, stale: _Stale) -> Iter
     else:
         yield Delay(Exemption.NEEDS_MAJORITY, delays.without_majority(history))
     if not by.is_confirmed:
-        sender = history.processes[by.process].peer
         yield Delay(
-            Exemption.AWAITS_SENDER, history.when(lambda second: _is_awaited(history, sender, second.at))
+            Exemption.AWAITS_SENDER, history.when(lambda second: _is_awaited(history, stale, second.at))
         )
     for name in sorted(named):
         yield from delays.of_probing(history, name, needed=_needed_to_end(history, replay, name, by))
@@ -171,11 +172,11 @@ def _needed_to_end(history: History, replay: Replay, name: str, by: Delivery) ->
     return sum(vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in incident.evidence)
 
 
-def _is_awaited(history: History, sender: str, at: float) -> bool:
-    """Whether the peer has no majority, but answers one that has."""
-    awake = {peer for peer in history.running(at) if not history.is_during("paused", peer, at)}
-    majority = {peer for peer in awake if not history.is_during("no quorum", peer, at)}
-    return sender in awake - majority and any(not history.is_cut(sender, peer, at) for peer in majority)
+def _is_awaited(history: History, stale: _Stale, at: float) -> bool:
+    """Whether the sender has no majority, but answers a peer that has one and may probe what it reported."""
+    sender = history.processes[stale.by.process].peer
+    majority = () if history.is_during("removed", sender, at) else history.majority_beside(sender, at)
+    return any(placement.may_probe(peer, name, history.shape) for peer in majority for name in stale.named)
 
 
 def _is_known(history: History, replay: Replay, stale: _Stale, second: Second) -> bool:

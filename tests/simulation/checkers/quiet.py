@@ -31,7 +31,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     """Every alert that should have stayed unsent."""
     promises = audience.promises(history.shape)
     causes = {one.service: one.cause for one in promises}
-    steps = {channel for one in promises if one.is_step for channel in one.channels}
+    steps = {(one.service, channel) for one in promises if one.is_step for channel in one.channels}
     said = [
         one
         for one in history.log.values()
@@ -44,9 +44,10 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             one for one in said if one.number <= delivery.entries and one.at + KNOWN_S < delivery.posted_at
         ]
         for name in (name for name, word in read(delivery).items() if word is Word.DOWN):
+            is_step = (name, delivery.channel) in steps
             if _is_muted(history, known, name, delivery):
                 why = f"{name} is muted"
-            elif _is_escalated(history, replay, known, name, delivery, steps=steps):
+            elif _is_escalated(history, replay, known, name, delivery, is_step=is_step):
                 why = f"{name} is acknowledged"
             elif how := _covered(history, replay, known, name, delivery, cause=causes.get(name, "")):
                 why = f"the cause of {name} is {how}"
@@ -57,10 +58,10 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _is_escalated(
-    history: History, replay: Replay, known: list[Applied], name: str, delivery: Delivery, *, steps: set[str]
+    history: History, replay: Replay, known: list[Applied], name: str, delivery: Delivery, *, is_step: bool
 ) -> bool:
     """Whether it is a reminder or a later step, although the outage is acknowledged."""
-    is_follow_up = "[STILL" in delivery.subject or delivery.channel in steps
+    is_follow_up = "[STILL" in delivery.subject or is_step
     if not (is_follow_up and _acknowledged_at(history, replay, known, name, delivery)):
         return False
     return not (_is_correction(history, name, delivery) or is_last_resort(history, delivery))

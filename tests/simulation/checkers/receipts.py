@@ -53,22 +53,23 @@ def _was_sent_unconfirmed(history: History, replay: Replay, settled: Settled) ->
 
 
 def _has_alert(history: History, settled: Settled, channel: str, name: str) -> bool:
-    """Whether the channel shows an unconfirmed alert, or would but for an isolated peer's false recovery."""
-    grant, sender = history.exemptions.grant, history.processes[settled.boot].peer
+    """Whether the channel shows an unconfirmed alert, or would but for an isolated peer's recovery."""
+    grant = history.exemptions.grant
     arrived = [one for one in history.deliveries if one.channel == channel]
     if grant(Exemption.SENT_UNCONFIRMED, settled.at, _shown_unconfirmed(history, arrived, name)):
         return True
-    unknown = [
-        one
-        for peer, service, since, until in history.misled
-        for one in arrived
-        if (peer, service) == (history.processes[one.process].peer, name) and since <= one.at <= until
-        if not one.is_confirmed and read(one).get(name) is Word.UP
-        if any(cut <= one.at <= settled.at <= healed for cut, healed in history.cuts(peer, sender))
-    ]
+    recoveries = (one for one in arrived if not one.is_confirmed and read(one).get(name) is Word.UP)
+    unknown = [one for one in recoveries if _is_unknown(history, one, settled)]
     shown = _shown_unconfirmed(history, [one for one in arrived if one not in unknown], name)
-    is_misled = grant(Exemption.MISLED_PEER, settled.at, [(one.at, one.at) for one in unknown])
-    return is_misled and grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
+    return grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
+
+
+def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:
+    """Whether its sender has been cut off since. pages.py demands the alert that must follow."""
+    sender = history.processes[recovery.process].peer
+    cuts = (cut for peer in history.statuses for cut in history.cuts(sender, peer))
+    since_then = [(recovery.at, healed) for cut, healed in cuts if cut <= recovery.at <= healed]
+    return history.exemptions.grant(Exemption.PEERS_APART, settled.at, since_then)
 
 
 def _shown_unconfirmed(history: History, deliveries: list[Delivery], name: str) -> list[Span]:

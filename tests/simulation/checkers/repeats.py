@@ -86,7 +86,10 @@ def _is_unrecorded(history: History, earlier: Receipt, again: Receipt) -> bool:
     """Whether the earlier sender lost the answer, or had a fault before it could record it."""
     grant = history.exemptions.grant
     if earlier.mode in LOST_ANSWERS:
-        return grant(Exemption.LOST_ANSWER, again.at, [(earlier.at, earlier.at)])
+        # The ledger repeats nothing while there is no majority.
+        losses = delays.without_majority(history) if again.is_confirmed else []
+        waited_s = sum(until - since for since, until in delays.overlaps(losses, [(earlier.at, again.at)]))
+        return grant(Exemption.LOST_ANSWER, again.at, [(earlier.at, earlier.at + waited_s)])
     died = history.processes[earlier.process].died
     kinds = TROUBLES if earlier.is_confirmed else ("paused",)
     troubles = [(died, died), *(span for what in kinds for span in history.spans(what, earlier.peer))]
@@ -110,9 +113,21 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or _is_crossed(history, subject, earlier, again)
         or _was_not_asked(history, earlier, again)
         or _admits_doubt(history, again)
+        or (_has_overtaken(history, earlier, again) and _admits_doubt(history, earlier))
         or _ends_another_alert(history, subject, again)
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
     )
+
+
+def _posted_at(history: History, receipt: Receipt) -> float:
+    """When its sender decided on the message, and began to connect."""
+    own = (one for one in history.deliveries if (one.channel, one.at) == (receipt.channel, receipt.at))
+    return next(own).posted_at
+
+
+def _has_overtaken(history: History, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the message that arrived first is the repeat, because its sender posted it later."""
+    return earlier.process == again.process and _posted_at(history, again) < _posted_at(history, earlier)
 
 
 def _was_not_asked(history: History, earlier: Receipt, again: Receipt) -> bool:
@@ -202,7 +217,9 @@ def _were_apart(history: History, earlier: Receipt, again: Receipt) -> bool:
     apart += [
         alone for alone in history.spans("no quorum", again.peer) if any(delays.overlaps([alone], losses))
     ]
-    return history.exemptions.grant(Exemption.PEERS_APART, again.at, apart)
+    return history.exemptions.grant_during(
+        Exemption.PEERS_APART, (_posted_at(history, again), again.at), apart
+    )
 
 
 def _is_crossed(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:

@@ -98,6 +98,8 @@ def _unended_notices(history: History) -> Iterator[str]:
         is_closed = any(one.closes and one.key in keys and one.at > last.at for one in here)
         if is_closed and CHANNEL_KINDS[channel] == "merging":
             continue  # the message that closes a page need not name each of its services
+        if any(service in one.withdrawn and one.at > last.at for one in here):
+            continue
         wipes = delays.forgotten(history, last.peer, last.at)
         if not history.exemptions.grant(Exemption.LOST_DISK, history.ended_at, wipes):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"
