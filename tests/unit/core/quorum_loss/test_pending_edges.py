@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.lone_peer import ALONE
+from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import BESIDE, DISK, POSTED_ONLY, STRANDED, Scene, posted, routed
 from support.core.records import incident, item, ledger, record
 
@@ -12,6 +12,7 @@ from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.missed import MissedOutages
 from watchtower.core.quorum_loss.pending import (
     PendingMessage,
+    for_summary,
     pending_messages,
     with_new_alerts,
     without_unsent,
@@ -93,7 +94,7 @@ def test_an_escalation_does_not_run_while_the_outage_is_left_to_a_majority() -> 
     scene = Scene(settings=routed("notify: steps"), **BESIDE)
     assert due(scene, "web") == ([], ())
     scene.scope = Scope()
-    assert due(scene, "web", wall=120)[0] == [alert(), alert(channel="mail")]
+    assert due(scene, "web", wall=120)[0] == [alert(is_again=True), alert(channel="mail", is_again=True)]
 
 
 def test_a_peer_reports_only_its_kind_of_subject() -> None:
@@ -210,3 +211,26 @@ def test_a_recovery_in_alertmanagers_json_carries_the_first_alerts_of_its_group(
         step, message_to(channel, Content.RESOLVED, group=step.group("shop", channel)), [needed]
     )
     assert (end.news, [one.service for one in end.rest]) == (news, ["web", *news])
+
+
+@pytest.mark.parametrize(("gone", "is_marked"), [(30, False), (30.5, True)])
+def test_an_outage_is_marked_if_it_was_found_soon_after_the_majority_elsewhere_ended(gone, is_marked) -> None:
+    scene = Scene(since=10)
+    scene.turns.elsewhere_boot = scene.step(gone).boot
+    assert due(scene, "web")[0] == [alert(is_again=is_marked)]
+
+
+@pytest.mark.parametrize(
+    ("alerts", "position", "fails", "is_listed"),
+    [
+        ([], {}, [], True),
+        ([], {}, ["web"], False),
+        ([record()], {}, ["web"], False),
+        ([record(taken_by="hook")], {}, ["web"], True),
+        ([], {"state": ledger(item())}, [], True),
+        ([], {"state": ledger(item()), "status": WELL}, [], False),
+        ([], {"state": ledger(item(channel="hook")), "status": WELL}, [], True),
+    ],
+)
+def test_a_summary_lists_as_firing_only_what_will_get_a_recovery(alerts, position, fails, is_listed) -> None:
+    assert for_summary(Scene(**position).step(100, fails), "hook", ["web"], alerts) == ["web"] * is_listed

@@ -240,3 +240,12 @@ def test_a_storm_of_warnings_does_not_use_up_the_pace_of_critical_alerts() -> No
     sent = [peer.live(1, ALONE, *(warnings + critical)[:count]) for count in range(1, 11)]
     assert [len(messages) for messages in sent] == [1, 1, 1, 0, 0] * 2
     assert sent[5] == [("chat", Content.DOWN, "c0", "w3", "w4")]
+
+
+def test_on_a_failing_primary_channel_neither_alerts_nor_recoveries_take_every_retry() -> None:
+    peer = Peer(config(channels={"chat": "", "mail": ""}))
+    peer.live(30, ALONE, "web")
+    peer.broken = {"chat"}
+    assert peer.live(2, ALONE, up=("web",)) == []
+    sent = peer.live(60, ALONE, "db", up=("web",))
+    assert sent == [("mail", Content.DOWN, "db"), ("mail", Content.RESOLVED, "web")]

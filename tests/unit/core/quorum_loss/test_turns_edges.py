@@ -159,7 +159,7 @@ def test_a_recovery_waits_a_round_while_an_earlier_peer_may_learn_its_alert(stat
         (ALONE, replace(ABLE, has_quorum=True), False),
     ],
 )
-def test_a_turn_is_shared_only_with_an_able_peer_and_without_a_majority(status, answer, is_shared) -> None:
+def test_without_a_majority_a_turn_is_shared_only_with_an_able_peer(status, answer, is_shared) -> None:
     assert Peer(status).poll(a=answer).turns.may_share_turn(0) is is_shared
 
 
@@ -315,3 +315,19 @@ def test_only_a_peer_with_a_majority_counts_as_unfit_to_alert_for_it() -> None:
 @pytest.mark.parametrize(("status", "boot"), [(ALONE, 12), (WELL, 0)])
 def test_a_peer_without_a_majority_remembers_when_it_last_knew_of_one(status, boot) -> None:
     assert Peer(status).poll(a=MAJORITY).live(20, status).turns.elsewhere_boot == boot
+
+
+@pytest.mark.parametrize(
+    ("able_s", "rival", "has_turn"), [(11, "a", False), (12, "a", True), (11, "c", True)]
+)
+def test_a_peer_that_has_just_become_able_leaves_recoveries_to_an_earlier_one(able_s, rival, has_turn):
+    peer = Peer().live(15 + able_s).poll(**{rival: replace(UNFIT, alerts=(record(),))})
+    assert (peer.has_turn(record()), peer.has_turn()) == (has_turn, True)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "own", "is_shared"), [(11, HEALTHY, True), (12, HEALTHY, False), (20, UNHEALTHY, True)]
+)
+def test_an_unfit_peer_of_the_majority_sends_too_until_it_knows_of_an_able_one(seconds, own, is_shared):
+    peer = Peer().live(5, WELL, UNHEALTHY).live(1 + seconds, WELL, own).poll(c=MAJORITY)
+    assert peer.turns.may_share_turn(peer.boot) is is_shared
