@@ -365,6 +365,22 @@ def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
         assert who_objects(doctored(history, deliveries=rest)) == checkers
 
 
+def test_episodes_sees_a_third_notice_and_a_missing_all_clear(honest: History) -> None:
+    notice = replace(honest.deliveries[0], subject="[simulated] MONITORING IS BLIND", is_first=True)
+    all_clear = replace(notice, subject="[RECOVERED] Monitoring has a majority again")
+    for count, objects in ((3, True), (4, False), (6, True)):
+        history = doctored(honest, deliveries=([notice, all_clear] * 3)[:count])
+        assert ("episodes" in who_objects(history)) is objects
+
+
+def test_removal_sees_a_new_page_and_one_that_stays_open(honest: History) -> None:
+    spells = [Spell(what=what, who="a", since=40.0, until=90.0) for what in ("removed", "no quorum")]
+    page = replace(honest.deliveries[0], process="a1", channel="pager", key="a1-1", is_confirmed=False)
+    for at, closed_at, objects in ((30.0, 45.0, False), (30.0, 95.0, True), (60.0, 61.0, True)):
+        sent = [replace(page, at=at, posted_at=at), replace(page, at=closed_at, closes=True)]
+        assert ("removal" in who_objects(doctored(honest, spells=spells, deliveries=sent))) is objects
+
+
 def test_every_checker_has_a_test_in_this_file() -> None:
     tried = {name.removeprefix("test_").split("_sees_")[0] for name in globals() if "_sees_" in name}
     assert tried == set(CHECKERS)

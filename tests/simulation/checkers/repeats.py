@@ -122,7 +122,7 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
 def _posted_at(history: History, receipt: Receipt) -> float:
     """When its sender decided on the message, and began to connect."""
     own = (one for one in history.deliveries if (one.channel, one.at) == (receipt.channel, receipt.at))
-    return next(own).posted_at
+    return min((one.posted_at for one in own), default=receipt.at)
 
 
 def _has_overtaken(history: History, earlier: Receipt, again: Receipt) -> bool:

@@ -15,6 +15,7 @@ from watchtower.core.quorum_loss.details import described
 from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.incidents import DueStep
 from watchtower.core.quorum_loss.missed import MissedOutages
+from watchtower.core.quorum_loss.peer_answers import PRESENT_S
 from watchtower.core.quorum_loss.unconfirmed import SentAlerts
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -121,7 +122,8 @@ def _may_be_judged(step: StepContext, due: DueStep) -> bool:
     """True if a majority that has gone on without this peer may have confirmed the outage."""
     turns, failing_s = step.turns, step.context.now.wall - due.incident.since_wall
     if not step.scope.elsewhere:
-        has_gone_on = turns.elsewhere_boot > turns.majority.since_boot
+        # Just after a start, the lease in an outdated ledger looks like a majority too.
+        has_gone_on = turns.elsewhere_boot > step.boot - turns.majority.without_s + PRESENT_S
         return has_gone_on and step.boot - failing_s < turns.elsewhere_boot + FOUND_S
     service = step.settings.services.get(due.incident.service)
     has_voter = service is not None and any(map(service.allows, step.scope.elsewhere))

@@ -213,9 +213,11 @@ def test_a_recovery_in_alertmanagers_json_carries_the_first_alerts_of_its_group(
     assert (end.news, [one.service for one in end.rest]) == (news, ["web", *news])
 
 
-@pytest.mark.parametrize(("gone", "is_marked"), [(30, False), (30.5, True)])
-def test_an_outage_is_marked_if_it_was_found_soon_after_the_majority_elsewhere_ended(gone, is_marked) -> None:
-    scene = Scene(since=10)
+@pytest.mark.parametrize(
+    ("lost", "gone", "is_marked"), [(10, 30, False), (10, 31, True), (50, 62, False), (50, 63, True)]
+)
+def test_an_outage_is_marked_if_it_was_found_soon_after_the_majority_elsewhere_ended(lost, gone, is_marked):
+    scene = Scene(since=lost)
     scene.turns.elsewhere_boot = scene.step(gone).boot
     assert due(scene, "web")[0] == [alert(is_again=is_marked)]
 
