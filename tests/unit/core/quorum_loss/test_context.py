@@ -216,3 +216,9 @@ def test_a_subject_has_a_group_only_on_the_channels_of_a_grouping_route() -> Non
 def test_a_group_is_computed_once_a_step() -> None:
     step = Scene(settings=routed("notify: chat, group_by: []")).step()
     assert step.group("web", "chat") is step.group("web", "chat")
+
+
+@pytest.mark.parametrize(("status", "failing"), [(ALONE, ["db"]), (WELL, ["web", "db"])])
+def test_an_open_incident_shows_a_failure_only_with_a_majority(status, failing) -> None:
+    step = Scene(status=status, state=ledger(item())).step(fails=["db"])
+    assert list(filter(step.is_failing, ("web", "db", "wiki"))) == failing

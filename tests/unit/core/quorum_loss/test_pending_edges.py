@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from support.core.lone_peer import ALONE, WELL
-from support.core.loss_steps import BESIDE, DISK, POSTED_ONLY, STRANDED, Scene, posted, routed
+from support.core.loss_steps import BESIDE, DISK, POSTED_ONLY, STRANDED, Scene, at, posted, routed
 from support.core.records import incident, item, ledger, record
 
 from watchtower.core.quorum_loss.groups import LocalGroups
@@ -236,3 +236,22 @@ def test_an_outage_is_marked_if_it_was_found_soon_after_the_majority_elsewhere_e
 )
 def test_a_summary_lists_as_firing_only_what_will_get_a_recovery(alerts, position, fails, is_listed) -> None:
     assert for_summary(Scene(**position).step(100, fails), "hook", ["web"], alerts) == ["web"] * is_listed
+
+
+@pytest.mark.parametrize(
+    ("lost", "elsewhere", "is_again"), [(20, 31, True), (20, 30, False), (31, 31, False)]
+)
+def test_an_outage_that_is_found_within_a_minute_of_a_majority_elsewhere_is_marked(
+    lost, elsewhere, is_again
+) -> None:
+    scene = Scene()
+    scene.turns.majority.since_boot, scene.turns.elsewhere_boot = at(lost).boot, at(elsewhere).boot
+    assert due(scene, "web")[0] == [alert(is_again=is_again)]
+
+
+@pytest.mark.parametrize(("lost", "is_again"), [(90, False), (91, True)])
+def test_a_stranded_outage_is_marked_if_it_began_before_the_loss(lost, is_again) -> None:
+    usual = routed("notify: chat")
+    pinned = replace(usual.services["web"], voters=("b",), is_pinned=True)
+    scene = Scene(**STRANDED, since=lost, settings=replace(usual, services={"web": pinned}))
+    assert due(scene, "web", wall=130)[0] == [alert(is_again=is_again)]

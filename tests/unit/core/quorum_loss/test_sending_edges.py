@@ -6,7 +6,19 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import down
 from support.core.lone_peer import ALONE, WELL
-from support.core.loss_steps import DISK, LOAD, REMOVED, SECOND, STABLE, STRANDED, Scene, agreed, at, routed
+from support.core.loss_steps import (
+    DISK,
+    EARLY,
+    LOAD,
+    REMOVED,
+    SECOND,
+    STABLE,
+    STRANDED,
+    Scene,
+    agreed,
+    at,
+    routed,
+)
 from support.core.records import item, ledger, record
 
 from watchtower.core.model import Level, NoticeKind, ServiceRow, Stage
@@ -389,3 +401,11 @@ def test_a_switch_gets_one_message_for_a_group_at_each_repeat_and_has_no_fallbac
         (wall, one.content, one.channels) for wall in (100, 119, 120) for one in peer.send(wall, [DISK, LOAD])
     ]
     assert fed == [(wall, Content.FEED, ("switch",)) for wall in (100, 120)]
+
+
+@pytest.mark.parametrize(("taken_by", "summaries"), [("hook", [("hook", "web")]), ("chat", [])])
+def test_what_fails_again_is_summarized_in_alertmanagers_json_only_after_its_alert(
+    taken_by, summaries
+) -> None:
+    peer = Peer(record(taken_by=taken_by), **EARLY).miss("hook", "web")
+    assert named(peer.begin(fails=["web"])) == summaries

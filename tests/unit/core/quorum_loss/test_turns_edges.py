@@ -331,3 +331,26 @@ def test_a_peer_that_has_just_become_able_leaves_recoveries_to_an_earlier_one(ab
 def test_an_unfit_peer_of_the_majority_sends_too_until_it_knows_of_an_able_one(seconds, own, is_shared):
     peer = Peer().live(5, WELL, UNHEALTHY).live(1 + seconds, WELL, own).poll(c=MAJORITY)
     assert peer.turns.may_share_turn(peer.boot) is is_shared
+
+
+@pytest.mark.parametrize(
+    ("other", "seconds", "is_mine"), [("a", 11, False), ("a", 12, True), ("c", 11, True)]
+)
+@pytest.mark.parametrize("witness", ["", "b"])
+def test_a_recovery_waits_until_an_earlier_peer_can_know_this_ones_role(
+    witness, other, seconds, is_mine
+) -> None:
+    peer = (
+        Peer(ALONE, after_s=10, witness=witness)
+        .live(seconds)
+        .poll(**{other: replace(UNFIT, alerts=(record(),))})
+    )
+    assert (peer.has_turn(record()), peer.has_turn()) == (is_mine, True)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "own", "is_shared"), [(11, HEALTHY, True), (12, HEALTHY, False), (12, UNHEALTHY, True)]
+)
+def test_with_a_majority_unfit_peers_send_too_until_they_know_an_able_one(seconds, own, is_shared) -> None:
+    peer = Peer(ALONE).step(1, WELL, own).live(seconds, WELL, own).poll(c=MAJORITY)
+    assert peer.turns.may_share_turn(peer.boot) is is_shared
