@@ -239,13 +239,13 @@ def test_a_summary_lists_as_firing_only_what_will_get_a_recovery(alerts, positio
 
 
 @pytest.mark.parametrize(
-    ("lost", "elsewhere", "is_again"), [(20, 31, True), (20, 30, False), (31, 31, False)]
+    ("lost", "elsewhere", "is_again"), [(18, 31, True), (10, 30, False), (19, 31, False)]
 )
 def test_an_outage_that_is_found_within_a_minute_of_a_majority_elsewhere_is_marked(
     lost, elsewhere, is_again
 ) -> None:
-    scene = Scene()
-    scene.turns.majority.since_boot, scene.turns.elsewhere_boot = at(lost).boot, at(elsewhere).boot
+    scene = Scene(since=lost)
+    scene.turns.elsewhere_boot = at(elsewhere).boot
     assert due(scene, "web")[0] == [alert(is_again=is_again)]
 
 
