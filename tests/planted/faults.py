@@ -2145,7 +2145,10 @@ def _(patch):
     patch(scope, "beside", lambda elsewhere, *_: scope.Scope(elsewhere=elsewhere))
 
 
-@fault("takes-over-the-stranded", PlanFile("stranded-after-its-last-vote"))
+@fault(
+    "takes-over-the-stranded",
+    UnitTest("simulation.test_marked_repeats", "test_a_stranded_alert_is_repeated_once"),
+)
 def _(patch):
     """The majority takes over the alert of a stranded service, whose peer then sends it again and again."""
     real = StepContext.is_taken_over

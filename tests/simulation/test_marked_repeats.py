@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from simulation import outcome, plans
+from simulation.shrink import SEEDS
 
 pytestmark = pytest.mark.slow
 
@@ -39,3 +40,10 @@ def test_a_second_recovery_on_a_channel_that_can_be_searched() -> None:
 def test_a_quick_restart_neither_adds_a_repeat_nor_cancels_one(restarts: str, expected: list[bool]) -> None:
     faults = f"8 switch-off b c for 100; 10 fail web refuses for 98; {restarts}"
     assert marks(faults, "chat", "web", "firing", lasts_s=110) == expected
+
+
+def test_a_stranded_alert_is_repeated_once() -> None:
+    """During a fault, the checkers accept any number of marked repeats."""
+    with outcome.simulated(plans.load(SEEDS / "stranded-after-its-last-vote.txt")) as (history, _):
+        alerts = [one for one in history.receipts if one.channel == "chat" and ("api", "firing") in one.about]
+    assert [(one.is_confirmed, one.is_marked) for one in alerts] == [(True, False), (False, True)]
