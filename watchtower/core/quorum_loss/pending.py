@@ -20,6 +20,7 @@ from watchtower.core.quorum_loss.unconfirmed import SentAlerts
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
+from watchtower.core.view import REPORT_EVERY_S
 
 FOUND_S: Final = 60.0
 """A peer that takes over the services of others may need this long to find their outages."""
@@ -127,8 +128,10 @@ def _may_be_judged(step: StepContext, due: DueStep) -> bool:
         return has_gone_on and step.boot - failing_s < turns.elsewhere_boot + FOUND_S
     service = step.settings.services.get(due.incident.service)
     has_voter = service is not None and any(map(service.allows, step.scope.elsewhere))
-    # Even without a voter, it still has the last votes that it got from here.
-    return has_voter or failing_s > turns.majority.without_s
+    # Even without a voter, it has the last votes from here. The loss may be dated one report too early.
+    has_last_votes = failing_s > turns.majority.without_s - REPORT_EVERY_S
+    # An outage that falls to this peer so late may have had a voter in the majority until now.
+    return has_voter or has_last_votes or (failing_s > FOUND_S and not due.step)
 
 
 def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:

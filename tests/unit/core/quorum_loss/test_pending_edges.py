@@ -249,9 +249,9 @@ def test_an_outage_that_is_found_within_a_minute_of_a_majority_elsewhere_is_mark
     assert due(scene, "web")[0] == [alert(is_again=is_again)]
 
 
-@pytest.mark.parametrize(("lost", "is_again"), [(90, False), (91, True)])
-def test_a_stranded_outage_is_marked_if_it_began_before_the_loss(lost, is_again) -> None:
+@pytest.mark.parametrize(("lost", "wall", "is_again"), [(85, 150, False), (86, 130, True), (85, 151, True)])
+def test_a_stranded_outage_is_marked_if_it_began_with_the_loss_or_long_ago(lost, wall, is_again) -> None:
     usual = routed("notify: chat")
     pinned = replace(usual.services["web"], voters=("b",), is_pinned=True)
     scene = Scene(**STRANDED, since=lost, settings=replace(usual, services={"web": pinned}))
-    assert due(scene, "web", wall=130)[0] == [alert(is_again=is_again)]
+    assert due(scene, "web", wall=wall)[0] == [alert(is_again=is_again)]

@@ -58,15 +58,15 @@ def test_a_service_is_left_to_a_majority_that_has_one_of_its_peers(peers, voters
 )
 def test_its_only_peer_reports_a_service_whatever_keeps_it_out_of_the_log(status) -> None:
     peer = beside_a_majority(WIKI, WEB)
-    peer.failed_wall = instant(peer.now + 5).wall
+    peer.failed_wall = instant(peer.now + 6).wall
     assert peer.live(30, status, "wiki", "web") == [LOSS] * status.had_quorum + [DOWN]
     assert peer.sent[-1][1].is_again is not status.had_quorum
     assert peer.live(30, status, up=("wiki", "web")) == [RECOVERED]
 
 
-def test_an_outage_from_before_the_loss_may_have_been_confirmed_by_the_last_vote() -> None:
+def test_an_outage_from_the_time_of_the_loss_may_have_been_confirmed_by_the_last_vote() -> None:
     peer = beside_a_majority(WIKI, WEB)
-    peer.failed_wall = instant(peer.now - 5).wall
+    peer.failed_wall = instant(peer.now + 5).wall
     assert peer.live(30, ALONE, "wiki") == [LOSS, DOWN]
     assert peer.sent[-1][1].is_again
 

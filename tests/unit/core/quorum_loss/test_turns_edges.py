@@ -354,3 +354,9 @@ def test_a_recovery_waits_until_an_earlier_peer_can_know_this_ones_role(
 def test_with_a_majority_unfit_peers_send_too_until_they_know_an_able_one(seconds, own, is_shared) -> None:
     peer = Peer(ALONE).step(1, WELL, own).live(seconds, WELL, own).poll(c=MAJORITY)
     assert peer.turns.may_share_turn(peer.boot) is is_shared
+
+
+def test_just_after_a_loss_an_earlier_peer_may_have_sent_the_recovery_with_the_majority() -> None:
+    peer = Peer().poll(a=MAJORITY).live(5)
+    assert peer.turns.may_share_turn(peer.boot)
+    assert not peer.poll(a=MAJORITY).turns.may_share_turn(peer.boot)
