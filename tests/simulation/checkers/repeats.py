@@ -140,7 +140,9 @@ def _was_not_asked(history: History, earlier: Receipt, again: Receipt) -> bool:
 
 def _fails_again(history: History, subject: str, again: Receipt) -> bool:
     """Whether the ledger alerts once more, because an unconfirmed recovery may have followed its alert."""
-    unconfirmed = (one for one in history.receipts if one.channel == again.channel and not one.is_confirmed)
+    # The alert is retracted once its recovery is tried, because another peer may deliver that.
+    tried = (*history.receipts, *history.rejected, *history.swallowed)
+    unconfirmed = (one for one in tried if one.channel == again.channel and not one.is_confirmed)
     recovered = [(one.at, one.at) for one in unconfirmed if (subject, NoticeKind.RESOLVED) in one.about]
     losses = [loss for loss in history.spans("no quorum") if any(delays.overlaps([loss], recovered))]
     return history.exemptions.grant(Exemption.FAILS_AGAIN, again.at, losses)
