@@ -192,7 +192,9 @@ class StepContext(Struct, frozen=True, kw_only=True):
 
     def group(self, subject: str, channel: str) -> str:
         """The key of the subject's group on the channel, or ""."""
-        if self.settings.grouping_routes and (subject, channel) not in self.keys:
+        # A receiver of Alertmanager's JSON keeps the group of a route that was deleted.
+        may_have_one = self.settings.grouping_routes or self.is_alertmanager(channel)
+        if may_have_one and (subject, channel) not in self.keys:
             self.keys[subject, channel] = groups.of(self.context, self.incident(subject), channel)
         return self.keys.get((subject, channel), "")
 

@@ -222,3 +222,8 @@ def test_a_group_is_computed_once_a_step() -> None:
 def test_an_open_incident_shows_a_failure_only_with_a_majority(status, failing) -> None:
     step = Scene(status=status, state=ledger(item())).step(fails=["db"])
     assert list(filter(step.is_failing, ("web", "db", "wiki"))) == failing
+
+
+def test_alertmanagers_json_keeps_the_group_of_a_deleted_route() -> None:
+    sent = item(channel="hook", notice=replace(item().notice, group="earlier"))
+    assert Scene(settings=routed("notify: hook"), state=ledger(sent)).step().group("web", "hook") == "earlier"
