@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: b3195978f78bfd76
+# Checksum: 2c47e72aed6a7d1b
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
