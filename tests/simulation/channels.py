@@ -29,12 +29,12 @@ from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, Channel
 from watchtower.notify import channels, pagers
 from watchtower.notify.alertmanager import alertmanager_body
+from watchtower.notify.fitting import fit
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Ending, Exchange, Fenced, Found, Recorder, Trace
 from watchtower.notify.slack.channel import ACKNOWLEDGED
 from watchtower.notify.text_formats import plain
-from watchtower.notify.transport import fit
 
 SENDS_MAX: Final = 2
 FILTERED: Final = Ending(outcome=Outcome.REJECTED, detail="spam", is_permanent=True, is_about_content=True)

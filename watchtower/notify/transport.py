@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import logging
 import re
 from collections import Counter
@@ -17,9 +16,8 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
-from apprise.common import NotifyFormat, NotifyType, OverflowMode
+from apprise.common import NotifyType, OverflowMode
 from apprise.plugins.base import NotifyBase
-from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower import templating
@@ -28,13 +26,13 @@ from watchtower.core.model import Outcome
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, pagers, plain_form, urgency
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.fitting import Fit, fit, simpler_fit
 from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post, marked
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.plugin import Plugin
+from watchtower.notify.providers import provider_of
 from watchtower.notify.recorder import (
     Ending,
-    Exchange,
     Fenced,
     Found,
     Proof,
@@ -48,7 +46,7 @@ from watchtower.notify.recorder import (
 )
 from watchtower.notify.slack import channel as slack
 from watchtower.notify.slack.channel import Slack
-from watchtower.notify.text_formats import SHORT_MAX, cut, defuser, markdown, plain, short
+from watchtower.notify.text_formats import cut, plain
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.threads import Threads
@@ -63,30 +61,6 @@ _TEXTS: Final = (
 )  # fmt: skip
 _LINKED: Final = ("acknowledge", "silence", "runbook", "dashboard")
 _MANY_BLANK: Final = re.compile(r"\n{3,}")
-
-_SHORT_BELOW: Final = 320
-"""A channel that takes less than this is a text message, a pager or a display."""
-_MARKDOWN: Final = frozenset(
-    ("discord", "fluxer", "guilded", "mmost", "mmosts", "rocket", "rockets", "workflow", "workflows", "gchat",
-     "wxteams", "webex", "revolt", "zulip")
-)  # fmt: skip
-_TEXT_MESSAGES: Final = frozenset(
-    ("cm", "800com", "exotel", "kaleyra", "octopush", "smpp", "smpps", "smseagle", "smseagles", "smstunnel",
-     "telesign", "mobilemessage", "notifyre", "sns", "twilio")
-)  # fmt: skip
-"""Services that accept longer text but split it into several SMS."""
-_MAIL_APIS: Final = frozenset(
-    ("ses", "sendgrid", "mailgun", "resend", "sparkpost", "smtp2go", "postmark", "brevo")
-)
-_READ_BY_PROGRAMS: Final = frozenset(("apprise", "form", "ifttt", "json", "rsyslog", "syslog", "xml"))
-"""These pass the notify type on as data, on which a receiver may close its own alert. Others draw it."""
-_RSYSLOG: Final = frozenset(("rsyslog",))
-_XMPP: Final = frozenset(("xmpp", "xmpps"))
-_NTFY: Final = frozenset(("ntfy", "ntfys"))
-_NTFY_BYTES_MAX: Final = 3_900
-"""ntfy turns a body over 4096 bytes into an attachment."""
-_TITLE_GAP: Final = 2
-_FORM_REFUSED: Final = (400, 413, 422)
 
 THREADS_MAX: Final = 2
 THREADS_KEPT_MAX: Final = 8
@@ -307,7 +281,7 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     """Pass `message` to the plugin. With `ended`, close that thread's on-call alert instead."""
     if isinstance(plugin, Plugin | Webhook | Opsgenie | ServiceManagement):
         plugin.message = message
-    kind = NotifyType((message.tone if _has_scheme(plugin, _READ_BY_PROGRAMS) else message.colour).value)
+    kind = NotifyType((message.tone if provider_of(plugin).reads_type else message.colour).value)
     if pagers.is_joined(plugin):
         pagers.join(plugin, message, ended)
         kind = NotifyType.SUCCESS if ended else pagers.event_of(message)
@@ -327,9 +301,9 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
 
 def _give_address(plugin: Any, dialler: Dialler) -> None:
     """Resolve the host for plugins whose lookups bypass the hooks. Raises OSError."""
-    if _has_scheme(plugin, _RSYSLOG):  # it hands the name to sendto
+    if "rsyslog" in plugin.schemas():  # it hands the name to sendto
         plugin.host = dialler.ipv4(plugin.host)
-    elif _has_scheme(plugin, _XMPP):
+    elif "xmpp" in plugin.schemas():
         from watchtower.notify import xmpp  # noqa: PLC0415 - plugins are loaded when they are used
 
         xmpp.give_address(plugin, dialler)
@@ -402,68 +376,3 @@ def values_of(message: Message) -> dict[str, Any]:
         "links": [{"label": link.label, "url": link.url} for link in message.links],
         "notes": [{"text": note} for note in message.notes],
     }
-
-
-# Formats for plugins that do not build their own payload
-
-
-class Fit(Struct, frozen=True, kw_only=True):
-    """The arguments for a plugin's `notify`."""
-
-    title: str
-    body: str
-    format: NotifyFormat
-
-
-def fit(plugin: NotifyBase, message: Message) -> Fit:
-    """`message` as SMS, Markdown, HTML or plain text, within the limits of `plugin`."""
-    limit = int(plugin.body_maxlen)
-    if 0 < limit < _SHORT_BELOW or _has_scheme(plugin, _TEXT_MESSAGES):
-        # The subject is the message: there is no title beside it.
-        return Fit(title="", body=short(message, min(limit, SHORT_MAX)), format=NotifyFormat.TEXT)
-    if _has_scheme(plugin, _MARKDOWN):
-        return Fit(title="", body=markdown(message, limit), format=NotifyFormat.MARKDOWN)
-    title = _title(plugin, message)
-    if _has_scheme(plugin, _MAIL_APIS) and plugin.notify_format == NotifyFormat.HTML:
-        html = mail_parts(message, with_logo=False).html
-        if len(html) <= limit:
-            return Fit(title=title, body=html, format=NotifyFormat.HTML)
-    # A plugin without titles puts ours above the body, where it counts towards the limit.
-    shares_room = int(plugin.title_maxlen) <= 0 or plugin.overflow_amalgamate_title
-    room = max(limit - len(title) - _TITLE_GAP if shares_room else limit, 0)
-    body = plain(message, room)
-    while _has_scheme(plugin, _NTFY) and len(json.dumps(body)) > _NTFY_BYTES_MAX:
-        room = room * 4 // 5
-        body = plain(message, room)
-    return Fit(title=title, body=body, format=NotifyFormat.TEXT)
-
-
-def simpler_fit(plugin: NotifyBase, message: Message, refused: Exchange, first: Fit) -> Fit | None:
-    """The fallback for a rejected format, if any: text instead of markup, the subject instead of text."""
-    if refused.status not in _FORM_REFUSED:
-        return None
-    if first.format is not NotifyFormat.TEXT:
-        half = int(plugin.body_maxlen) // 2
-        return Fit(title=_title(plugin, message), body=plain(message, half), format=NotifyFormat.TEXT)
-    limit = int(plugin.body_maxlen)
-    subject = (
-        short(message, limit) if message.is_unconfirmed else cut(defuser(message)(message.subject), limit)
-    )
-    barest = Fit(title="", body=subject, format=NotifyFormat.TEXT)
-    return None if barest.body == first.body else barest
-
-
-def _has_scheme(plugin: NotifyBase, schemes: frozenset[str]) -> bool:
-    return bool(schemes & {*_names(plugin.protocol), *_names(plugin.secure_protocol)})
-
-
-def _names(protocol: object) -> tuple[str, ...]:
-    if isinstance(protocol, str):
-        return (protocol,)
-    return tuple(protocol) if isinstance(protocol, (tuple, list, set, frozenset)) else ()
-
-
-def _title(plugin: NotifyBase, message: Message) -> str:
-    title_max = int(plugin.title_maxlen)
-    subject = defuser(message)(message.subject)
-    return marked(cut(subject, title_max), message, title_max) if title_max > 0 else subject

@@ -18,7 +18,7 @@ from watchtower.core.model import Evidence, NoticeKind, Opinion
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import Logo
 from watchtower.core.settings import ChannelTemplate
-from watchtower.notify import channels, transport
+from watchtower.notify import channels, fitting, transport
 from watchtower.notify.layout import layout_of
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.render import STOPPED_NOTE, render
@@ -179,7 +179,7 @@ def test_a_mail_api_gets_the_same_html_without_the_logo(option, is_html):
     plugin = channels.build(made.settings({"mail": url}).channels["mail"])
     message = samples.post("Slow", "Slow", page=replace(samples.PAGE, logo=Logo("logo.png", b"image")))
     parts = mail_parts(samples.post("Slow", "Slow"))
-    assert transport.fit(plugin, message).body == (parts.html if is_html else parts.text.strip())
+    assert fitting.fit(plugin, message).body == (parts.html if is_html else parts.text.strip())
 
 
 @pytest.mark.parametrize(
