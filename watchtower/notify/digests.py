@@ -38,7 +38,7 @@ from watchtower.notify.message import (
     clean,
     clean_lines,
 )
-from watchtower.notify.text_formats import cut
+from watchtower.notify.shortening import cut
 from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, subject_line
 
 DESCRIPTIONS_MAX: Final = 32_000
@@ -446,12 +446,12 @@ def _by_cause(rows: list[_Row]) -> list[list[_Row]]:
 
 
 def _listing(title: str, lines: list[str], rows: Sequence[_Row]) -> Group:
-    unlisted = tuple(clean(row.brief, LINE_MAX) for row in rows[NAMED_MAX:])
+    names = tuple(clean(row.brief, LINE_MAX) for row in rows)
     addresses = tuple(row.address for row in rows[:NAMED_MAX])
     return Group(
         title=clean(title, LINE_MAX),
         lines=and_more(lines, len(lines)),
-        unlisted=unlisted,
+        names=names,
         addresses=addresses,
     )
 

@@ -15,7 +15,8 @@ from watchtower.notify.providers import Markup, provider_of
 from watchtower.notify.recorder import (
     Exchange,
 )
-from watchtower.notify.text_formats import SHORT_MAX, cut, defuser, markdown, plain, short
+from watchtower.notify.shortening import cut
+from watchtower.notify.text_formats import SHORT_MAX, defuser, markdown, plain, short
 
 _SHORT_BELOW: Final = 320
 """A channel that takes less than this is a text message, a pager or a display."""

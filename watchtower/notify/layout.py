@@ -13,6 +13,7 @@ from watchtower.core.schema.statuspage import StatusPage
 from watchtower.notify.message import DURATION, LINE_MAX, Fact, Group, Link, Message, Outline, PeerEvidence
 
 ACKNOWLEDGE: Final = "Acknowledge"
+RUNBOOK: Final = "Runbook"
 WHY: Final = "Why"
 PEERS: Final = "Peers"
 
@@ -21,7 +22,8 @@ class Layout(Struct, frozen=True, kw_only=True):
     """The parts of a message in the order in which every format shows them. Any but the first may be empty.
 
     `text` may have several lines and may contain the URLs of the message's links. `peers` is a single line if
-    the peers agree. `spare_links` lead to the same pages on `spare_peer`.
+    the peers agree. `spare_links` lead to the same pages on `spare_peer`. `links_in_text` are shown as
+    `links` only if they are cut off the text.
     """
 
     headline: str
@@ -37,6 +39,7 @@ class Layout(Struct, frozen=True, kw_only=True):
     spare_peer: str = ""
     spare_links: tuple[Link, ...] = ()
     footer: str = ""
+    links_in_text: tuple[Link, ...] = ()
 
 
 def layout_of(message: Message) -> Layout:
@@ -45,7 +48,14 @@ def layout_of(message: Message) -> Layout:
         text = (
             message.body if message.caveat in message.body[:LINE_MAX] else f"{message.caveat}\n{message.body}"
         )
-        return Layout(headline=message.subject, text=text, notes=message.notes, footer=message.footer)
+        used = () if message.page else tuple(link for link in message.links if link.url in text)
+        return Layout(
+            headline=message.subject,
+            text=text,
+            notes=message.notes,
+            footer=message.footer,
+            links_in_text=used,
+        )
     outline = message.outline or Outline(
         headline=message.subject, text=message.summary, facts=message.facts, groups=message.groups
     )
@@ -67,7 +77,7 @@ def layout_of(message: Message) -> Layout:
         peers=_results(message.evidence),
         details=tuple(fact for fact in outline.details if fact[1]),
         links=tuple(
-            sorted((one for one in links if one is not button), key=lambda one: one.label != "Runbook")
+            sorted((one for one in links if one is not button), key=lambda one: one.label != RUNBOOK)
         ),
         spare_peer=spare[0].peer if spare else "",
         spare_links=tuple(replace(link, label=link.name) for link in spare),

@@ -99,13 +99,13 @@ class Link(Struct, frozen=True, kw_only=True):
 class Group(Struct, frozen=True, kw_only=True):
     """A heading with lines below it, such as a part of a digest or a list of affected services.
 
-    `unlisted` names the entries that the last line only counts; plain text includes them if there is room.
-    `addresses` belong to the first lines, in the same order.
+    `names` has the short name of every entry, also of those that the last line only counts. `addresses`
+    belong to the first lines. Both are in the order of the lines.
     """
 
     title: str
     lines: tuple[str, ...]
-    unlisted: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
 
     @property
@@ -113,12 +113,17 @@ class Group(Struct, frozen=True, kw_only=True):
         """Each line with its address, which may be empty."""
         return list(zip_longest(self.lines, self.addresses, fillvalue=""))
 
-    def shortened(self, count: int) -> Group:
-        """The first `count` lines without their addresses, and how many more there are."""
+    def shown(self, line_count: int, name_count: int) -> Group:
+        """The first lines, and one that counts the other entries and names them up to entry `name_count`."""
         more = _MORE.fullmatch(self.lines[-1]) if self.lines else None
-        lines = self.lines[:-1] if more else self.lines
-        total = len(lines) + (int(more[1]) if more else 0)
-        return replace(self, lines=formatting.with_more(lines[:count], total), addresses=())
+        entries = self.lines[:-1] if more else self.lines
+        total = len(entries) + (int(more[1]) if more else 0)
+        entries = entries[:line_count]
+        lines = formatting.with_more(entries, total)
+        if names := self.names[len(entries) : name_count]:
+            ellipsis = ", …" if len(entries) + len(names) < total else ""
+            lines = (*entries, f"{lines[-1]}: {', '.join(names)}{ellipsis}")
+        return Group(title=self.title, lines=lines, addresses=self.addresses[: len(entries)])
 
 
 class Member(Struct, frozen=True, kw_only=True):

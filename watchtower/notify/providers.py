@@ -8,6 +8,11 @@ from typing import Any, Final
 from msgspec import Struct
 
 
+def utf16_units(text: str) -> int:
+    """The length of `text` where an emoji counts twice, as in JavaScript and Java."""
+    return len(text.encode("utf-16-le", "surrogatepass")) // 2
+
+
 class Markup(Enum):
     """How a message is written for a provider."""
 

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
-from enum import IntEnum, auto
 from functools import partial
 from typing import Final
-
-from msgspec import Struct
-from msgspec.structs import replace
 
 from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
 from watchtower.notify.layout import PEERS, WHY, Layout, layout_of
-from watchtower.notify.message import LINE_MAX, MARK, UNSEEN_ACKS, Fact, Group, Link, Message, Tone
+from watchtower.notify.message import MARK, UNSEEN_ACKS, Fact, Group, Link, Message, Tone
+from watchtower.notify.shortening import cut_until, shortened
 
 UNLIMITED: Final = 1_000_000
-FEWER_LINES: Final = (UNLIMITED, 7, 5, 3, 2, 1)
+EMOJI: Final = r":(?!\d\d:)(?=[a-z0-9_+-]{1,60}:)"
+"""The start of what a chat may draw as an emoji, as in `2001:db8::a:1`. A time of day is none."""
 _SCHEME: Final = re.compile(r"(?<=[a-z0-9]):(?=//)", re.IGNORECASE)
 _WWW: Final = re.compile(r"\b(www)\.", re.IGNORECASE)
 _NO_TAG: Final = "\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK}"
@@ -62,29 +59,6 @@ _GSM_TWICE: Final = frozenset("^{}\\[~]|€")
 # Plain text
 
 
-class Rank(IntEnum):
-    """The paragraphs of a message. If it is too long, the last of these is dropped first."""
-
-    SUBJECT = auto()
-    HEAD = auto()
-    NOTES = auto()
-    GROUPS = auto()
-    FACTS = auto()
-    FOOTER = auto()
-    BUTTON = auto()
-    DETAILS = auto()
-    LINKS = auto()
-    PEERS = auto()
-    SPARE_LINKS = auto()
-
-
-class Part(Struct, frozen=True):
-    """One paragraph."""
-
-    rank: Rank
-    text: str
-
-
 def defused(text: str) -> str:
     """`text` with URLs and tags broken against auto-linking: `https[:]//evil.example`."""
     return _without_tags(_WWW.sub(r"\1[.]", _SCHEME.sub("[:]", text)))
@@ -101,63 +75,33 @@ def defuser(message: Message) -> Callable[[str], str]:
 
 def plain(message: Message, limit: int = UNLIMITED) -> str:
     """The message without its subject as plain text, at most `limit` characters."""
-    return _within(layout_of(message), limit, partial(_plain, message))
+    return plain_within(message, lambda text: len(text) <= limit)
 
 
-def _within(layout: Layout, limit: int, write: Callable[[Layout], list[Part]]) -> str:
-    """Write `layout` within `limit`, showing fewer facts and digest lines rather than none."""
-    named = tuple(map(_with_names, layout.groups))
-    for groups in (named, tuple(replace(group, addresses=()) for group in named)):
-        if len(text := fitted(write(replace(layout, groups=groups)), UNLIMITED)) <= limit:
-            return text
-    layout = with_details_cut(layout, lambda one: len(fitted(write(one), UNLIMITED)) <= limit)
-    for count in FEWER_LINES:
-        groups = tuple(group.shortened(count) for group in layout.groups)
-        parts = write(replace(layout, groups=groups, facts=layout.facts[: max(count, 2)]))
-        text = fitted(parts, limit)
-        if all(part.text in text for part in parts if part.rank <= Rank.BUTTON):
-            break
-    return text
+def plain_within(message: Message, fits: Callable[[str], bool]) -> str:
+    """As much of the message as `fits`, without its subject, as plain text."""
+    return _plain(message, shortened(layout_of(message), lambda one: fits(_plain(message, one))))
 
 
-def with_details_cut(layout: Layout, is_fit: Callable[[Layout], bool]) -> Layout:
-    """Truncate the longest details just enough to make the layout fit, but to no less than a line."""
-
-    def within(limit: int) -> Layout:
-        return replace(layout, details=tuple((label, cut(text, limit)) for label, text in layout.details))
-
-    limits = range(LINE_MAX + 1, max((len(text) for _, text in layout.details), default=0) + 1)
-    return within(LINE_MAX + bisect_left(limits, 1, key=lambda limit: not is_fit(within(limit))))
-
-
-def _with_names(group: Group) -> Group:
-    if not group.unlisted:
-        return group
-    return replace(group, lines=(*group.lines[:-1], f"{group.lines[-1]}: {', '.join(group.unlisted)}"))
-
-
-def _plain(message: Message, layout: Layout) -> list[Part]:
+def _plain(message: Message, layout: Layout) -> str:
     head = (
         defused(layout.headline) if layout.headline != message.subject else "",
         layout.address,
         around_links(layout.text, message, defuser(message), str),
     )
     peers = f"{PEERS}: {layout.peers[0]}" if len(layout.peers) == 1 else _under(f"{PEERS}:", layout.peers)
-    return [
-        Part(Rank.HEAD, _lines(head)),
-        Part(Rank.FACTS, _lines(_plain_facts(layout.facts))),
-        Part(Rank.BUTTON, _lines(_plain_links([layout.button] if layout.button else []))),
-        Part(Rank.NOTES, defused(_lines(layout.notes))),
-        *(
-            Part(Rank.GROUPS, _lines([defused(group.title), *_items(group, defused, str)]))
-            for group in layout.groups
-        ),
-        Part(Rank.PEERS, defused(peers)),
-        Part(Rank.DETAILS, _lines(_plain_facts(layout.details))),
-        Part(Rank.LINKS, _lines(_plain_links(layout.links))),
-        Part(Rank.SPARE_LINKS, _under(f"Via peer {layout.spare_peer}:", _plain_links(layout.spare_links))),
-        Part(Rank.FOOTER, defused(layout.footer)),
-    ]
+    return _paragraphs(
+        _lines(head),
+        _lines(_plain_facts(layout.facts)),
+        _lines(_plain_links([layout.button] if layout.button else [])),
+        defused(_lines(layout.notes)),
+        *(_lines([defused(group.title), *_items(group, defused, str)]) for group in layout.groups),
+        defused(peers),
+        _lines(_plain_facts(layout.details)),
+        _lines(_plain_links(layout.links)),
+        _under(f"Via peer {layout.spare_peer}:", _plain_links(layout.spare_links)),
+        defused(layout.footer),
+    )
 
 
 def _plain_facts(facts: Iterable[Fact]) -> list[str]:
@@ -180,32 +124,22 @@ def _lines(lines: Iterable[str]) -> str:
     return "\n".join(filter(None, lines))
 
 
-def fitted(wanted: list[Part], limit: int, joint: str = "\n\n") -> str:
-    """The parts that fit into `limit` characters, chosen by rank. Only the first choice is truncated."""
-    kept: list[int] = []
-    left = limit + len(joint)
-    for index, part in sorted(enumerate(wanted), key=lambda pair: pair[1].rank):
-        size = len(part.text) + len(joint)
-        if part.text and (size <= left or not kept):
-            kept.append(index)
-            left -= size
-    return cut(joint.join(wanted[index].text for index in sorted(kept)), limit)
-
-
-def cut(text: str, limit: int) -> str:
-    """`text` of at most `limit` characters, with an ellipsis where something is missing."""
-    return text if len(text) <= limit else text[: max(limit - 1, 0)].rstrip() + "…"
+def _paragraphs(*paragraphs: str) -> str:
+    return "\n\n".join(filter(None, paragraphs))
 
 
 def around_links(
     text: str, message: Message, escape: Callable[[str], str], link: Callable[[str], str]
 ) -> str:
     """Apply `link` to the URLs of the message's own links in `text`, and `escape` to the rest."""
+    return "".join(link(piece) if is_link else escape(piece) for piece, is_link in at_links(text, message))
+
+
+def at_links(text: str, message: Message) -> list[tuple[str, bool]]:
+    """`text` in pieces, each with whether it is the URL of one of the message's own links."""
     urls = sorted({known.url for known in message.links}, key=len, reverse=True)
-    if not urls:
-        return escape(text)
-    pieces = re.split(f"({'|'.join(map(re.escape, urls))})", text)
-    return "".join(link(piece) if piece in urls else escape(piece) for piece in pieces)
+    pieces = re.split(f"({'|'.join(map(re.escape, urls))})", text) if urls else [text]
+    return [(piece, piece in urls) for piece in pieces if piece]
 
 
 # Markdown: Discord, Mattermost, Teams, Google Chat and others
@@ -213,19 +147,16 @@ def around_links(
 
 def markdown(message: Message, limit: int = UNLIMITED) -> str:
     """Subject and body as Markdown, at most `limit` characters, never truncated inside markup."""
-    subject = f"**{escaped(message.subject, defuser(message))}**"
-    if len(subject) > limit:
-        return cut(escaped(message.subject)[: max(limit, 0)].rstrip("\\"), limit)
-    layout = layout_of(message)
-    # The body of a template is one paragraph, which would be dropped whole.
-    while (
-        message.body and layout.text and len(f"{subject}\n\n{_markdown_text(layout.text, message)}") > limit
-    ):
-        layout = replace(layout, text=cut(layout.text, room) if (room := len(layout.text) * 9 // 10) else "")
-    return _within(layout, limit, lambda one: [Part(Rank.SUBJECT, subject), *_markdown(message, one)])
+    subject = cut_until(message.subject, lambda text: len(escaped(text, defuser(message))) + 4 <= limit)
+    title = subject and f"**{escaped(subject, defuser(message))}**"
+
+    def write(layout: Layout) -> str:
+        return _paragraphs(title, _markdown(message, layout))
+
+    return write(shortened(layout_of(message), lambda one: len(write(one)) <= limit))
 
 
-def _markdown(message: Message, layout: Layout) -> list[Part]:
+def _markdown(message: Message, layout: Layout) -> str:
     """The paragraphs in Markdown. The subject replaces the headline, since there is no other preview."""
     # The subject of a digest may name a cause in place of the first alert, or be cut before its labels.
     is_list = message.kind == NoticeKind.DIGEST or len(message.members) > 1
@@ -237,18 +168,18 @@ def _markdown(message: Message, layout: Layout) -> list[Part]:
     if len(peers) > 1:
         peers = _markdown_group(Group(title=PEERS, lines=layout.peers))
     spare = _markdown_links(layout.spare_links)
-    return [
-        Part(Rank.HEAD, _lines(head)),
-        Part(Rank.FACTS, _lines(_markdown_facts(facts))),
-        Part(Rank.BUTTON, f"**{_markdown_links([layout.button])}**" if layout.button else ""),
-        Part(Rank.NOTES, _lines(map(escaped, layout.notes))),
-        *(Part(Rank.GROUPS, _lines(_markdown_group(group))) for group in layout.groups),
-        Part(Rank.PEERS, _lines(peers)),
-        Part(Rank.DETAILS, _lines(_markdown_facts(layout.details))),
-        Part(Rank.LINKS, _markdown_links(layout.links)),
-        Part(Rank.SPARE_LINKS, spare and f"Via peer {escaped(layout.spare_peer)}: {spare}"),
-        Part(Rank.FOOTER, escaped(layout.footer)),
-    ]
+    return _paragraphs(
+        _lines(head),
+        _lines(_markdown_facts(facts)),
+        f"**{_markdown_links([layout.button])}**" if layout.button else "",
+        _lines(map(escaped, layout.notes)),
+        *(_lines(_markdown_group(group)) for group in layout.groups),
+        _lines(peers),
+        _lines(_markdown_facts(layout.details)),
+        _markdown_links(layout.links),
+        spare and f"Via peer {escaped(layout.spare_peer)}: {spare}",
+        escaped(layout.footer),
+    )
 
 
 def _markdown_text(text: str, message: Message) -> str:

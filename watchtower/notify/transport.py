@@ -44,9 +44,10 @@ from watchtower.notify.recorder import (
     own_fault,
     recording,
 )
+from watchtower.notify.shortening import cut
 from watchtower.notify.slack import channel as slack
 from watchtower.notify.slack.channel import Slack
-from watchtower.notify.text_formats import cut, plain
+from watchtower.notify.text_formats import plain
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.threads import Threads

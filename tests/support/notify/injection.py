@@ -13,6 +13,7 @@ from html.parser import HTMLParser
 from typing import Any
 
 from msgspec.structs import replace
+from slack_sdk.models.blocks import Block, RichTextElementParts
 from support.notify import builders as made
 
 from watchtower.core.model import Acknowledgement, Arrival, Evidence, NoticeKind, Opinion
@@ -120,23 +121,42 @@ def assert_inert_markdown(text: str) -> None:
 
 def assert_inert_slack(payload: dict[str, Any]) -> None:
     """Assert that only our own links have angle brackets, and that Slack's limits are met."""
-    for text in slack_texts(payload):
+    parsed = [block for block in payload.get("blocks", ()) if block["type"] != "rich_text"]
+    for text in slack_texts(payload | {"blocks": parsed}):
         for control in re.findall(r"<[^>]*>?", text):
             assert re.fullmatch(r"<https?://[^|>\s]+(\|[^<>|]+)?>", control), control
             assert OURS.match(control[1:]), control
         assert not re.search(r"&(?!amp;|lt;|gt;)", text)
+    for text in slack_texts(payload):
         assert not re.search(r"@(everyone|here|channel|all)\b", text)
         assert not _INVISIBLE.search(text)
     assert 0 < len(payload["text"]) <= 4_000
     assert len(payload.get("blocks", ())) <= 50
     for block in payload.get("blocks", ()):
         _assert_slack_limits(block)
+        assert_valid_block(block)
+
+
+def assert_valid_block(block: dict[str, Any]) -> None:
+    """Validate with Slack's own library. It drops what it does not know, so the block must come back."""
+    parsed = Block.parse(block)
+    assert parsed is not None
+    assert parsed.to_dict() == block
+    if block["type"] == "rich_text":  # the library does not look at the innermost elements by itself
+        (section,) = block["elements"]
+        assert section["type"] == "rich_text_section"
+        for element in section["elements"]:
+            kind = {"text": RichTextElementParts.Text, "link": RichTextElementParts.Link}[element["type"]]
+            assert kind(**{key: element[key] for key in element if key != "type"}).to_dict() == element
 
 
 def _assert_slack_limits(block: dict[str, Any]) -> None:
     """See https://docs.slack.dev/reference/block-kit/blocks for the figures."""
     if block["type"] == "header":
         assert 0 < len(block["text"]["text"]) <= 150
+    elif block["type"] == "rich_text":
+        for element in block["elements"][0]["elements"]:
+            assert OURS.match(element["url"]) if "url" in element else 0 < len(element["text"]) <= 3_000
     elif block["type"] == "context":
         assert 0 < len(block["elements"]) <= 10
         assert all(0 < len(element["text"]) <= 2_000 for element in block["elements"])

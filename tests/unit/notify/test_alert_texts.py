@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.core.alerter import Alerter
+from support.notify.injection import slack_texts
 
 from watchtower.core.model import Incident, Level
 from watchtower.core.records.prometheus import Alert
@@ -51,13 +52,13 @@ def test_text_fills_its_channel(limit: int) -> None:
 
 
 @pytest.mark.parametrize("words", [700, 2_000])
-def test_slack_takes_several_sections(words: int) -> None:
+def test_slack_takes_more_than_a_section(words: int) -> None:
     blocks = slack_payload(_message(words), is_bot=False)["blocks"]
-    texts = [one["text"]["text"] for one in blocks if one["type"] == "section"]
-    assert all(len(one) <= SECTION_MAX and one.count("&") == one.count("&amp;") for one in texts)
+    texts = list(slack_texts(blocks))
+    assert all(len(one) <= SECTION_MAX for one in texts)
     assert len(json.dumps(blocks, ensure_ascii=False)) <= BLOCKS_SIZE_MAX
-    assert ("END" in texts[-1]) is (words == 700)
-    assert "pod=a b" in texts[-1]
+    assert ("word & " * words + "END" in "".join(texts)) is (words == 700)
+    assert "pod=a b" in "".join(texts)
 
 
 FILE = """

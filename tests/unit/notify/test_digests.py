@@ -122,7 +122,10 @@ def test_a_recovery_says_that_its_service_fails_again() -> None:
 def test_plain_text_names_all_members_if_there_is_room() -> None:
     message = made.storm()
     assert all(one.service in plain(message) for one in message.members if one.service.startswith("shop"))
-    assert "- and 489 more\n" in plain(message, 1_024)
+    shorter = plain(message, 1_024)
+    assert "- and 498 more: shop-002, shop-003, " in shorter
+    assert ", …\n" in shorter
+    assert 1_024 - len(", shop-000") < len(shorter) <= 1_024
 
 
 @pytest.mark.parametrize("limit", [400, 1_024])

@@ -11,8 +11,9 @@ from msgspec import Struct
 
 from watchtower.core.formatting import utc
 from watchtower.core.schema.statuspage import colour_on
-from watchtower.notify.layout import layout_of, post_layout
+from watchtower.notify.layout import Layout, layout_of, post_layout
 from watchtower.notify.message import Message, Tone, with_at_signs
+from watchtower.notify.shortening import shortened
 from watchtower.notify.text_formats import around_links, defused, plain
 
 
@@ -30,6 +31,8 @@ _COLOURS: Final = {
     Tone.INFO: _Colour("#1d5cc6", "#8ab4ff"),
 }
 _POST_COLOURS: Final = {"IDENTIFIED": _Colour("#855c00", "#f2c744"), "MONITORING": _COLOURS[Tone.INFO]}
+HTML_MAX_BYTES: Final = 88_000
+"""Gmail hides what comes after 102 kB, and the links are at the end."""
 LOGO_ID: Final = "logo@status.invalid"
 _LOGO_SUBTYPES: Final = {"logo.png": "png", "logo.jpg": "jpeg"}
 """Not every mail client shows SVG or WebP."""
@@ -58,14 +61,18 @@ def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
     colour = _POST_COLOURS.get(message.state, _COLOURS[message.colour])
     logo = message.page.logo if message.page and with_logo else None
     subtype = _LOGO_SUBTYPES.get(logo.file, "") if logo else ""
-    html = _MAIL.render(
-        logo_id=subtype and LOGO_ID,
-        message=message,
-        page=message.page,
-        layout=layout,
-        colour=colour,
-        linked=lambda text: _linked(text, message),
-    )
+
+    def write(shown: Layout) -> str:
+        return _MAIL.render(
+            logo_id=subtype and LOGO_ID,
+            message=message,
+            page=message.page,
+            layout=shown,
+            colour=colour,
+            linked=lambda text: _linked(text, message),
+        )
+
+    html = write(shortened(layout, lambda one: len(write(one).encode(errors="replace")) <= HTML_MAX_BYTES))
     subject, text = message.subject, plain(message)
     if message.page:  # a post is trusted text, so customers read it as it was written
         paragraphs = (message.body or message.summary, *message.notes, message.footer)

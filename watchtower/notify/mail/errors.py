@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from watchtower.core.model import Outcome
 from watchtower.notify.recorder import DETAIL_MAX, Ending
-from watchtower.notify.text_formats import cut
+from watchtower.notify.shortening import cut
 
 USE_GRAPH: Final = "for Microsoft 365 use o365://, which needs no password"
 SET_EHLO: Final = "set the EHLO name with ehlo=host.example.com in the URL"

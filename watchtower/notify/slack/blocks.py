@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,7 +13,9 @@ from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.notify.layout import PEERS, Layout, layout_of, post_layout
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
-from watchtower.notify.text_formats import FEWER_LINES, UNLIMITED, around_links, plain, with_details_cut
+from watchtower.notify.providers import utf16_units
+from watchtower.notify.shortening import shortened
+from watchtower.notify.text_formats import EMOJI, UNLIMITED, at_links, plain_within
 
 SLACK_EVENT: Final = "watchtower_delivery"
 """Type of the metadata by which a message of ours is found in a channel's history."""
@@ -23,10 +25,9 @@ CONTEXT_MAX: Final = 2_000
 BUTTON_MAX: Final = 75
 URL_MAX: Final = 3_000
 TEXT_MAX: Final = 3_500
+BLOCKS_MAX: Final = 48
 """These values are within Slack's limits: https://docs.slack.dev/reference/block-kit/blocks"""
-GROUPS_MAX: Final = 20
-"""Each group is a block, and a message may have 50 blocks."""
-BLOCKS_SIZE_MAX: Final = 11_000
+BLOCKS_SIZE_MAX: Final = 10_800
 """The maximum size of the blocks as JSON.
 
 Slack documents no total, but refuses about 13,000 characters (slackapi/bolt-js#2509).
@@ -39,7 +40,23 @@ _MARK: Final = {
     Tone.INFO: "\N{LARGE BLUE CIRCLE}",
 }
 
+_MARKUP: Final = re.compile(rf"[*~`]|(?<![A-Za-z0-9])_|_(?![A-Za-z0-9])|^>|{EMOJI}", re.MULTILINE)
+"""What mrkdwn would format, even with `verbatim`. It has no escape for these."""
+_ELEMENT: Final = re.compile(r".{1,1400}(?:\s|\Z)|.{1,1400}", re.DOTALL)
+"""Slack documents no limit for an element of rich text, so each stays within that of a section."""
+
 Json = dict[str, Any]
+
+
+class _Span(NamedTuple):
+    """A piece of a line as it is to be read: unescaped, in one style, and a link if it has a `url`."""
+
+    text: str
+    style: Literal["", "bold", "code"] = ""
+    url: str = ""
+
+
+_Line = list[_Span]
 
 
 def slack_payload(message: Message, *, is_bot: bool) -> Json:
@@ -53,25 +70,21 @@ def slack_payload(message: Message, *, is_bot: bool) -> Json:
         "unfurl_links": False,
         "unfurl_media": False,
     }
+    if _MARKUP.search(message.subject):
+        payload["mrkdwn"] = False
     return payload | ({"metadata": _metadata(message)} if is_bot else {})
 
 
 def _blocks(message: Message) -> list[Json]:
-    """The blocks of `message`. A digest that is too large for Slack shows fewer lines."""
+    """The blocks of as much of `message` as Slack takes."""
     whole = _post(message, message.page) if message.page else layout_of(message)
-    whole = with_details_cut(whole, lambda one: _is_small(_arranged(message, one)))
-    blocks = _arranged(message, whole)
-    for count in (*FEWER_LINES, 0):
-        if _is_small(blocks):
-            break
-        blocks = _arranged(
-            message, replace(whole, groups=tuple(one.shortened(count) for one in whole.groups))
-        )
-    return blocks
+    return _arranged(message, shortened(whole, lambda one: _is_small(_arranged(message, one))))
 
 
 def _is_small(blocks: list[Json]) -> bool:
-    return len(json.dumps(blocks, ensure_ascii=False)) <= BLOCKS_SIZE_MAX
+    return (
+        len(blocks) <= BLOCKS_MAX and utf16_units(json.dumps(blocks, ensure_ascii=False)) <= BLOCKS_SIZE_MAX
+    )
 
 
 def _post(message: Message, page: StatusPage) -> Layout:
@@ -89,72 +102,51 @@ def _arranged(message: Message, layout: Layout) -> list[Json]:
     # The subject appears only in the preview, so the header must distinguish production from staging.
     cluster = "" if layout.headline == message.subject else slack_text(f" - {message.cluster}", 70)
     header = slack_text(f"{_MARK[message.colour]} {layout.headline}", HEADER_MAX - len(cluster)) + cluster
-    peers = [f"*{PEERS}:* {slack_text(line)}" for line in layout.peers]
+    peers = _facts((PEERS, line) for line in layout.peers)
     if len(peers) > 1:
         peers = _group(Group(title=PEERS, lines=layout.peers))
     spare = _links(layout.spare_links)
+    text = [_Span(piece, url=piece if is_link else "") for piece, is_link in at_links(layout.text, message)]
     # Slack folds a long section behind "Show more", so the facts have one of their own.
     return [
         {"type": "header", "text": _plain_text(header)},
-        *_section([_mentions(message)]),
-        *_section([_code(layout.address), _text(layout.text, message)]),
+        *([{"type": "section", "text": _mrkdwn(_mentions(message))}] if message.mentions else []),
+        *_section([[_Span(layout.address, "code")], text]),
         *_section(_facts(layout.facts)),
         *_button(layout.button),
-        *_section(map(slack_text, layout.notes)),
-        *(block for group in layout.groups[:GROUPS_MAX] for block in _section(_group(group))),
+        *_section([_Span(note)] for note in layout.notes),
+        *(block for group in layout.groups for block in _section(_group(group))),
         *_section(peers),
-        *_details(layout.details),
-        *_context([_links(layout.links), spare and f"Via peer {slack_text(layout.spare_peer)}: {spare}"]),
-        *_context([slack_text(layout.footer, 900)]),
+        *_section(_facts(layout.details)),
+        *_context([_links(layout.links), spare and [_Span(f"Via peer {layout.spare_peer}: "), *spare]]),
+        # The footer is never left out: without metadata, the search finds the delivery id there.
+        *_context([[_Span(message.footer[:LINE_MAX])]]),
     ]
 
 
-def _text(text: str, message: Message) -> str:
-    linked = around_links(text, message, slack_text, lambda url: f"<{_slack_url(url)}>")
-    # A truncated link would be shown as raw text, so a text that is too long gets no links.
-    return linked if len(linked) <= SECTION_MAX else slack_text(text, SECTION_MAX)
+def _facts(facts: Iterable[Fact]) -> list[_Line]:
+    return [[_Span(f"{label}:", "bold"), _Span(f" {text}")] for label, text in facts]
 
 
-def _code(address: str) -> str:
-    return address and f"`{slack_text(address)}`"
+def _group(group: Group) -> list[_Line]:
+    rows = (
+        [_Span(f"• {line} "), _Span(address, "code")] if address else [_Span(f"• {line}")]
+        for line, address in group.rows
+    )
+    return [[_Span(group.title, "bold")], *rows]
 
 
-def _facts(facts: Iterable[Fact]) -> list[str]:
-    return [f"*{slack_text(label)}:* {slack_text(text, 700)}" for label, text in facts]
+def _links(links: Iterable[Link]) -> _Line:
+    return _joined(([_Span(link.label, url=link.url)] for link in links), " \N{MIDDLE DOT} ")
 
 
-def _details(details: Iterable[Fact]) -> list[Json]:
-    """The details, in as many sections as the description of an alert needs."""
-    text = "\n".join(f"*{slack_text(label)}:* {slack_text(text)}" for label, text in details)
-    blocks = []
-    while text:
-        piece = text.encode("utf-16-le")[: 2 * SECTION_MAX].decode("utf-16-le", "ignore")
-        if piece != text:  # between words if possible, and never within an escape
-            piece = re.sub(r"(?<=\s)\S{1,200}\Z|&\w{0,3}\Z", "", piece)
-        blocks += _section([piece.strip()])
-        text = text[len(piece) :]
-    return blocks
-
-
-def _group(group: Group) -> list[str]:
-    """The group's title and lines, each limited to its share of a section."""
-    share = SECTION_MAX // (len(group.lines) + 1) - len("•  \n")
-    rows = ((slack_text(line, share), _code(address)) for line, address in group.rows)
-    return [f"*{slack_text(group.title, share)}*", *(f"• {_joined(row, ' ', share)}" for row in rows)]
-
-
-def _links(links: Iterable[Link]) -> str:
-    marked = (f"<{_slack_url(link.url)}|{slack_text(link.label, 80)}>" for link in links)
-    return _joined(marked, " \N{MIDDLE DOT} ", CONTEXT_MAX)
-
-
-def _joined(pieces: Iterable[str], joint: str, limit: int) -> str:
-    """The pieces that fit whole: half a link would be shown as its raw text."""
-    shown = ""
-    for piece in filter(None, pieces):
-        longer = f"{shown}{joint}{piece}" if shown else piece
-        shown = longer if len(longer) <= limit else shown
-    return shown
+def _joined(lines: Iterable[_Line], joint: str) -> _Line:
+    """The spans of `lines` with `joint` between them, without the empty ones, which Slack refuses."""
+    spans: _Line = []
+    for line in lines:
+        if filled := [span for span in line if span.text]:
+            spans += [_Span(joint), *filled] if spans else filled
+    return spans
 
 
 def _button(link: Link | None) -> list[Json]:
@@ -178,16 +170,48 @@ def _mrkdwn(text: str) -> Json:
     return {"type": "mrkdwn", "text": text, "verbatim": True}
 
 
-def _section(lines: Iterable[str]) -> list[Json]:
-    """A section, or nothing without lines: Slack refuses an empty text."""
-    text = _joined(lines, "\n", SECTION_MAX)
-    return [{"type": "section", "text": _mrkdwn(text)}] if text else []
+def _section(lines: Iterable[_Line]) -> list[Json]:
+    """A section, or rich text if a section cannot show the lines as they are."""
+    spans = _joined(lines, "\n")
+    text = _as_mrkdwn(spans, SECTION_MAX)
+    return [{"type": "section", "text": _mrkdwn(text)}] if text else _rich_text(spans)
 
 
-def _context(lines: Iterable[str]) -> list[Json]:
-    """A context block, which is shown in small type, or nothing if there are no lines."""
-    text = _joined(lines, "\n", CONTEXT_MAX)
-    return [{"type": "context", "elements": [_mrkdwn(text)]}] if text else []
+def _context(lines: Iterable[_Line]) -> list[Json]:
+    """Like `_section`, in small type, which rich text does not have."""
+    spans = _joined(lines, "\n")
+    text = _as_mrkdwn(spans, CONTEXT_MAX)
+    return [{"type": "context", "elements": [_mrkdwn(text)]}] if text else _rich_text(spans)
+
+
+def _as_mrkdwn(spans: _Line, limit: int) -> str:
+    """The spans as mrkdwn, or "" if that would change them or exceed `limit`.
+
+    It is preferred because rich text spends much of BLOCKS_SIZE_MAX on its own structure.
+    """
+    written = ""
+    for text, style, url in spans:
+        if _MARKUP.search(text) or "|" in url:
+            return ""
+        if url:
+            written += f"<{slack_text(url)}>" if text == url else f"<{slack_text(url)}|{slack_text(text)}>"
+        else:
+            mark = {"": "", "bold": "*", "code": "`"}[style]
+            written += f"{mark}{slack_text(text)}{mark}"
+    return written if utf16_units(written) <= limit else ""
+
+
+def _rich_text(spans: _Line) -> list[Json]:
+    """A block in which Slack interprets nothing, or no block if there are no spans."""
+    elements: list[Json] = []
+    for text, style, url in spans:
+        if url:
+            elements.append({"type": "link", "url": url} | ({} if text == url else {"text": text}))
+        else:
+            styled = {"style": {style: True}} if style else {}
+            elements += ({"type": "text", "text": piece, **styled} for piece in _ELEMENT.findall(text))
+    section = {"type": "rich_text_section", "elements": elements}
+    return [{"type": "rich_text", "elements": [section]}] if elements else []
 
 
 def slack_text(text: str, limit: int = UNLIMITED) -> str:
@@ -200,36 +224,23 @@ def slack_text(text: str, limit: int = UNLIMITED) -> str:
     limit = max(limit, 0)
     shown = escaped[:limit]
     # Slack does not say how it counts. In UTF-16, an emoji is two characters.
-    while (excess := len(shown.encode("utf-16-le", "surrogatepass")) // 2 - limit) > 0:
+    while (excess := utf16_units(shown) - limit) > 0:
         shown = shown[: -max(excess // 2, 1)]
     before, ampersand, rest = shown.rpartition("&")
     return before if ampersand and ";" not in rest else shown
 
 
-def _slack_url(url: str) -> str:
-    return url.replace("&", "&amp;").replace("<", "%3C").replace(">", "%3E").replace("|", "%7C")
-
-
 def slack_bare(message: Message, *, is_bot: bool) -> Json:
     """The payload as plain text, for a server that rejects the blocks."""
-    # The footer is never left out: without metadata, the search finds the delivery id there.
     preview, footer = _preview(message), slack_text(message.footer, LINE_MAX)
     room = TEXT_MAX - len(preview) - len(footer)
-    # Escaping lengthens the text. Shorten it until all of it fits.
-    text = next(fit for fit in _ever_shorter(message, room) if slack_text(fit) == slack_text(fit, room))
+    text = plain_within(replace(message, footer=""), lambda one: utf16_units(slack_text(one)) <= room)
     payload: Json = {
         "text": f"{preview}\n{slack_text(text)}\n\n{footer}",
         "mrkdwn": False,
         "unfurl_links": False,
     }
     return payload | ({"metadata": _metadata(message)} if is_bot else {})
-
-
-def _ever_shorter(message: Message, room: int) -> Iterator[str]:
-    while room > 50:
-        yield plain(replace(message, footer=""), room)
-        room = room * 4 // 5
-    yield ""
 
 
 def _preview(message: Message) -> str:
