@@ -2045,8 +2045,8 @@ def _(patch):
 @fault("summaries-ring", _urgency("a_recovery_rings_and_mentions_nobody"))
 def _(patch):
     """A summary of outages that have ended has the priority and the mentions of an alert."""
-    real = urgency.quieten_recovery
-    patch(urgency, "quieten_recovery", lambda plugin, message: real(plugin, replace(message, state="")))
+    real = urgency.adjust
+    patch(urgency, "adjust", lambda plugin, message: real(plugin, replace(message, state="")))
 
 
 @fault("urgency-left-to-apprise", _urgency("a_word_for_high_urgency_sends_it"))
@@ -2064,7 +2064,7 @@ def _(patch):
 @fault("recoveries-ring", _urgency("a_recovery_rings_and_mentions_nobody"))
 def _(patch):
     """A recovery has the priority and the mentions of its alert."""
-    patch(urgency, "quieten_recovery", lambda *_: None)
+    patch(urgency, "adjust", lambda *_: None)
 
 
 # ---- placement

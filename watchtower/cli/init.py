@@ -24,7 +24,7 @@ from watchtower.cli.check import send_test_messages
 from watchtower.cli.files import NewFile, in_place_of, write_files, write_private
 from watchtower.cli.options import DEFAULT_CONFIG, FILE, json_option, read_settings
 from watchtower.config.loader import service_from_url
-from watchtower.config.urls import parse_channel_url
+from watchtower.config.urls import as_provider, parse_channel_url
 from watchtower.core.addresses import parse_endpoint
 from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.formatting import joined
@@ -260,7 +260,7 @@ def _check_channel(url: str) -> None:
     if not url:
         return
     try:
-        schema, secret = parse_channel_url(url)
+        schema, secret = as_provider(parse_channel_url(url)[1])
         channels.validate(Channel(name="chat", url=secret, schema=schema))
     except InvalidValue as error:
         raise ConfigError(f"the notification URL: {error.what} ({error.fix})") from None

@@ -53,6 +53,24 @@ DOMAINS: Final = {
     "zoom": r"zoom\.us",
 }
 """For the scheme of each plugin that takes a pasted http(s) URL, the domain of such URLs."""
+_SERVER: Final = r"(?P<tls>s?)://(?P<server>[^?#]+?)"
+_HOST: Final = r"(?P<tls>s?)://(?P<host>[^/?#@]+)"
+_PASTED: Final = {
+    r"https://(?:ptb\.|canary\.)?discord(?:app)?\.com/api/(?:v\d+/)?webhooks/(?P<key>[^?]+?)(?:/slack)?":
+        "discord://{key}",
+    rf"(?:http|mmost){_SERVER}/hooks/(?P<key>[a-z0-9]{{26}})": "mmost{tls}://{server}/{key}",
+    rf"http{_HOST}/hooks/(?P<key>\w{{17,24}}/\w{{40,}})": "rocket{tls}://{host}/?webhook={key}",
+    rf"http{_SERVER}/message\?token=(?P<key>A[\w.-]{{14,22}})": "gotify{tls}://{server}/{key}",
+    r"http(?P<tls>s?)://(?P<topic>(?:[^/?#]*@)?ntfy\.(?!sh/)[^?]+?)": "ntfy{tls}://{topic}",
+    r"https://api\.telegram\.org/bot(?P<key>[\w:-]+)/sendMessage\?chat_id=(?P<chat>[\w@-]+)":
+        "tgram://{key}/{chat}",
+    r"https://events\.pagerduty\.com/integration/(?P<key>\w+)/enqueue": "pagerduty://{key}",
+    r"https://events\.eu\.pagerduty\.com/integration/(?P<key>\w+)/enqueue": "pagerduty://{key}?region=eu",
+}  # fmt: skip
+"""URLs that providers show and apprise does not take, and what it takes instead.
+
+A provider that is self-hosted is told from somebody's own webhook by the form of its key.
+"""
 _RINGING: Final = {
     "betterstack": r"^betterstack://[^@/?.]*([/?]|$)",  # with a host, it writes to a log
     "callmebot": r"/start\.php\?|[?&;]mode=c",
@@ -62,6 +80,16 @@ _RINGING: Final = {
     "twilio": r"[?&;]method=c",
     "xmatters": "",
 }
+
+
+def apprise_url(url: str) -> str:
+    """The URL that apprise takes for a pasted one, with its options. Any other is returned as it is."""
+    for pattern, form in _PASTED.items():
+        if found := re.fullmatch(rf"{pattern}/?(?:[?&](?P<options>.*))?", url):
+            address, options = form.format(**found.groupdict()), found["options"] or ""
+            options = re.sub(r"\b(?:message_)?thread_id=", "thread=", options)
+            return f"{address}{'&' if '?' in address else '?'}{options}" if options else address
+    return url
 
 
 def plugin_scheme(written: str, url: Secret) -> str:

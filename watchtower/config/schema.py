@@ -22,7 +22,7 @@ from watchtower.config.placement import placed
 from watchtower.config.providers import always_rings, plugin_scheme
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
-from watchtower.config.urls import as_webhook, parse_channel_url, with_credentials
+from watchtower.config.urls import as_provider, as_webhook, parse_channel_url, with_credentials
 from watchtower.config.values import (
     read_hours,
     read_local_time,
@@ -180,8 +180,7 @@ _TEMPLATES: Final = Section(
 
 
 def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
-    if fields.get("format") == "alertmanager":
-        url = as_webhook(*url)
+    url = as_webhook(*url) if fields.get("format") == "alertmanager" else as_provider(url[1])
     login, headers = fields.pop("login", None), dict(fields.pop("headers", ()))
     if login is not None or headers:
         url = with_credentials(*url, login, headers)

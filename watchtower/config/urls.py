@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
+from watchtower.config.providers import apprise_url
 from watchtower.core.keys import InvalidValue
 from watchtower.core.secret import Secret
 
@@ -39,12 +40,15 @@ CHANNEL_OPTIONS_REFUSED: Final = {
     "wait": "watchtower retries failed deliveries itself, and knows when not to",
     "optional": "it would report an alert that nobody got as delivered",
 }
+_DISCORD: Final = re.compile(r"discord://|https://(\w+\.)?discord(app)?\.com/")
+_CONFIRMATION: Final = re.compile(r"(?<=[?&])wait=true&|[?&]wait=true$", re.IGNORECASE)
+"""Discord is always asked to confirm. apprise would take this option for its own `wait`."""
 _CHANNEL: Final = re.compile(r"(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://(?P<rest>.+)", re.DOTALL)
 
 
 def parse_channel_url(text: str) -> tuple[str, Secret]:
     """Scheme and URL of a channel. Checks what all channels share; notify/ has apprise check the rest."""
-    text = _escape_user_info(text)
+    text = _escape_user_info(_CONFIRMATION.sub("", text) if _DISCORD.match(text) else text)
     match = _CHANNEL.fullmatch(text)
     if match is None or not text.isprintable():
         fix = "write an apprise URL, like slack://token/#channel or mailtos://user:password@host/?to=..."
@@ -79,6 +83,11 @@ def _option(sign: str, name: str, value: str) -> str:
 def as_webhook(schema: str, url: Secret) -> tuple[str, Secret]:
     """The scheme and URL of a channel that is known to be a webhook, so that it may be written as http(s)."""
     return parse_channel_url(webhook_url(url.reveal(), {})) if schema in ("http", "https") else (schema, url)
+
+
+def as_provider(url: Secret) -> tuple[str, Secret]:
+    """The scheme and URL of a channel that may have been pasted as its provider shows it."""
+    return parse_channel_url(apprise_url(url.reveal()))
 
 
 def with_credentials(

@@ -37,6 +37,7 @@ from watchtower.notify.placeholder import Placeholder
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Proof
 from watchtower.notify.slack.channel import Slack
+from watchtower.notify.twilio import Twilio
 from watchtower.notify.webhook import Webhook
 
 log = logging.getLogger(__name__)
@@ -65,6 +66,7 @@ MODULES: Final[Mapping[str, tuple[str, str]]] = {
     "mmosts": ("mattermost", "NotifyMattermost"),
     "workflow": ("workflows", "NotifyWorkflows"),
     "workflows": ("workflows", "NotifyWorkflows"),
+    "twilio": ("twilio", "NotifyTwilio"),
     "pover": ("pushover", "NotifyPushover"),
 }
 _NATIVE_HOSTS: Final[Mapping[str, str]] = {
@@ -102,7 +104,7 @@ _REFUSED_VALUES: Final = {
     ("emojis", "yes"): "it would alter the text that a service returned",
 }
 _OURS: Final[dict[type[NotifyBase], type[NotifyBase]]] = {
-    ours.__bases__[-1]: ours for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement)
+    ours.__bases__[-1]: ours for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement, Twilio)
 }
 _CUSTOM_RECEIVERS: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
 """Custom receivers, whose response bodies cannot be interpreted."""
@@ -119,6 +121,11 @@ MASK: Final = "***"
 _PART_MIN: Final = 6
 """Shorter parts of a URL (a port, `ops`) are not secrets, and masking them would garble text."""
 _WORD: Final = re.compile("[a-z]{1,15}")
+_PUBLIC: Final = re.compile(r"[\w.+'-]+@[\w-]+(\.[\w-]+)+|\+[0-9]{7,15}|[a-z]{2}(-[a-z]+){1,2}-[0-9]")
+"""A mail address, a phone number or a region of AWS."""
+_ADDRESSED: Final = frozenset(("brevo", "mailgun", "postmark", "resend", "sendgrid", "ses", "sns", "twilio"))
+"""In these URLs, such a part is no secret, and a refusal names it as what must be corrected."""
+_SECRET_OPTION: Final = re.compile(r"token|pass|key|secret|^(auth|user|access|sig|signature|webhook)$")
 _CREDENTIALS: Final = re.compile(r"(?P<scheme>[a-z][a-z0-9+.-]*://)[^/\s@]{1,300}@", re.IGNORECASE)
 _SLASH: Final = r"(?:\\?/|%2f)"
 _ACTION_LINK: Final = re.compile(
@@ -260,12 +267,10 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     except Exception as error:  # noqa: BLE001 - a parser of any of 170 plugins may raise anything
         raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
     if found is None:
-        written = channel.written_schema
-        webhook = {"http": "json", "https": "jsons"}.get(written)
-        hint = f"for a webhook of your own, write {webhook}:// instead; otherwise " if webhook else ""
         raise DeliveryError(
-            f"channel {channel.name}: no notification service understands this {written}:// URL; "
-            f"{hint}see https://appriseit.com/services/ for the URL format of each service"
+            f"channel {channel.name}: no notification service understands this {channel.written_schema}:// "
+            f"URL; {_url_hint(channel)}see Providers in the manual, or https://appriseit.com/services/, for "
+            "the URL of each service"
         )
     plugin, arguments = found
     if not plugin.enabled:
@@ -278,7 +283,7 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
         arguments["integrationkey"] = arguments["apikey"]
     try:
         made = unpaced(plugin)  # type: ignore[arg-type] # mypy takes __hash__ for that of objects
-        instance = made(**{**urgency.translated(plugin, arguments), "asset": _asset()})
+        instance: Any = made(**{**urgency.translated(plugin, arguments), "asset": _asset()})
     except (AppriseException, DeliveryError) as error:
         reason = Redactor([channel]).redact(str(error)).strip()
         raise DeliveryError(f"channel {channel.name}: {reason}") from None
@@ -287,6 +292,7 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     try:
         restrict(instance, answer_s(channel))
         as_utf8(instance)
+        instance.priority_by_severity = urgency.by_severity(plugin, arguments)
         if not isinstance(instance, Plugin):
             recipients.restore(instance, arguments)
     except Exception as error:  # noqa: BLE001 - a setter of any of 170 plugins may raise anything
@@ -294,6 +300,19 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
             f"channel {channel.name}: {recorder.own_fault(error)} with {plugin.service_name} in this apprise"
         ) from None
     return instance, arguments
+
+
+def _url_hint(channel: Channel) -> str:
+    """What an http(s) URL may have meant. No provider understands the body of a JSON webhook."""
+    if channel.schema != channel.written_schema:
+        return "copy the whole URL from the provider again, or "
+    if channel.schema not in ("http", "https"):
+        return ""
+    secure, url = channel.schema.removeprefix("http"), urlsplit(channel.url.reveal())
+    if (url.hostname or "").endswith(".office.com"):
+        return "Office 365 connectors are not supported, so make a webhook with Workflows in Teams; "
+    chat = f"for Mattermost, write mmost{secure}://HOST/KEY; " if "/hooks/" in url.path else ""
+    return f"{chat}for a webhook of your own, write json{secure}:// instead; otherwise "
 
 
 def parsed(url: str) -> tuple[type[NotifyBase], dict[str, Any]] | None:
@@ -489,13 +508,20 @@ def _secret_parts(url: str) -> set[str]:
     if split.password:
         login = f"{unquote(split.username or '')}:{unquote(split.password)}"
         pieces.append(base64.b64encode(login.encode()).decode())
-    parts = [part for part in split.path.split("/") if len(part) >= _PART_MIN]
+    # In rocket://ID/TOKEN@host, the token and the host are in what looks like the path.
+    path = split.path.replace("@", "/") if split.scheme.startswith("rocket") else split.path
+    parts = [part for part in path.split("/") if len(part) >= _PART_MIN]
     # A plain word is masked only inside a URL: `incident` or `rejected` also occur in our own log.
     pieces += [f"/{part}" if _WORD.fullmatch(part) else part for part in parts]
     for pair in split.query.split("&"):
         key, _, value = pair.partition("=")
         # Whatever is put into a header or a payload may be a token; `to=ops@example.com` is an address.
-        if key[:1] in "+:-" or key in ("token", "pass", "password", "key", "apikey", "auth", "user"):
+        if key[:1] in "+:-" or _SECRET_OPTION.search(key.lower()):
             pieces += [value, *unquote(value).split()]
+        pieces += value.split("/") if key == "webhook" else []
+    if split.scheme in _ADDRESSED:
+        # There, the user is the local part of the sender's address.
+        sender = split.username if split.scheme in ("mailgun", "ses") else None
+        pieces = [one for one in pieces if one != sender and not _PUBLIC.fullmatch(unquote(one))]
     shapes = {shape for piece in pieces for shape in (piece, unquote(piece), quote(piece, safe=""))}
     return {shape for shape in shapes if len(shape) >= _PART_MIN}

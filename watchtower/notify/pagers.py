@@ -18,32 +18,9 @@ from apprise.plugins.opsgenie import OPSGENIE_API_LOOKUP, NotifyOpsgenie
 
 from watchtower.core.model import NoticeKind
 from watchtower.notify.message import Message, Tone
+from watchtower.notify.providers import provider_of
 
-_PRIORITY: Final = {"critical": 1, "warning": 3, "info": 5}
-"""P1 is the highest priority; the plugins' own names count in the opposite direction."""
-
-KEYS: Final[Mapping[str, str]] = {
-    "pagerduty": "dedup",
-    "splunk": "entity_id",
-    "victorops": "entity_id",
-    "ilert": "dedup",
-    "pagertree": "thirdparty",
-    "squadcast": "dedup",
-    "incidentio": "dedup",
-    "firehydrant": "dedup",
-    "signl4": "external_id",
-    "goalert": "dedup",
-    "goalerts": "dedup",
-    "opsimate": "dedup",
-    "opsimates": "dedup",
-    "opsgenie": "alias",
-    "jira": "alias",
-}
-"""For each scheme, the attribute of apprise's plugin that holds the key."""
-_KEYLESS: Final = frozenset(("betterstack", "spike", "xmatters", "lfg"))
-"""On-call services whose plugins can only open alerts."""
 _KEY_MAX: Final = 250
-_ALWAYS_MAPS: Final = frozenset(KEYS) - {"opsgenie", "jira"}
 
 
 def is_joined(plugin: NotifyBase) -> bool:
@@ -53,7 +30,9 @@ def is_joined(plugin: NotifyBase) -> bool:
 
 def opens_pages(plugin: Any) -> bool:
     """True if a message opens a page that stays open until it is closed."""
-    return is_joined(plugin) or (bool(plugin.schemas() & _KEYLESS) and getattr(plugin, "mode", "") != "logs")
+    return is_joined(plugin) or (
+        provider_of(plugin).is_keyless_pager and getattr(plugin, "mode", "") != "logs"
+    )
 
 
 def can_close_one(plugin: NotifyBase) -> bool:
@@ -78,7 +57,7 @@ def join(plugin: Any, message: Message, thread: str = "") -> None:
     attribute = _attribute(plugin)
     if not _has_own_key(plugin):
         setattr(plugin, attribute, f"{message.cluster}/{thread or message.thread}"[:_KEY_MAX])
-    if plugin.schemas() & _ALWAYS_MAPS:
+    if not isinstance(plugin, _Alerts):
         plugin.action = "map"
     if "pagerduty" in plugin.schemas():
         plugin.severity = plugin.severity or message.severity or None
@@ -118,17 +97,11 @@ class _Alerts:
     addresses: Mapping[str, str]
     """The API URL of each region."""
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self._has_priority = bool(kwargs.get("priority"))
-
     def send(self, body: str, title: str = "", notify_type: Any = NotifyType.INFO, **kwargs: Any) -> bool:
         """Make one request. True if it was accepted."""
         plugin: Any = self
         if self.message is None:
             return False
-        if not self._has_priority and self.message.severity in _PRIORITY:
-            plugin.priority = _PRIORITY[self.message.severity]
         if notify_type is not NotifyType.SUCCESS:
             plugin.action = "new"
             return bool(super().send(body, title=title, notify_type=notify_type, **kwargs))  # type: ignore[misc] # the other base class defines it
@@ -151,7 +124,7 @@ class ServiceManagement(_Alerts, NotifyJira):  # type: ignore[no-untyped-call] #
 
 
 def _attribute(plugin: Any) -> str:
-    return next((KEYS[scheme] for scheme in sorted(plugin.schemas()) if scheme in KEYS), "")
+    return provider_of(plugin).page_key
 
 
 def _has_own_key(plugin: Any) -> bool:

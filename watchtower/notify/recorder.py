@@ -40,8 +40,8 @@ from msgspec.structs import replace
 from watchtower.core.formatting import clean
 from watchtower.core.model import TOO_LATE, Outcome
 from watchtower.errors import DeliveryError
-from watchtower.notify import late, logins
-from watchtower.notify.responses import RETRY_AFTER_MAX_S, asked_s, is_refusal, read
+from watchtower.notify import late, logins, providers
+from watchtower.notify.responses import RETRY_AFTER_MAX_S, Refusal, delay_s, refusal_of
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler, dialling
 from watchtower.outbound.failures import (
@@ -65,6 +65,7 @@ _WAIT: Final = 429
 _PROXY_LOGIN: Final = 407
 DETAIL_MAX: Final = 200
 """The ledger keeps this much of an attempt's detail."""
+_REASON_SHOWN: Final = DETAIL_MAX - len("HTTP 400: ")
 _LATE_S: Final = 1.0
 """A connection that took this long is named as the reason why the time to send ran out."""
 _DEFAULT_CA: Final = requests.utils.DEFAULT_CA_BUNDLE_PATH
@@ -142,10 +143,10 @@ class Proof(StrEnum):
 class Exchange(Struct):
     """One recorded request. `status` is 0 if there was no response.
 
-    `is_refusal` means that the body reports a rejection, whatever the status. `is_unseen` marks a placeholder
-    for the traffic of a plugin that does not use HTTP; `refused` is the rejection that it received. `proxy`
-    names the proxy, if there is one. `connect_s` is the time until TLS was set up. `is_preparation` marks a
-    login or lookup, which cannot carry the message.
+    `is_refusal` means that the status or the body reports a rejection, and `is_temporary` that the body says
+    it will pass. `is_unseen` marks a placeholder for the traffic of a plugin that does not use HTTP;
+    `refused` is the rejection that it received. `proxy` names the proxy, if there is one. `connect_s` is the
+    time until TLS was set up. `is_preparation` marks a login or lookup, which cannot carry the message.
     """
 
     proxy: str = ""
@@ -157,6 +158,7 @@ class Exchange(Struct):
     body: str = ""
     error: str = ""
     is_refusal: bool = False
+    is_temporary: bool = False
     is_unseen: bool = False
     is_preparation: bool = False
     refused: Ending | None = None
@@ -172,7 +174,7 @@ class Recorder:
 
     `fence` is called from any thread before the first byte of each exchange and returns whether sending is
     still allowed. `abandon` is thread-safe. At most `body_max` bytes of a response are read. The authority
-    in `ca_file` is trusted besides the public ones.
+    in `ca_file` is trusted besides the public ones. Responses are read as those of `provider`.
     """
 
     def __init__(
@@ -185,6 +187,7 @@ class Recorder:
         self._is_abandoned = False
         self._is_preparing = False
         self.ca_file = ""
+        self.provider = providers.UNKNOWN
         self._socket: socket.socket | None = None
         self.exchanges: list[Exchange] = []
         self.settled: Ending | None = None
@@ -201,15 +204,15 @@ class Recorder:
         """The exchanges that may carry the message."""
         return [one for one in self.exchanges if not one.is_preparation]
 
-    def shown(self, answer: bytes) -> str:
+    def shown(self, answer: bytes, limit: int = BODY_SHOWN) -> str:
         """The start of a response as one clean line. Redacted first: a truncated secret would not match."""
-        return clean(self._redact(answer.decode("utf-8", "replace"))[: BODY_SHOWN * 4], BODY_SHOWN)
+        return clean(self._redact(answer.decode("utf-8", "replace"))[: limit * 4], limit)
 
     def requested(self, url: str) -> None:
         """Called for each HTTP request before it connects. Raises to stop it."""
         del url
-        if self.last.status == _WAIT:
-            # Some plugins retry by themselves before the requested delay has passed.
+        if self.last.status == _WAIT or self.last.is_temporary:
+            # Some plugins retry by themselves before the delay has passed. Nor would a simpler format help.
             raise requests.ConnectionError("the channel asked to wait")
 
     @contextlib.contextmanager
@@ -367,10 +370,11 @@ def _failed_ending(last: Exchange) -> Ending:
         return Ending(outcome=Outcome.NOT_SENT, detail=last.error or "the plugin sent nothing")
     if last.status == _PROXY_LOGIN and last.proxy:
         return Ending(outcome=Outcome.NOT_SENT, detail=f"{last.proxy} answers HTTP {last.status}")
+    is_temporary = last.is_temporary or last.status in _TEMPORARY_STATUS
     return Ending(
         outcome=Outcome.REJECTED,
         detail=f"HTTP {last.status}: {last.body}".rstrip(": "),
-        is_permanent=400 <= last.status < 500 and last.status not in _TEMPORARY_STATUS,
+        is_permanent=400 <= last.status < 500 and not is_temporary,
         retry_after_s=last.retry_after_s,
     )
 
@@ -470,23 +474,15 @@ def _hook_adapter() -> None:
         if recorder is None:
             return original(self, request, *args, **kwargs)
         recorder.requested(url)
+        if query := recorder.provider.errors.query:
+            request.prepare_url(url, query)
         exchange = recorder.begin()
         exchange.is_preparation |= logins.is_preparation(request.body)
         exchange.proxy = proxy_name(proxy) if proxy else ""
         try:
             _prepare(recorder, url, proxy, kwargs)
             response = original(self, request, *args, **kwargs)
-            exchange.status = response.status_code
-            wait = response.headers.get("Retry-After", "")
-            exchange.retry_after_s = retry_after_s(wait, time.time(), RETRY_AFTER_MAX_S)
-            body = _read(response, recorder.body_max)
-            # Emby or Jellyfin without sessions: the plugin sends nothing and reports success.
-            is_nobody_there = urlsplit(url).path.endswith("/Sessions") and body.strip() == b"[]"
-            exchange.body = NOBODY if is_nobody_there else recorder.shown(body)
-            document = read(body)
-            exchange.is_refusal = is_nobody_there or is_refusal(document)
-            if exchange.status == _WAIT and not exchange.retry_after_s:
-                exchange.retry_after_s = asked_s(document, wait)
+            _note_response(recorder, exchange, url, response)
         except (OSError, urllib3.exceptions.HTTPError) as error:
             if exchange.proxy and not (
                 exchange.has_left or exchange.is_fenced or isinstance(error, CaFileError)
@@ -515,6 +511,24 @@ def _prepare(recorder: Recorder, url: str, proxy: str | None, options: dict[str,
             return  # requests reports the error
         address = recorder.dialler.reachable(parts.host or "", parts.port or SOCKS_PORT)
         options["proxies"] = {"all": parts._replace(host=f"[{address}]" if ":" in address else address).url}
+
+
+def _note_response(recorder: Recorder, exchange: Exchange, url: str, response: requests.Response) -> None:
+    exchange.status = response.status_code
+    wait = response.headers.get("Retry-After", "")
+    # Discord's header may have a fraction, which HTTP does not allow.
+    exchange.retry_after_s = retry_after_s(wait, time.time(), RETRY_AFTER_MAX_S) or delay_s(wait)
+    body = _read(response, recorder.body_max)
+    refusal = refusal_of(recorder.provider, exchange.status, body)
+    # Emby or Jellyfin without sessions: the plugin sends nothing and reports success.
+    if urlsplit(url).path.endswith("/Sessions") and body.strip() == b"[]":
+        refusal = Refusal(reason=NOBODY)
+    if refusal is None:
+        exchange.body = recorder.shown(body)
+        return
+    exchange.body = recorder.shown(refusal.reason.encode(errors="replace") or body, _REASON_SHOWN)
+    exchange.is_refusal, exchange.is_temporary = True, refusal.is_temporary
+    exchange.retry_after_s = exchange.retry_after_s or refusal.wait_s
 
 
 def _read(response: requests.Response, body_max: int) -> bytes:

@@ -1,4 +1,4 @@
-"""What the response of a provider says: whether it rejects the message, and how long to wait.
+"""What the response of a provider says: whether it rejects the message, why, and how long to wait.
 
 Many providers return HTTP 200 for a rejected message, and most plugins check only the status. These functions
 accept any input.
@@ -6,10 +6,15 @@ accept any input.
 
 from __future__ import annotations
 
+import html
 import json
 import re
 from collections.abc import Iterator
 from typing import Any, Final
+
+from msgspec import Struct
+
+from watchtower.notify.providers import PROVIDERS, Errors, Provider
 
 RETRY_AFTER_MAX_S: Final = 900.0
 _NO: Final = re.compile(r"(error|fail|invalid|insufficient|reject|undeliver|denied|unauthori)", re.IGNORECASE)
@@ -18,6 +23,46 @@ _NO_ERROR: Final = ("", "0", "none", "ok", "success")
 _PARTS: Final = ("data", "messages", "results")
 """Fields in which SMS services report the outcome of each message."""
 _SEVEN_OK: Final = "100"
+_WEB_PAGE: Final = re.compile(r"\s*<(!doctype html|html)", re.IGNORECASE)
+_LIKELY_WAIT_MAX_S: Final = 60
+_DEPTH_MAX: Final = 6
+
+
+class Refusal(Struct, frozen=True, kw_only=True):
+    """Why a request was refused. `reason` may hold secrets, and is empty if the body has no known form.
+
+    `is_temporary` means that the body says so. `wait_s` is 0 if it names no time.
+    """
+
+    reason: str
+    is_temporary: bool = False
+    wait_s: float = 0.0
+
+
+def refusal_of(provider: Provider, status: int, body: bytes) -> Refusal | None:
+    """What a response says against the request; None if it accepts it."""
+    errors, text = provider.errors, body.decode("utf-8", "replace")
+    is_success = 200 <= status < 300
+    if _WEB_PAGE.match(text):
+        title = _element("title", text)
+        if not is_success:
+            return Refusal(reason=title)
+        # No common provider answers so. It is the login page of a gateway, or the web app at a wrong path.
+        reason = f"a web page answered in place of the API of {provider.name}: {title}"
+        return Refusal(reason=reason) if provider in PROVIDERS else None
+    document = read(body) or _xml_error(text)
+    has_prefix = bool(errors.prefix) and text.startswith(errors.prefix)
+    if is_success and not has_prefix and not is_refusal(document):
+        return None
+    reason = _joined(document, errors.reason) or _joined(document, Errors().reason)
+    code = _joined(document, (errors.code,))
+    wait_s = _wait_s(errors, document, reason)
+    return Refusal(
+        # The code comes last, because a long reason loses its end.
+        reason=f"{reason} ({code})" if reason and code else reason,
+        is_temporary=code in errors.temporary or wait_s > 0,
+        wait_s=wait_s,
+    )
 
 
 def read(body: bytes) -> dict[str, Any]:
@@ -29,12 +74,25 @@ def read(body: bytes) -> dict[str, Any]:
     return document if isinstance(document, dict) else {}
 
 
+def _xml_error(text: str) -> dict[str, Any]:
+    """An error in the XML of AWS, in the form that JSON APIs give it; empty for any other text."""
+    if not text.lstrip().startswith("<") or "<ErrorResponse" not in text:
+        return {}
+    return {"error": {"code": _element("Code", text), "message": _element("Message", text)}}
+
+
+def _element(name: str, text: str) -> str:
+    """The text of the first such element, unless it is far too long for a sentence."""
+    found = re.search(rf"<{name}>([^<]{{0,4000}})<", text, re.IGNORECASE)
+    return html.unescape(found[1]) if found else ""
+
+
 def is_refusal(document: dict[str, Any]) -> bool:
     """True if the response says that the message was rejected."""
     success = document.get("success", document.get("succeeded", document.get("ok")))
     if success is True:
         return False
-    code = document.get("code")
+    code = document.get("code", document.get("status_code"))
     return (
         success in (False, "0", "false")
         or (isinstance(success, str) and re.fullmatch(r"\d{3}", success) is not None and success != _SEVEN_OK)
@@ -61,19 +119,54 @@ def _parts(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
         yield from (one for one in (part if isinstance(part, list) else [part]) if isinstance(one, dict))
 
 
-def asked_s(document: dict[str, Any], header: str | None) -> float:
-    """The retry delay from a fractional header (Discord) or from the body; 0 if there is none."""
-    parameters = document.get("parameters")
-    named = (
-        (header, 1.0),
-        (parameters.get("retry_after") if isinstance(parameters, dict) else None, 1.0),  # Telegram
-        (document.get("retryAfterSeconds"), 1.0),  # LFG Alarm
-        (document.get("retry_after_ms"), 0.001),  # Matrix
-        (document.get("retry_after"), 0.001),  # Revolt, Stoat; providers that mean seconds send the header
+def _joined(document: dict[str, Any], paths: tuple[str, ...]) -> str:
+    """The texts at these paths, each once."""
+    texts = (text for path in paths for text in _texts(_at(document, path), _DEPTH_MAX))
+    return "; ".join(dict.fromkeys(texts))
+
+
+def _at(value: object, path: str) -> object:
+    """The value at a dotted path, which leads through the first item of a list."""
+    for name in path.split("."):
+        value = value[0] if isinstance(value, list) and value else value
+        value = value.get(name) if isinstance(value, dict) else None
+    return value
+
+
+def _texts(value: object, depth: int) -> Iterator[str]:
+    """The texts and numbers in a value. Of an object, that is its message, or each field with its name."""
+    if not value or value is True or not depth:
+        return
+    if isinstance(value, list):
+        yield from (text for one in value for text in _texts(one, depth - 1))
+    elif not isinstance(value, dict):
+        yield str(value)
+    elif message := value.get("message"):
+        yield from _texts(message, depth - 1)
+    else:
+        for name, one in value.items():
+            if texts := ", ".join(_texts(one, depth - 1)):
+                yield f"{name}: {texts}"
+
+
+def _wait_s(errors: Errors, document: dict[str, Any], reason: str) -> float:
+    in_reason = re.findall(errors.wait_pattern, reason) if errors.wait_pattern else []
+    # Discord's field has seconds, but whole milliseconds in old versions of its API.
+    for path in set(errors.wait_s) & set(errors.wait_ms):
+        if isinstance(asked := _at(document, path), int) and asked > _LIKELY_WAIT_MAX_S:
+            return delay_s(asked, unit_s=0.001)
+    delays_s = (
+        *(delay_s(_at(document, path)) for path in errors.wait_s),
+        *(delay_s(_at(document, path), unit_s=0.001) for path in errors.wait_ms),
+        *map(delay_s, in_reason),
     )
-    asked, unit = next(((value, unit) for value, unit in named if value), (0, 1.0))
+    return next(filter(None, delays_s), 0.0)
+
+
+def delay_s(asked: Any, unit_s: float = 1.0) -> float:
+    """A delay that a provider asks for, within limits; 0 if it is no positive number."""
     try:
-        seconds = float(asked) * unit
+        seconds = float(asked) * unit_s
     except (TypeError, ValueError, OverflowError):
         return 0.0
     return min(max(seconds, 1.0), RETRY_AFTER_MAX_S) if seconds > 0 else 0.0

@@ -214,6 +214,7 @@ def _attempt(channel: Channel, templated: Message, recorder: Recorder) -> Ending
         plugin = channels.build(channel)
     except DeliveryError as error:
         return Ending(outcome=Outcome.REJECTED, detail=str(error), is_permanent=True)
+    recorder.provider = provider_of(plugin)
     try:
         with recording(recorder):
             is_accepted = _send(plugin, templated, recorder) and _close_other_pages(
@@ -286,7 +287,7 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     if pagers.is_joined(plugin):
         pagers.join(plugin, message, ended)
         kind = NotifyType.SUCCESS if ended else pagers.event_of(message)
-    urgency.quieten_recovery(plugin, message)
+    urgency.adjust(plugin, message)
     first = fit(plugin, message)
     if channels.proof_of(plugin) is Proof.NONE and not isinstance(plugin, Plugin):
         recorder.dialler.is_direct = True

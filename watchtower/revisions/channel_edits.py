@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 from watchtower.config.document import Parse, Scalar, find
 from watchtower.config.masking import parsed
-from watchtower.config.providers import plugin_scheme
+from watchtower.config.providers import apprise_url, plugin_scheme
 from watchtower.config.urls import parse_channel_url, webhook_url
 from watchtower.core.addresses import parse_endpoint
 from watchtower.core.alerting import routing
@@ -35,7 +35,6 @@ _MAIL_URL: Final = re.compile(
 )
 """A URL as `mail_url` writes it. Any other may have options for which the form has no field."""
 _WITHOUT_SCHEME: Final = re.compile(r"[\w-]+(?:\.[\w-]+)+(?::\d+)?/")
-_DISCORD: Final = re.compile(r"^https://(?:ptb\.|canary\.)?discord(?:app)?\.com/api/(?:v\d+/)?")
 _ESCAPED_REFERENCE: Final = re.compile(r"%24%7B[\w.%-]+?%7D")
 _URL_MAX: Final = 4_096
 
@@ -51,16 +50,13 @@ def pasted_url(text: str) -> str:
     """The channel URL for an address as its provider shows it. Raises ConfigError."""
     if not 0 < len(text) <= _URL_MAX:
         raise ConfigError("url: paste the address that the provider shows")
-    url = _DISCORD.sub("https://discord.com/api/", f"https://{text}" if _WITHOUT_SCHEME.match(text) else text)
+    url = apprise_url(f"https://{text}" if _WITHOUT_SCHEME.match(text) else text)
     if not url.lower().startswith(("http://", "https://")):
         return url
     try:
         scheme, secret = parse_channel_url(url.partition("?")[0])
     except InvalidValue as error:
         raise ConfigError(f"url: {error.what}; {error.fix}") from None
-    if _DISCORD.match(url):
-        # apprise takes no options on Discord's own form of the URL.
-        return url.replace("https://discord.com/api/webhooks/", "discord://").replace("thread_id=", "thread=")
     host = urlsplit(url).hostname or ""
     if host.endswith((".webhook.office.com", "outlook.office.com")):
         raise ConfigError(
@@ -72,8 +68,6 @@ def pasted_url(text: str) -> str:
         if "${" in url:
             return url
         raise ConfigError("url: this is not a whole webhook URL of that provider; copy it again")
-    if host.startswith("ntfy."):
-        return f"ntfy{scheme.removeprefix('http')}{url[len(scheme) :]}"
     webhook = webhook_url(url, {})
     return _ESCAPED_REFERENCE.sub(lambda one: unquote(one[0]), webhook) if "${" in url else webhook
 

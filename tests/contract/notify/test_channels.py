@@ -289,7 +289,7 @@ def test_a_plugin_that_sent_nothing_has_not_delivered(
     [
         ("30", '{"retry_after": 30.0}', 30.0),
         ("1.5", '{"retry_after": 1.5}', 1.5),
-        ("", '{"ok": false, "parameters": {"retry_after": 35}}', 35.0),
+        ("", '{"retry_after": 35}', 35.0),
         ("", '{"retry_after": 4200}', 4.2),
         ("", "too many", 0.0),
     ],

@@ -37,9 +37,10 @@ from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import NoticeKind, Notification, Outcome
 from watchtower.core.revisions.editing import ChannelTest
 from watchtower.core.settings import PAGERS, Channel, Settings
-from watchtower.notify import pagers, recorder, transport
+from watchtower.notify import channels, recorder, transport
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
+from watchtower.notify.providers import provider_of
 from watchtower.notify.recorder import Ending, Recorder
 from watchtower.notify.render import render
 from watchtower.revisions.channel_edits import pasted_url
@@ -260,6 +261,11 @@ def test_a_test_closes_no_page_that_incidents_share(providers: Providers) -> Non
     assert (test.page, [_alias(one) for one in received]) == ("open", [("all", OPENS)])
 
 
+def test_a_test_has_the_normal_priority(providers: Providers) -> None:
+    _, (one,) = _press_test(providers, CHATS["pushover"])
+    assert "priority=0&" in one.body
+
+
 def test_a_test_is_not_accepted_without_an_answer(providers: Providers) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
@@ -276,8 +282,8 @@ _FLOW: Final = (
     "url",
     [
         f"https://hooks.slack.com/services/T1JJ3T3L2/A1BRTD4JD/{HEX[:24]}",
-        f"https://discord.com/api/webhooks/4174216298/{HEX}-_X",
-        f"https://discord.com/api/webhooks/4174216298/{HEX}?thread_id=5",
+        f"https://discord.com/api/webhooks/4174216298/{HEX}-_X?wait=true",
+        f"https://discord.com/api/webhooks/4174216298/{HEX}?thread_id=5&wait=true",
         f"https://prod-01.westus.logic.azure.com/{_FLOW}",
         f"https://a.b.environment.api.powerplatform.com/powerautomate/automations/direct/{_FLOW}",
         "https://ntfy.sh/My_topic-1",
@@ -360,4 +366,6 @@ def test_a_digest_closes_every_alert_that_is_resolved(providers: Providers, name
 
 def test_the_core_knows_the_same_on_call_services() -> None:
     """An open on-call alert is closed even if the majority was lost in between."""
-    assert set(PAGERS) == set(pagers.KEYS) == set(ON_CALL) | {"goalerts", "opsimates"}
+    keyed = (one for one in channels._all_plugins().plugins() if provider_of(one).page_key)
+    schemes = {scheme for one in keyed for scheme in one.schemas(one)}
+    assert set(PAGERS) == schemes == set(ON_CALL) | {"goalerts", "opsimates"}

@@ -25,6 +25,8 @@ URLS = [
     f"pagerduty://{CANARY}",
     f"ntfys://ntfy.example.com/topic?token={CANARY}",
     f"tgram://123456789:{CANARY}/12315544/",
+    f"rockets://abcdef123/{CANARY}@chat.example.com",
+    f"ses://me@example.com/?access=ID&secret={CANARY}",
 ]
 
 

@@ -9,7 +9,7 @@ import json
 
 import pytest
 
-from watchtower.notify import responses
+from watchtower.notify import providers, responses
 from watchtower.outbound.failures import retry_after_s
 
 REFUSED = {
@@ -54,28 +54,25 @@ TAKEN = {
     [*((one, True) for one in REFUSED.values()), *((one, False) for one in TAKEN.values())],
 )
 def test_a_rejection_is_recognized_in_the_body(said: str, is_refusal: bool) -> None:
-    assert responses.is_refusal(responses.read(said.encode())) is is_refusal
+    assert (responses.refusal_of(providers.UNKNOWN, 200, said.encode()) is not None) is is_refusal
 
 
 @pytest.mark.parametrize(
-    ("said", "header", "seconds"),
+    ("said", "seconds"),
     [
-        ({"retry_after": 1.5}, "1.5", 1.5),
-        ({"retry_after": 4200}, None, 4.2),
-        ({"retry_after_ms": 2000}, None, 2.0),
-        ({"retryAfterSeconds": 30}, None, 30.0),
-        ({"parameters": {"retry_after": 35}}, "", 35.0),
-        ({"retry_after": "soon"}, None, 0.0),
-        ({"retry_after": -1}, None, 0.0),
-        ({"retry_after": 10**400}, None, 0.0),
-        ({}, None, 0.0),
+        ({"retry-after": "1.5"}, 1.5),
+        ({"retry_after": 4200}, 4.2),
+        ({"retryAfterSeconds": 30}, 30.0),
+        ({"retry_after": "soon"}, 0.0),
+        ({"retry_after": -1}, 0.0),
+        ({"retry_after": 10**400}, 0.0),
+        ({}, 0.0),
     ],
 )
-def test_the_retry_delay_is_read_from_the_response(
-    said: dict[str, object], header: str | None, seconds: float
-) -> None:
+def test_the_retry_delay_is_read_from_the_response(said: dict[str, object], seconds: float) -> None:
     """Each provider has its own name for it, and some count milliseconds."""
-    assert responses.asked_s(json.loads(json.dumps(said)), header) == pytest.approx(seconds)
+    refusal = responses.refusal_of(providers.UNKNOWN, 429, json.dumps(said).encode())
+    assert refusal.wait_s == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize(

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from unittest.mock import patch
 
 import pytest
 import requests
+from msgspec.structs import replace
 from support.notify import digests
 from support.notify.samples import SAMPLES
 
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, plain_form, transport, urgency
+from watchtower.notify import channels, plain_form, transport
 from watchtower.notify.message import Message
+from watchtower.notify.providers import provider_of
 
 KEY = "0123456789abcdef" * 2
 JIRA, NTFY, PUSHOVER = f"jira://{KEY}", "ntfy://127.0.0.1/topic", f"pover://{KEY[:30]}@{KEY[:30]}"
@@ -73,6 +76,36 @@ def test_a_documented_priority_gets_no_warning(url: str) -> None:
     assert not list(channels.cautions(channel(url)))
 
 
+@pytest.mark.parametrize(
+    ("sample", "changes", "pushover", "ntfy"),
+    [
+        ("down", {}, 1, ["high"]),
+        ("down", {"severity": "warning"}, 0, []),
+        ("down", {"severity": "info"}, -1, ["low"]),
+        ("down", {"severity": "info", "state": "DRILL"}, 1, ["high"]),
+        ("unconfirmed_down", {}, 1, ["high"]),
+        ("unconfirmed_down", {"severity": "info"}, 1, ["high"]),  # a member is critical
+        ("no_majority", {}, 1, ["high"]),
+        ("test", {"severity": "info"}, 0, []),
+        ("revision", {}, 0, []),
+        ("post", {}, 0, []),
+        ("recovered", {}, -1, ["low"]),
+    ],
+)
+def test_the_priority_follows_the_severity(sample, changes, pushover, ntfy) -> None:
+    message = replace(SAMPLES[sample](), **changes)
+    assert f"priority={pushover}&" in request(PUSHOVER, message)
+    assert re.findall(r"X-Priority: (\w+)", request(NTFY, message)) == ntfy
+
+
+@pytest.mark.parametrize("severity", ["critical", "info"])
+def test_a_priority_in_the_url_is_for_every_severity(severity: str) -> None:
+    message = replace(SAMPLES["down"](), severity=severity)
+    assert "priority=0&" in request(f"{PUSHOVER}?priority=normal", message)
+    assert "priority=2&" in request(f"{PUSHOVER}?priority=2", message)
+    assert "Priority" not in request(f"{NTFY}?priority=default", message)
+
+
 def test_a_recovery_rings_and_mentions_nobody() -> None:
     alerts = [SAMPLES[name]() for name in ("down", "unconfirmed_down")]
     ends = [SAMPLES[name]() for name in ("recovered", "unconfirmed_recovered", "majority_is_back", "missed")]
@@ -94,8 +127,8 @@ def test_every_plugin_with_such_options_is_known() -> None:
     for plugin in channels._all_plugins().plugins():
         schemes, options = plugin.schemas(plugin), plugin.template_args.keys()
         if options & scaled:
-            assert schemes & {*urgency.SCALES, "amqp"}, schemes
+            assert provider_of(plugin).scale or "amqp" in schemes, schemes
         if options & (scaled | loud):
-            assert schemes & {*urgency.QUIET, *harmless, "mastodon"}, schemes
+            assert provider_of(plugin).quiet or schemes & {*harmless, "mastodon"}, schemes
         attributes = {name for base in plugin.__mro__[:2] for name in base.__init__.__code__.co_names}
-        assert attributes >= set(urgency._entry(urgency.QUIET, plugin) or ()), schemes
+        assert attributes >= set(provider_of(plugin).quiet), schemes
