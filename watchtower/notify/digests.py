@@ -188,10 +188,10 @@ def _unlisted_dependents(firing: list[_Row], state: State, settings: Settings) -
     for row in roots[:CAUSES_MAX]:
         found = causes.impact(state, settings, row.root)
         if found.failing > below[row.root] or (found.count and not below[row.root]):
-            names = listed(wording.dependents(found), NAMED_MAX, found.count)
+            names = listed(wording.dependents(found), len(found.rows), found.count)
             is_ambiguous = sum(other.name == row.name for other in roots) > 1
             name = clean(row.root, LINE_MAX) if is_ambiguous else row.name
-            facts[row.root] = f"Affected by {name}", clean(names, LINE_MAX)
+            facts[row.root] = f"Affected by {name}", names
     return facts
 
 

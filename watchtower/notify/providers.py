@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import Any, Final
 
@@ -14,11 +15,36 @@ def utf16_units(text: str) -> int:
     return len(text.encode("utf-16-le", "surrogatepass")) // 2
 
 
+def _utf8_bytes(text: str) -> int:
+    return len(text.encode(errors="replace"))
+
+
+def _json_bytes(text: str) -> int:
+    """The size of `text` in a request of apprise, which escapes all that is not ASCII."""
+    return len(json.dumps(text))
+
+
+def _utf16_json_bytes(text: str) -> int:
+    return 2 * utf16_units(json.dumps(text, ensure_ascii=False))
+
+
+class Limit(Struct, frozen=True):
+    """The greatest `size` of a text, as `measure` counts it."""
+
+    size: int
+    measure: Callable[[str], int]
+    includes_title: bool = False
+
+
 class Markup(Enum):
     """How a message is written for a provider."""
 
     TEXT = auto()
     MARKDOWN = auto()
+    GOOGLE_CHAT = auto()
+    ROCKET_CHAT = auto()
+    TELEGRAM = auto()
+    PAGERDUTY = auto()
     BLOCKS = auto()
     MAIL = auto()
     SMS = auto()
@@ -58,6 +84,13 @@ class Provider(Struct, frozen=True, kw_only=True):
 
     name: str
     markup: Markup = Markup.TEXT
+    limits: tuple[Limit, ...] = ()
+    """Without any, the limit is that of the markup (blocks, mail, SMS) or of the plugin.
+
+    Characters are counted in UTF-16, unless the provider is known to count code points.
+    """
+    title_max: int = 0
+    """Set where the plugin's limit is wrong."""
     reads_type: bool = False
     """It passes the notify type on as data, on which a receiver may close its own alert. Others draw it."""
     source: str = "apprise's plugin"
@@ -72,6 +105,11 @@ class Provider(Struct, frozen=True, kw_only=True):
     """For an on-call service, the attribute of the plugin that holds the key of a page."""
     is_keyless_pager: bool = False
     """It is an on-call service whose plugin can only open pages."""
+
+    def takes(self, text: str, title: str = "") -> bool:
+        """Whether `text` is within every limit."""
+        both = f"{title}\n{text}"
+        return all(one.measure(both if one.includes_title else text) <= one.size for one in self.limits)
 
 
 P1_TO_P5: Final = Scale("P2", "P1", range(1, 6))
@@ -101,6 +139,8 @@ PROVIDERS: Final = (
     Provider(
         name="Microsoft Teams",
         markup=Markup.MARKDOWN,
+        # 28 KB with the card around it, measured in UTF-16: https://stackoverflow.com/q/78034694
+        limits=(Limit(26_500, _json_bytes), Limit(26_500, _utf16_json_bytes)),
         source="https://learn.microsoft.com/microsoftteams/platform/webhooks-and-connectors/how-to/connectors-using",
         schemes=("workflow", "workflows"),
         # The error within HTTP 200: https://github.com/MicrosoftDocs/msteams-docs/issues/1810
@@ -109,6 +149,7 @@ PROVIDERS: Final = (
     Provider(
         name="Discord",
         markup=Markup.MARKDOWN,
+        limits=(Limit(2_000, utf16_units),),
         source="https://discord.com/developers/docs/resources/webhook",
         schemes=("discord",),
         # "Execute Webhook" has `wait`. In "JSON Error Codes", 130000 is an overloaded API.
@@ -124,7 +165,8 @@ PROVIDERS: Final = (
     ),
     Provider(
         name="Telegram",
-        markup=Markup.TEXT,
+        markup=Markup.TELEGRAM,
+        limits=(Limit(4_096, utf16_units, includes_title=True),),
         source="https://core.telegram.org/bots/api#sendmessage",
         schemes=("tgram", "telegram"),
         # `parameters` has the new id of a group. Some flood errors have HTTP 400, and only a description.
@@ -137,7 +179,9 @@ PROVIDERS: Final = (
     ),
     Provider(
         name="Google Chat",
-        markup=Markup.MARKDOWN,
+        markup=Markup.GOOGLE_CHAT,
+        # 32,000 bytes for the whole message.
+        limits=(Limit(31_500, _json_bytes),),
         source="https://developers.google.com/workspace/chat/create-messages",
         schemes=("gchat",),
         # google/rpc/code.proto in https://github.com/googleapis/googleapis
@@ -150,13 +194,15 @@ PROVIDERS: Final = (
     Provider(
         name="Mattermost",
         markup=Markup.MARKDOWN,
+        limits=(Limit(16_383, len),),
         source="https://docs.mattermost.com/developers/integrate/webhooks/incoming",
         schemes=("mmost", "mmosts"),
         errors=Errors(reason=("message", "detailed_error"), code="id"),
     ),
     Provider(
         name="Rocket.Chat",
-        markup=Markup.MARKDOWN,
+        markup=Markup.ROCKET_CHAT,
+        limits=(Limit(5_000, utf16_units),),
         source="the default of the server's setting Message_MaxAllowedSize",
         schemes=("rocket", "rockets"),
         errors=Errors(reason=("error", "message"), wait_pattern=r"You must wait (\d+) seconds"),
@@ -164,6 +210,8 @@ PROVIDERS: Final = (
     Provider(
         name="Matrix",
         markup=Markup.TEXT,
+        # 65,536 bytes for the event, in which the text may be encrypted, or repeated as HTML.
+        limits=(Limit(30_000, _json_bytes, includes_title=True),),
         source="https://spec.matrix.org/latest/client-server-api/#size-limits",
         schemes=("matrix", "matrixs"),
         errors=Errors(
@@ -173,6 +221,8 @@ PROVIDERS: Final = (
     Provider(
         name="ntfy",
         markup=Markup.TEXT,
+        # ntfy makes a file of a longer text, and apprise of a request over 8,000 bytes.
+        limits=(Limit(4_095, _utf8_bytes), Limit(7_500, _json_bytes, includes_title=True)),
         source="https://docs.ntfy.sh/publish/#limitations",
         schemes=("ntfy", "ntfys"),
         errors=Errors(reason=("error",), code="code"),
@@ -184,6 +234,7 @@ PROVIDERS: Final = (
     Provider(
         name="Pushover",
         markup=Markup.TEXT,
+        limits=(Limit(1_024, len),),
         source="https://pushover.net/api#limits",
         schemes=("pover",),
         errors=Errors(reason=("errors",)),
@@ -195,6 +246,8 @@ PROVIDERS: Final = (
     Provider(
         name="Gotify",
         markup=Markup.TEXT,
+        # No limit of its own is known. This is the plugin's.
+        limits=(Limit(32_768, len),),
         source="https://gotify.net/docs/msgextras",
         schemes=("gotify", "gotifys"),
         errors=Errors(reason=("errorDescription",)),  # model/error.go in https://github.com/gotify/server
@@ -203,7 +256,10 @@ PROVIDERS: Final = (
     ),
     Provider(
         name="PagerDuty",
-        markup=Markup.TEXT,
+        markup=Markup.PAGERDUTY,
+        # Of the whole event.
+        limits=(Limit(512_000, _utf8_bytes),),
+        title_max=1_024,
         source="https://github.com/PagerDuty/developer-docs/tree/main/docs/events-API-v2",
         schemes=("pagerduty",),
         errors=Errors(reason=("message", "errors")),
@@ -212,6 +268,8 @@ PROVIDERS: Final = (
     Provider(
         name="Jira Service Management",
         markup=Markup.TEXT,
+        limits=(Limit(15_000, utf16_units),),
+        title_max=130,
         source="https://docs.opsgenie.com/docs/alert-api",
         schemes=("jira",),
         errors=Errors(reason=("message", "errors")),
@@ -222,6 +280,8 @@ PROVIDERS: Final = (
     Provider(
         name="Opsgenie",
         markup=Markup.TEXT,
+        limits=(Limit(15_000, utf16_units),),
+        title_max=130,
         source="https://docs.opsgenie.com/docs/alert-api",
         schemes=("opsgenie",),
         errors=Errors(reason=("message", "errors")),
@@ -232,6 +292,8 @@ PROVIDERS: Final = (
     Provider(
         name="Splunk On-Call",
         markup=Markup.TEXT,
+        limits=(Limit(20_480, utf16_units),),
+        title_max=250,
         source="https://help.victorops.com/knowledge-base/incident-fields-glossary/",
         schemes=("splunk", "victorops"),
         errors=Errors(reason=("message",)),

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import inspect
+import json
 import logging
 import os
 import re
@@ -140,6 +141,10 @@ class Proof(StrEnum):
     """Nothing: the plugin does not use HTTP."""
 
 
+Rewrite = Callable[[dict[str, Any]], dict[str, Any]]
+"""Changes the JSON of a plugin's request before it is sent."""
+
+
 class Exchange(Struct):
     """One recorded request. `status` is 0 if there was no response.
 
@@ -190,6 +195,7 @@ class Recorder:
         self.provider = providers.UNKNOWN
         self._socket: socket.socket | None = None
         self.exchanges: list[Exchange] = []
+        self.rewrite: Rewrite | None = None
         self.settled: Ending | None = None
         self.dialler = Dialler(lambda: not self._is_abandoned and fence())
         self.authorities: ssl.SSLContext | None = None
@@ -476,6 +482,8 @@ def _hook_adapter() -> None:
         recorder.requested(url)
         if query := recorder.provider.errors.query:
             request.prepare_url(url, query)
+        if recorder.rewrite and isinstance(request.body, str):
+            request.prepare_body(json.dumps(recorder.rewrite(json.loads(request.body))), None)
         exchange = recorder.begin()
         exchange.is_preparation |= logins.is_preparation(request.body)
         exchange.proxy = proxy_name(proxy) if proxy else ""

@@ -5,29 +5,22 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
+from watchtower.notify.dialects import COMMONMARK, Dialect, backslashed
 from watchtower.notify.layout import PEERS, WHY, Layout, layout_of
 from watchtower.notify.message import MARK, UNSEEN_ACKS, Fact, Group, Link, Message, Tone
 from watchtower.notify.shortening import cut_until, shortened
 
 UNLIMITED: Final = 1_000_000
-EMOJI: Final = r":(?!\d\d:)(?=[a-z0-9_+-]{1,60}:)"
-"""The start of what a chat may draw as an emoji, as in `2001:db8::a:1`. A time of day is none."""
 _SCHEME: Final = re.compile(r"(?<=[a-z0-9]):(?=//)", re.IGNORECASE)
 _WWW: Final = re.compile(r"\b(www)\.", re.IGNORECASE)
 _NO_TAG: Final = "\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK}"
 _TAG: Final = re.compile(r"<(?=[!@#&/?a-z])", re.IGNORECASE)
-
-_SPECIAL: Final = re.compile(r"([\\`*\[\]#|~<>]|(?<![A-Za-z0-9])_|_(?![A-Za-z0-9]))")
-"""Characters that can start Markdown. Others are special only after one of these."""
-_EVERYBODY: Final = re.compile(r"@(?=(?:everyone|here|channel|all|room)\b)", re.IGNORECASE)
-_STARTS_LIST: Final = re.compile(r"(?m)^(\s*|\s*\d+(?=[.)]))([-+=.)])")
-_UNSAFE_IN_URL: Final = {"(": "%28", ")": "%29", "<": "%3C", ">": "%3E", "*": "%2A", "_": "%5F", "~": "%7E",
-                         "`": "%60", "\\": "%5C", "[": "%5B", "]": "%5D", "|": "%7C"}  # fmt: skip
 
 SHORT_MAX: Final = 160
 WIDE_MAX: Final = 70
@@ -147,61 +140,66 @@ def at_links(text: str, message: Message) -> list[tuple[str, bool]]:
 
 def markdown(message: Message, limit: int = UNLIMITED) -> str:
     """Subject and body as Markdown, at most `limit` characters, never truncated inside markup."""
-    subject = cut_until(message.subject, lambda text: len(escaped(text, defuser(message))) + 4 <= limit)
-    title = subject and f"**{escaped(subject, defuser(message))}**"
+    return markdown_within(message, lambda text: len(text) <= limit)
+
+
+def markdown_within(message: Message, fits: Callable[[str], bool], dialect: Dialect = COMMONMARK) -> str:
+    """As much of subject and body as `fits`, as Markdown."""
+
+    def as_title(subject: str) -> str:
+        return dialect.bold(dialect.literal(defuser(message)(subject)))
+
+    title = as_title(cut_until(message.subject, lambda start: fits(as_title(start))))
 
     def write(layout: Layout) -> str:
-        return _paragraphs(title, _markdown(message, layout))
+        return _paragraphs(title, _markdown(message, layout, dialect))
 
-    return write(shortened(layout_of(message), lambda one: len(write(one)) <= limit))
+    return write(shortened(_below_subject(message), lambda one: fits(write(one))))
 
 
-def _markdown(message: Message, layout: Layout) -> str:
-    """The paragraphs in Markdown. The subject replaces the headline, since there is no other preview."""
+def _below_subject(message: Message) -> Layout:
+    """The layout without what the subject says. That replaces the headline, as there is no other preview."""
+    layout = layout_of(message)
     # The subject of a digest may name a cause in place of the first alert, or be cut before its labels.
     is_list = message.kind == NoticeKind.DIGEST or len(message.members) > 1
     has_alerts = is_list and message.tone is not Tone.SUCCESS
-    headline = escaped(layout.headline) if has_alerts and layout.facts else ""
-    head = (headline, _code(layout.address), _markdown_text(layout.text, message))
     facts = [(label, text) for label, text in layout.facts if label != WHY or text not in message.subject]
-    peers = _markdown_facts((PEERS, line) for line in layout.peers)
-    if len(peers) > 1:
-        peers = _markdown_group(Group(title=PEERS, lines=layout.peers))
-    spare = _markdown_links(layout.spare_links)
-    return _paragraphs(
-        _lines(head),
-        _lines(_markdown_facts(facts)),
-        f"**{_markdown_links([layout.button])}**" if layout.button else "",
-        _lines(map(escaped, layout.notes)),
-        *(_lines(_markdown_group(group)) for group in layout.groups),
-        _lines(peers),
-        _lines(_markdown_facts(layout.details)),
-        _markdown_links(layout.links),
-        spare and f"Via peer {escaped(layout.spare_peer)}: {spare}",
-        escaped(layout.footer),
+    return replace(
+        layout, headline=layout.headline if has_alerts and layout.facts else "", facts=tuple(facts)
     )
 
 
-def _markdown_text(text: str, message: Message) -> str:
-    link = _posted_url if message.page else safe_url
-    return around_links(text, message, partial(escaped, defuse=defuser(message)), link)
+def _markdown(message: Message, layout: Layout, dialect: Dialect) -> str:
+    def quoted(text: str) -> str:
+        return dialect.literal(defused(text))
 
+    def facts(some: Iterable[Fact]) -> str:
+        return _lines(f"{dialect.bold(quoted(label))}: {quoted(text)}" for label, text in some)
 
-def _posted_url(url: str) -> str:
-    """A URL in a post. Customers read it, so only markup and group mentions are percent-encoded."""
-    return _EVERYBODY.sub("%40", _SPECIAL.sub(lambda found: safe_url(found[0]), url))
+    def listing(group: Group) -> str:
+        return _lines([dialect.bold(quoted(group.title)), *_items(group, quoted, _code)])
 
+    def links(some: Iterable[Link]) -> str:
+        return " | ".join(dialect.link(defused(link.label or link.url), link.url) for link in some)
 
-def _markdown_facts(facts: Iterable[Fact]) -> list[str]:
-    return [f"**{escaped(label)}**: {escaped(text)}" for label, text in facts]
-
-
-def _markdown_group(group: Group) -> list[str]:
-    return [f"**{escaped(group.title)}**", *_items(group, escaped, _code)]
-
-
-def _markdown_links(links: Iterable[Link]) -> str:
-    return " | ".join(f"[{escaped(link.label or link.url)}]({safe_url(link.url)})" for link in links)
+    defuse = defuser(message)
+    text = around_links(layout.text, message, lambda piece: dialect.literal(defuse(piece)), dialect.autolink)
+    peers = facts((PEERS, line) for line in layout.peers)
+    if len(layout.peers) > 1:
+        peers = listing(Group(title=PEERS, lines=layout.peers))
+    spare = links(layout.spare_links)
+    return _paragraphs(
+        _lines((quoted(layout.headline), _code(layout.address), text)),
+        facts(layout.facts),
+        dialect.bold(links([layout.button] if layout.button else [])),
+        _lines(map(quoted, layout.notes)),
+        *map(listing, layout.groups),
+        peers,
+        facts(layout.details),
+        links(layout.links),
+        spare and f"Via peer {quoted(layout.spare_peer)}: {spare}",
+        quoted(layout.footer),
+    )
 
 
 def _code(address: str) -> str:
@@ -209,14 +207,9 @@ def _code(address: str) -> str:
     return address and f"`{address}`"
 
 
-def escaped(text: str, defuse: Callable[[str], str] = defused) -> str:
-    """`text` with all Markdown escaped."""
-    return _STARTS_LIST.sub(r"\1\\\2", _SPECIAL.sub(r"\\\1", defuse(text)))
-
-
-def safe_url(url: str) -> str:
-    """`url` with Markdown's special characters percent-encoded."""
-    return "".join(_UNSAFE_IN_URL.get(char, char) for char in url)
+def escaped(text: str) -> str:
+    """`text` for a Markdown file, defused and escaped."""
+    return backslashed(defused(text))
 
 
 # SMS

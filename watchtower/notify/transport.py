@@ -293,12 +293,12 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
         recorder.dialler.is_direct = True
         _give_address(plugin, recorder.dialler)
         recorder.begin_unseen()
-    if _notify(plugin, kind, first):
+    if _notify(plugin, kind, first, recorder):
         return True
     # Our own plugins handle a rejected format themselves, or have no simpler one.
     is_ours = isinstance(plugin, Plugin | Webhook)
     bare = None if is_ours else simpler_fit(plugin, message, recorder.last, first)
-    return bare is not None and _notify(plugin, kind, bare)
+    return bare is not None and _notify(plugin, kind, bare, recorder)
 
 
 def _give_address(plugin: Any, dialler: Dialler) -> None:
@@ -311,7 +311,10 @@ def _give_address(plugin: Any, dialler: Dialler) -> None:
         xmpp.give_address(plugin, dialler)
 
 
-def _notify(plugin: NotifyBase, kind: NotifyType, what: Fit) -> bool:
+def _notify(plugin: NotifyBase, kind: NotifyType, what: Fit, recorder: Recorder) -> bool:
+    recorder.rewrite = what.rewrite
+    if what.is_final:
+        return plugin.send(body=what.body, title=what.title, notify_type=kind, body_format=what.format)
     return bool(
         plugin.notify(
             body=what.body,

@@ -5,6 +5,7 @@ All text is cleaned and truncated here. Escaping is left to the channel's format
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterable
 from itertools import accumulate
@@ -58,6 +59,7 @@ CAUSE_MAX: Final = 48
 EVIDENCE_MAX: Final = 9
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 
+_ENDS_LINK: Final = re.compile(r'[\s<>"|]')
 NAMED_MAX: Final = 10
 ADDRESS_MAX: Final = 120
 AFFECTS_MAX: Final = 100
@@ -293,7 +295,7 @@ def with_alert(message: Message, incident: Incident | None) -> Message:
 
 def links_of_alert(alert: Alert) -> tuple[Link, ...]:
     """The links to the alert's runbook, dashboard and graph."""
-    return tuple(Link(label=label, url=url) for label, url in alert_links(alert).items() if is_web(url))
+    return tuple(Link(label=label, url=_encoded(url)) for label, url in alert_links(alert).items())
 
 
 def absent_peers(state: State, settings: Settings, evidence: tuple[Evidence, ...] = ()) -> set[str]:
@@ -320,8 +322,8 @@ def links(
     """The links of a message: actions on `incident` if given, runbook, dashboard, status page."""
     service = settings.services.get(subject)
     configured = [
-        Link(label="Runbook", url=service.runbook if service else ""),
-        Link(label="Dashboard", url=service.dashboard if service else ""),
+        Link(label="Runbook", url=_encoded(service.runbook) if service else ""),
+        Link(label="Dashboard", url=_encoded(service.dashboard) if service else ""),
     ]
     page = "#peers" if subject.startswith(PEER_PREFIX) else f"services/{quote(subject)}" if service else ""
     if incident and is_posted(subject):
@@ -344,8 +346,13 @@ def overview(
 
 
 def is_web(url: str) -> bool:
-    """Only web addresses become links; anything with spaces, quotes or angle brackets is left out."""
-    return url.startswith(("http://", "https://")) and not any(mark in url for mark in " <>\"'|\n\r\t")
+    """Only web addresses become links, and only if nothing in them could end the link."""
+    return url.startswith(("http://", "https://")) and not _ENDS_LINK.search(url)
+
+
+def _encoded(url: str) -> str:
+    """`url` with what no URL may contain percent-encoded, such as the quotes in a dashboard's query."""
+    return _ENDS_LINK.sub(lambda found: quote(found[0]), url)
 
 
 def _action_links(
@@ -441,14 +448,14 @@ def affects(found: causes.AffectedServices) -> tuple[str, str]:
     """The affected services that fit above the button, and the others: `shop (failing), login and 3 more`."""
     names = dependents(found)
     count = max(1, sum(size <= AFFECTS_MAX for size in accumulate(len(name) + 2 for name in names)))
-    others = listed(names[count:], NAMED_MAX, found.count - count) if names[count:] else ""
-    return listed(names, count, found.count), clean(others, LINE_MAX)
+    others = listed(names[count:], len(names), found.count - count) if names[count:] else ""
+    return listed(names, count, found.count), others
 
 
 def dependents(found: causes.AffectedServices) -> list[str]:
-    """The first NAMED_MAX affected services, such as `shop (failing)`."""
+    """The affected services, such as `shop (failing)`."""
     names = []
-    for row in found.rows[:NAMED_MAX]:
+    for row in found.rows:
         how = ", ".join(filter(None, ("failing" * row.is_failing, clean(row.degraded, NAME_MAX))))
         names.append(clean(row.title, NAME_MAX) + f" ({how})" * bool(how))
     return names

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.schema.statuspage import StatusPage
+from watchtower.notify.dialects import CHAT_MARKUP
 from watchtower.notify.layout import PEERS, Layout, layout_of, post_layout
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
 from watchtower.notify.providers import utf16_units
 from watchtower.notify.shortening import shortened
-from watchtower.notify.text_formats import EMOJI, UNLIMITED, at_links, plain_within
+from watchtower.notify.text_formats import UNLIMITED, at_links, plain_within
 
 SLACK_EVENT: Final = "watchtower_delivery"
 """Type of the metadata by which a message of ours is found in a channel's history."""
@@ -40,8 +41,6 @@ _MARK: Final = {
     Tone.INFO: "\N{LARGE BLUE CIRCLE}",
 }
 
-_MARKUP: Final = re.compile(rf"[*~`]|(?<![A-Za-z0-9])_|_(?![A-Za-z0-9])|^>|{EMOJI}", re.MULTILINE)
-"""What mrkdwn would format, even with `verbatim`. It has no escape for these."""
 _ELEMENT: Final = re.compile(r".{1,1400}(?:\s|\Z)|.{1,1400}", re.DOTALL)
 """Slack documents no limit for an element of rich text, so each stays within that of a section."""
 
@@ -70,7 +69,7 @@ def slack_payload(message: Message, *, is_bot: bool) -> Json:
         "unfurl_links": False,
         "unfurl_media": False,
     }
-    if _MARKUP.search(message.subject):
+    if CHAT_MARKUP.search(message.subject):
         payload["mrkdwn"] = False
     return payload | ({"metadata": _metadata(message)} if is_bot else {})
 
@@ -191,7 +190,7 @@ def _as_mrkdwn(spans: _Line, limit: int) -> str:
     """
     written = ""
     for text, style, url in spans:
-        if _MARKUP.search(text) or "|" in url:
+        if CHAT_MARKUP.search(text) or "|" in url:
             return ""
         if url:
             written += f"<{slack_text(url)}>" if text == url else f"<{slack_text(url)}|{slack_text(text)}>"
