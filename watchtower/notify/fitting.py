@@ -79,9 +79,11 @@ def _within_known_limits(plugin: NotifyBase, message: Message, title: str) -> Fi
     provider = provider_of(plugin)
     fits = partial(provider.takes, title=title)
     if provider.markup is Markup.PAGERDUTY:
-        return Fit(body=title, is_final=True, rewrite=partial(pagerduty.completed, message, fits))
+        # A call or SMS from PagerDuty has nothing but the summary.
+        summary = f"{title} ({message.caveat})" if message.caveat else title
+        return Fit(body=summary, is_final=True, rewrite=partial(pagerduty.completed, message, fits))
     if provider.markup is Markup.TELEGRAM:
-        return _telegram(title, plain_within(message, fits))
+        return _telegram(title, plain_within(message, fits, keeps_tags=True))
     if plugin.notify_format == NotifyFormat.MARKDOWN:  # the URL asks ntfy or Gotify to render it
         body = markdown_within(message, fits)
         return Fit(title=title, body=body, format=NotifyFormat.MARKDOWN, is_final=True)
@@ -137,8 +139,9 @@ def _uncut(plugin: NotifyBase, given: NotifyFormat, limit: int) -> Callable[[str
 
 
 def _title(plugin: NotifyBase, message: Message) -> str:
-    subject = defuser(message)(message.subject)
-    limit = provider_of(plugin).title_max or int(plugin.title_maxlen)
+    provider = provider_of(plugin)
+    subject = defuser(message, keeps_tags=provider.markup is Markup.TELEGRAM)(message.subject)
+    limit = provider.title_max or int(plugin.title_maxlen)
     if limit <= 0:
         return subject
     start = cut_until(subject, lambda text: utf16_units(marked(text, message, limit)) <= limit)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -54,15 +55,22 @@ _GSM_TWICE: Final = frozenset("^{}\\[~]|€")
 
 def defused(text: str) -> str:
     """`text` with URLs and tags broken against auto-linking: `https[:]//evil.example`."""
-    return _without_tags(_WWW.sub(r"\1[.]", _SCHEME.sub("[:]", text)))
+    return _without_tags(unlinked(text))
+
+
+def unlinked(text: str) -> str:
+    """Like `defused`, for HTML that is escaped here, in which a tag such as `<nil>` can stay."""
+    return _WWW.sub(r"\1[.]", _SCHEME.sub("[:]", text))
 
 
 def _without_tags(text: str) -> str:
     return _TAG.sub(_NO_TAG, text)
 
 
-def defuser(message: Message) -> Callable[[str], str]:
+def defuser(message: Message, *, keeps_tags: bool = False) -> Callable[[str], str]:
     """The function that defuses the subject and text of `message`. A post's URLs stay as written."""
+    if keeps_tags:
+        return str if message.page else unlinked
     return _without_tags if message.page else defused
 
 
@@ -71,34 +79,36 @@ def plain(message: Message, limit: int = UNLIMITED) -> str:
     return plain_within(message, lambda text: len(text) <= limit)
 
 
-def plain_within(message: Message, fits: Callable[[str], bool]) -> str:
+def plain_within(message: Message, fits: Callable[[str], bool], *, keeps_tags: bool = False) -> str:
     """As much of the message as `fits`, without its subject, as plain text."""
-    return _plain(message, shortened(layout_of(message), lambda one: fits(_plain(message, one))))
+    write = partial(_plain, message, keeps_tags=keeps_tags)
+    return write(shortened(layout_of(message), lambda one: fits(write(one))))
 
 
-def _plain(message: Message, layout: Layout) -> str:
+def _plain(message: Message, layout: Layout, *, keeps_tags: bool) -> str:
+    defuse = unlinked if keeps_tags else defused
     head = (
-        defused(layout.headline) if layout.headline != message.subject else "",
+        defuse(layout.headline) if layout.headline != message.subject else "",
         layout.address,
-        around_links(layout.text, message, defuser(message), str),
+        around_links(layout.text, message, defuser(message, keeps_tags=keeps_tags), str),
     )
     peers = f"{PEERS}: {layout.peers[0]}" if len(layout.peers) == 1 else _under(f"{PEERS}:", layout.peers)
     return _paragraphs(
         _lines(head),
-        _lines(_plain_facts(layout.facts)),
+        defuse(_lines(_plain_facts(layout.facts))),
         _lines(_plain_links([layout.button] if layout.button else [])),
-        defused(_lines(layout.notes)),
-        *(_lines([defused(group.title), *_items(group, defused, str)]) for group in layout.groups),
-        defused(peers),
-        _lines(_plain_facts(layout.details)),
+        defuse(_lines(layout.notes)),
+        *(_lines([defuse(group.title), *_items(group, defuse, str)]) for group in layout.groups),
+        defuse(peers),
+        defuse(_lines(_plain_facts(layout.details))),
         _lines(_plain_links(layout.links)),
         _under(f"Via peer {layout.spare_peer}:", _plain_links(layout.spare_links)),
-        defused(layout.footer),
+        defuse(layout.footer),
     )
 
 
 def _plain_facts(facts: Iterable[Fact]) -> list[str]:
-    return [defused(f"{label}: {text}").replace("\n", "\n  ") for label, text in facts]
+    return [f"{label}: {text}".replace("\n", "\n  ") for label, text in facts]
 
 
 def _plain_links(links: Iterable[Link]) -> list[str]:

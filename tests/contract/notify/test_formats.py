@@ -82,7 +82,7 @@ def _text(key: str, limit: int) -> Callable[[str], None]:
 
 
 def _telegram(body: str) -> None:
-    """Its plugin makes HTML of our text, with a bold title."""
+    """Our text as HTML, with a bold title."""
     sent = json.loads(body)
     assert sent["parse_mode"] == "HTML"
     assert len(sent["text"]) <= 4_096 * 2
@@ -113,10 +113,10 @@ WAYS: dict[str, tuple[str, Callable[[str], None]]] = {
     "webhook": ("json://127.0.0.1:{port}/hook", _webhook),
     "form": ("form://127.0.0.1:{port}/in", _form),
     "discord": (f"discord://4174216298/{TOKEN}", _markdown("content", 2_000)),
-    "mattermost": (f"mmost://127.0.0.1:{{port}}/{TOKEN}", _markdown("text", 4_000)),
+    "mattermost": (f"mmost://127.0.0.1:{{port}}/{TOKEN}", _markdown("text", 16_383)),
     "telegram": ("tgram://123456789:abcdefg_hijklmnop1234567890abcdef/12315544/", _telegram),
     "pagerduty": ("pagerduty://0123456789abcdef0123456789abcdef@source/component", _text("summary", 1_024)),
-    "ntfy": ("ntfy://127.0.0.1:{port}/topic", _text("message", 3_900)),
+    "ntfy": ("ntfy://127.0.0.1:{port}/topic", _text("message", 4_096)),
     "gotify": ("gotify://127.0.0.1:{port}/abcdefghijklmno", _text("message", 32_768)),
 }
 

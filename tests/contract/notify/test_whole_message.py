@@ -235,6 +235,11 @@ def test_links_and_quoted_text_arrive_unchanged(send, name):
     assert "#silence" in text
 
 
+@pytest.mark.parametrize("name", ["Slack", "Telegram", "Amazon SES"])
+def test_a_tag_stays_where_it_can_be_escaped(send, name):
+    assert "got <nil> and </b>" in shown(send, name, alert("got <nil> and </b>"))
+
+
 @pytest.mark.parametrize("name", ["Telegram", "Pushover"])
 @pytest.mark.parametrize("option", ["?format=markdown", "?format=html"])
 def test_a_format_in_the_url_does_not_change_the_text(send, name, option):
@@ -242,9 +247,9 @@ def test_a_format_in_the_url_does_not_change_the_text(send, name, option):
 
 
 @pytest.mark.parametrize("name", READERS)
-@pytest.mark.parametrize("filler", ['&"* <', "\N{FIRE}\u78c1"], ids=["marks", "wide"])
+@pytest.mark.parametrize("filler", ['&<"* ', "\N{FIRE}\u78c1"], ids=["marks", "wide"])
 def test_a_long_text_gives_way_to_the_links(send, name, filler):
-    message = replace(alert(filler * 8_000), subject=(filler * 75)[:150])
+    message = replace(alert(filler * 8_000), subject=(filler[::-1] * 75)[:150].strip())
     text = shown(send, name, message)
     assert filler * 20 in text
     assert RUNBOOK in text
