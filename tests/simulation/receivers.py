@@ -137,7 +137,7 @@ def _listed(paragraph: str, usual: Word) -> list[tuple[str, Word]]:
 def _parts(line: str) -> list[str]:
     """The line, or the names in `and 2 more: web, db`."""
     more = _MORE.match(line)
-    return (more[1] or "").split(", ") if more else [line]
+    return (more[1] or "").removesuffix(", …").split(", ") if more else [line]
 
 
 def _name(line: str, text: str) -> str:

@@ -295,7 +295,8 @@ def with_alert(message: Message, incident: Incident | None) -> Message:
 
 def links_of_alert(alert: Alert) -> tuple[Link, ...]:
     """The links to the alert's runbook, dashboard and graph."""
-    return tuple(Link(label=label, url=_encoded(url)) for label, url in alert_links(alert).items())
+    given = (Link(label=label, url=_encoded(url)) for label, url in alert_links(alert).items())
+    return tuple(link for link in given if is_web(link.url))
 
 
 def absent_peers(state: State, settings: Settings, evidence: tuple[Evidence, ...] = ()) -> set[str]:
@@ -351,8 +352,10 @@ def is_web(url: str) -> bool:
 
 
 def _encoded(url: str) -> str:
-    """`url` with what no URL may contain percent-encoded, such as the quotes in a dashboard's query."""
-    return _ENDS_LINK.sub(lambda found: quote(found[0]), url)
+    """`url` with its spaces percent-encoded, and in its query all else that could end a link."""
+    query = re.sub(r"^[^?#]*", "", url)
+    page = url.removesuffix(query).replace(" ", "%20")
+    return page + _ENDS_LINK.sub(lambda found: quote(found[0]), query)
 
 
 def _action_links(
