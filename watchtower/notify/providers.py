@@ -246,9 +246,9 @@ PROVIDERS: Final = (
     Provider(
         name="Gotify",
         markup=Markup.TEXT,
-        # No limit of its own is known. This is the plugin's.
+        # No limit of its own is known.
         limits=(Limit(32_768, len),),
-        source="https://gotify.net/docs/msgextras",
+        source="apprise's plugin",
         schemes=("gotify", "gotifys"),
         errors=Errors(reason=("errorDescription",)),  # model/error.go in https://github.com/gotify/server
         scale=Scale("high", "emergency", range(11)),

@@ -111,7 +111,7 @@ def assert_inert_markdown(text: str) -> None:
     """Assert that only our own markup and links take effect, under CommonMark's escaping rules."""
     bare = re.sub(r"\\[\\`*_\[\]#|~<>+.)=-]", "x", text)
     for link in re.findall(r"\[[^\]]*\]\(([^)]*)\)", bare):
-        assert OURS.match(link.replace("%5F", "_")), link
+        assert OURS.match(link), link
     bare = re.sub(r"\[[^\]]*\]\([^)]*\)", "", bare)
     bare = re.sub(r"`(https://shop\.example\.com/health|192\.0\.2\.9:5432)`", "", bare)
     assert not re.search(r"[\[\]`~|<>]", bare.replace(" | ", "")), bare

@@ -118,8 +118,7 @@ def _arranged(message: Message, layout: Layout) -> list[Json]:
         *_section(peers),
         *_section(_facts(layout.details)),
         *_context([_links(layout.links), spare and [_Span(f"Via peer {layout.spare_peer}: "), *spare]]),
-        # The footer is never left out: without metadata, the search finds the delivery id there.
-        *_context([[_Span(message.footer[:LINE_MAX])]]),
+        *_context([[_Span(layout.footer)]]),
     ]
 
 
@@ -231,6 +230,7 @@ def slack_text(text: str, limit: int = UNLIMITED) -> str:
 
 def slack_bare(message: Message, *, is_bot: bool) -> Json:
     """The payload as plain text, for a server that rejects the blocks."""
+    # The footer is never left out: without metadata, the search finds the delivery id there.
     preview, footer = _preview(message), slack_text(message.footer, LINE_MAX)
     room = TEXT_MAX - len(preview) - len(footer)
     text = plain_within(replace(message, footer=""), lambda one: utf16_units(slack_text(one)) <= room)
