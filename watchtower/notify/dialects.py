@@ -73,31 +73,30 @@ def _marks_as_code(text: str) -> str:
         before = text[max(word.start() - 1, 0) : word.start()]
         return f"`{word[0]}`" if _NEEDS_CODE.search(before + word[0]) else word[0]
 
-    return re.sub(r"\S+", shown, text.replace("`", _BACKTICK_LOOKALIKE))
+    # Rocket.Chat finds the end of a link even within code, so the code is interrupted there.
+    return re.sub(r"\S+?(?:(?<=\])(?=\()|(?!\S))", shown, text.replace("`", _BACKTICK_LOOKALIKE))
 
 
-def _label(label: str) -> str:
-    """`label` without what would end its link. Neither escapes nor code work there."""
-    return re.sub(r"[\[\]<>|*`]", "", label)
-
-
-def _google_link(label: str, url: str) -> str:
-    return f"<{url}|{_label(label)}>"
+def _angled_link(label: str, url: str) -> str:
+    """Neither escapes nor code work in the label, so it loses what would end the link."""
+    label = re.sub(r"[\[\]<>|*`]", "", label)
+    return f"<{_without_mentions(url)}|{label}>"
 
 
 def _rocket_link(label: str, url: str) -> str:
-    target = _PARENTHESES.sub(lambda found: found[1] or quote(found[0]), _without_mentions(url))
-    return f"[{_label(label)}]({target})"
+    """Its parser ends a URL at a parenthesis or a backslash."""
+    return _angled_link(label, re.sub(r"[()\\]", lambda found: quote(found[0]), url))
 
 
 def _rocket_autolink(url: str) -> str:
     url = _without_mentions(url)
-    return f"<{url}|{url}>" if _NEEDS_CODE.search(url) or "(" in url else url
+    return _rocket_link(url, url) if _NEEDS_CODE.search(url) or "(" in url else url
 
 
 COMMONMARK: Final = Dialect(strong="**", literal=_literal, link=_link, autolink=_autolink)
-GOOGLE_CHAT: Final = Dialect(strong="*", literal=_marks_as_code, link=_google_link, autolink=str)
-# It shows most backslashes (RocketChat/fuselage#899), and may take `\[DOWN\]` for a formula.
+GOOGLE_CHAT: Final = Dialect(strong="*", literal=_marks_as_code, link=_angled_link, autolink=str)
+# It shows most backslashes (RocketChat/fuselage#899), and may take `\[DOWN\]` for a formula. With Markdown's
+# links, its parser would take all from `[DOWN]` to the first of them for a label.
 ROCKET_CHAT: Final = Dialect(
     strong="**", literal=_marks_as_code, link=_rocket_link, autolink=_rocket_autolink
 )

@@ -89,6 +89,13 @@ def _teams(request):
     return from_markdown(request.json["attachments"][0]["content"]["body"][-1]["text"])
 
 
+def _rocket_chat(request):
+    """A link works only if its parentheses are percent-encoded."""
+    text = within(5_000, request.json["text"])
+    assert not re.search(r"<http[^|]*\)", text)
+    return from_chat(text).replace("%28", "(").replace("%29", ")")
+
+
 def _telegram(request):
     assert request.json["parse_mode"] == "HTML"
     text = re.sub(r"\A<b>(.*)</b>", r"\1", request.json["text"])
@@ -131,7 +138,7 @@ READERS = {
     ),
     "Rocket.Chat": (
         f"rockets://{HEX}/{HEX}@chat.example.com/#ops",
-        lambda one: from_chat(within(5_000, one.json["text"])),
+        _rocket_chat,
     ),
     "Matrix": (
         f"matrixs://{HEX}@chat.example.com/!ops:example.com?discovery=no&e2ee=no",
@@ -276,7 +283,7 @@ def test_a_text_message_is_one_segment(send, name):
     assert within(70, parse_qs(send(url, message).body)[field][0]).startswith("[DOWN] *a* & ")
 
 
-@pytest.mark.parametrize("name", ["Slack", "Mattermost", "Google Chat", "Telegram"])
+@pytest.mark.parametrize("name", ["Slack", "Mattermost", "Google Chat", "Rocket.Chat", "Telegram"])
 def test_a_link_with_quotes_and_nested_parentheses_arrives(send, name):
     text = shown(send, name, alert("", "https://runbooks.example.com/?_g=(time:(to:'now'))&q=\"a|b c\""))
     assert "https://runbooks.example.com/?_g=(time:(to:'now'))&q=%22a%7Cb%20c%22" in text
@@ -287,6 +294,13 @@ def test_a_discord_thread_mentions_only_whom_the_url_names(send, option, mention
     request = send(f"discord://4174216298/{HEX}?thread=7{option}", alert(QUOTED))
     assert re.findall(r"<?@\w+>?", request.json.get("content", "")) == mentions
     assert QUOTED in from_markdown(request.json["embeds"][0]["description"])
+
+
+def test_rocket_chat_gets_nothing_that_would_make_a_link_of_its_subject(send):
+    """Its parser reads a label from the first `[` to the first `](`, across lines and code."""
+    text = send(READERS["Rocket.Chat"][0], alert(QUOTED)).json["text"]
+    assert text.startswith("**[DOWN] ")
+    assert "](" not in text
 
 
 def test_pagerduty_gets_a_title_a_source_details_and_links(send):
