@@ -45,6 +45,7 @@ from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
 from watchtower.notify.cautions import is_slack
 from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.slack.socket_mode import SocketMode
 from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
@@ -67,6 +68,7 @@ from watchtower.revisions.host_file import HostFile, Start
 from watchtower.revisions.proposals import Proposer
 from watchtower.revisions.texts import RevisionTexts
 from watchtower.supervision import TaskSupervisor
+from watchtower.web.actions import Actions
 from watchtower.web.routes import Control
 from watchtower.web.server import WebServer
 
@@ -139,8 +141,7 @@ def build(
     peer = Peer(settings, clock)
     clock.others = peer.clock_offsets
     tasks = TaskSupervisor(peer.on_fatal)
-    boot_id = _new_id()
-    replica = Replica()
+    boot_id, replica = _new_id(), Replica()
     raft = RaftThread(settings, clock, replica, _new_id)
     faults = OwnFaults(
         clock,
@@ -172,9 +173,7 @@ def build(
         transport=ThreadTransport(faults.is_broken),
         has_lost_lease=lease.has_run_out,
     )
-    for handler in logging.getLogger().handlers:
-        # Redact the secrets of channel URLs from the output of every logger.
-        handler.addFilter(dispatcher.redactor)
+    _redact_logs(dispatcher)
     follower, editor = _revisions(
         file, start, texts, peer=peer, cluster=cluster, calls=calls, clock=clock, dispatcher=dispatcher
     )
@@ -194,6 +193,7 @@ def build(
         # A peer that waits to be added gets the history before it knows who may read it.
         return shared.added_to(snap) if kept and follower.has_ledger else without_history(snap)
 
+    slack = SocketMode(peer.settings, peer.snapshot)
     control = _control(
         peer,
         cluster,
@@ -204,6 +204,7 @@ def build(
         texts=texts,
         calls=calls,
         map_check=MapCheck(snapshot, shared),
+        slack=slack,
     )
     peer.attach(
         Parts(
@@ -236,7 +237,6 @@ def build(
         is_alerter=lambda: lease.is_held(clock.now()),
         find=find_delegations,
     )
-    audits = partial(send_audits, peer.snapshot, cluster.submit, control.infer)
     experiments = partial(
         ExperimentSupervisor(
             lambda: replace(peer.snapshot(), run_probes=shared.run_probes), cluster.submit
@@ -248,8 +248,13 @@ def build(
         tasks.restarted("following revisions", follower.run)
         tasks.restarted("copying earlier revisions", lambda: texts.copy_history(follower.changed))
         tasks.restarted("the watchdog", watchdog.run, PING_RETRY_S)
+        tasks.restarted("the buttons in Slack", partial(slack.run, Actions(snapshot, control).answer))
         tasks.restarted("reading from AWS", poller.run)
-        tasks.restarted("the scheduled audit", audits, AUDIT_RETRY_S)
+        tasks.restarted(
+            "the scheduled audit",
+            partial(send_audits, peer.snapshot, cluster.submit, control.infer),
+            AUDIT_RETRY_S,
+        )
         tasks.restarted("the supervision of experiments", experiments)
         tasks.restarted(
             "the watch on foreign data", partial(ForeignData(settings).watch, vantage.note_foreign_data)
@@ -260,6 +265,12 @@ def build(
 
     cleanup.push_async_callback(tasks.stop)
     return peer, start_tasks, lambda: tasks.once("a reload", follower.reload(peer.reload))
+
+
+def _redact_logs(dispatcher: Dispatcher) -> None:
+    """Redact the secrets of channels from the output of every logger."""
+    for handler in logging.getLogger().handlers:
+        handler.addFilter(dispatcher.redactor)
 
 
 def _revisions(
@@ -326,6 +337,7 @@ def _control(
     texts: RevisionTexts,
     calls: Calls,
     map_check: MapCheck,
+    slack: SocketMode,
 ) -> Control:
     """The operations that the HTTP API may perform on this peer."""
     return Control(
@@ -346,6 +358,7 @@ def _control(
             lambda: replace(peer.snapshot(), revision=follower.running),
             calls,
             lambda: texts.changed_pulled(follower.text),
+            slack.reports,
         ),
         audit=audit_on_request,
         infer=map_check.result,

@@ -185,6 +185,8 @@ def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
     if login is not None or headers:
         url = with_credentials(*url, login, headers)
     schema = plugin_scheme(*url)
+    if "app_token" in fields and schema != "slack":
+        raise InvalidValue("`app_token` is for Slack only", "remove it, or use a slack:// URL")
     fields.setdefault("resolved", not always_rings(schema, url[1]))
     channel = Channel(name="", schema=schema, url=url[1], **fields)
     # Alertmanager groups cannot share a digest, so the usual rate would delay a storm of alerts.

@@ -411,6 +411,13 @@ class Acknowledge(Struct, frozen=True, kw_only=True, tag="acknowledge"):
     by_link: bool = False
 
 
+class AcknowledgeDigest(Struct, frozen=True, kw_only=True, tag="acknowledge_digest"):
+    """Acknowledge the alerts of the digest `id` through its link, except those that have worsened since."""
+
+    id: str
+    ack: Acknowledgement
+
+
 class AddNote(Struct, frozen=True, kw_only=True, tag="add_note"):
     """Add a note to an incident, open or resolved."""
 
@@ -658,6 +665,7 @@ Command = (
     | EndSilence
     | Sweep
     | Acknowledge
+    | AcknowledgeDigest
     | AddNote
     | TryChannels
     | StartDrill

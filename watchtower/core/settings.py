@@ -46,6 +46,7 @@ from watchtower.core.values import (
     one_of,
     parse_duration,
     percentage,
+    read_app_token,
     read_base_path,
     read_header_name,
     read_label_name,
@@ -338,6 +339,15 @@ class Channel(Struct, frozen=True, kw_only=True):
         str,
         Key(CHANNEL, "channel to use when this one cannot accept a notification; it may have a fallback too"),
     ] = ""
+    app_token: Annotated[
+        Secret | None,
+        Key(
+            Value(read_app_token, "`xapp-...`"),
+            "Slack only: the app-level token, to [acknowledge and silence inside Slack](slack.md#buttons)",
+            unset="none",
+            secret=True,
+        ),
+    ] = None
     search: Annotated[
         bool,
         Key(

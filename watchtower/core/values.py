@@ -259,6 +259,14 @@ def read_token(text: str) -> Secret:
     return Secret(text)
 
 
+def read_app_token(text: str) -> Secret:
+    """The app-level token of a Slack app."""
+    if not re.fullmatch(r"xapp-[!-~]{1,250}", text.strip()):
+        fix = "create one with the scope connections:write under Basic Information in the app's settings"
+        raise InvalidValue("not an app-level token, which begins with xapp-", fix)
+    return Secret(text.strip())
+
+
 def read_ping_key(text: str) -> Secret:
     """The key in the URLs that heartbeats call."""
     if not re.fullmatch(r"[A-Za-z0-9_-]{16,128}", text):

@@ -114,3 +114,6 @@ ROUTE53_VIEWS_SINCE: Final = 16
 """A reading has the requests of health checks, target health, nested records and the sides for IPv6."""
 FOLLOWED_SINCE: Final = 16
 """A run records the services that went down with its fault against the map, and is kept for them."""
+
+DIGEST_ACKS_SINCE: Final = 17
+"""One entry acknowledges the members of a digest."""

@@ -14,7 +14,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 
 from watchtower.cluster.net.calls import Calls
-from watchtower.core.diagnostics.doctor import Examination, Kind, PeerReport, Tried, Visit
+from watchtower.core.diagnostics.doctor import Examination, Kind, PeerReport, SlackSocket, Tried, Visit
 from watchtower.core.formatting import clean, endpoint_text, listed
 from watchtower.core.model import COMMAND_VERSION
 from watchtower.core.settings import Service, Settings
@@ -65,6 +65,7 @@ class PeerExaminer:
         snapshot: Callable[[], Snapshot],
         calls: Calls,
         changed_pulled: Callable[[], tuple[str, ...]],
+        slack_sockets: Callable[[], tuple[SlackSocket, ...]],
     ) -> None:
         own, http = started.cluster.peer(started.me), started.http
         self._listens = {
@@ -72,6 +73,7 @@ class PeerExaminer:
             Kind.HTTP.value: endpoint_text(http.listen_host.strip("[]"), http.listen_port),
         }
         self._changed_pulled = changed_pulled
+        self._slack_sockets = slack_sockets
         self._calls = calls
         calls.handlers[_LISTENS_REQUEST] = self._reply_listens
         self._secrets = started.cluster.secrets
@@ -183,6 +185,7 @@ class PeerExaminer:
             members=snap.state.members,
             changed_secrets=secrets.changed + pulled,
             unusable_secrets=secrets.unusable,
+            slack_sockets=self._slack_sockets(),
         )
 
 

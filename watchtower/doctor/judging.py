@@ -26,6 +26,14 @@ STARTING_S: Final = 30.0
 TEXT_MAX: Final = 600
 _BLOCKING_CHECKS: Final = ("peers", "cluster", "secret", "port", "packets", "namesake", "disk", "resolver")
 """The checks whose failure can cost a link or the majority."""
+_ALLOW_WEBSOCKETS: Final = "If this lasts, allow HTTPS and WebSockets to slack.com and its subdomains."
+_OWN_APP: Final = "Give each cluster an app of its own. Connections that a crash has left behind expire."
+_SLACK_STEPS: Final = {
+    "link_disabled": "Turn on Socket Mode in the app's settings.",
+    "too_many_websockets": _OWN_APP,
+    "ratelimited": _OWN_APP,
+    "Slack says": "If this lasts, set `app_token` to an app-level token with the scope connections:write.",
+}
 
 
 class _Offset(NamedTuple):
@@ -53,6 +61,7 @@ def judge(seen: Evidence) -> list[Finding]:
         *resolvers,
         *_clocks(offsets),
         *_versions(seen),
+        *_slack_buttons(seen),
     ]
     for rule in (_disks, _channels, _names, _configurations, _majority, _health, _unexamined):
         found += [*rule(seen, found)]
@@ -281,6 +290,25 @@ def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     ).items():
         step = "Run `watchtower check --connect` there; `watchtower route53 policy` lists the permissions."
         yield Finding(Status.WARN, "aws", names, f"{joined(names)} cannot read from AWS: {why}", step)
+
+
+def _slack_buttons(seen: Evidence) -> Iterator[Finding]:
+    """These are only warnings, because alerts and their links work without the buttons."""
+    sockets = [(name, one) for name, report in seen.reports.items() for one in report.slack_sockets]
+    able = grouped((one.channel, name) for name, one in sockets if not one.trouble)
+    unable = grouped(((one.channel, one.trouble), name) for name, one in sockets if one.trouble)
+    for (channel, why), names in unable.items():
+        text = (
+            f"{with_verb(names, 'has', 'have')} no Socket Mode connection for the channel {channel} ({why})"
+        )
+        text += (
+            f"; clicks go to {joined(able[channel])}" if channel in able else ", so its buttons do not work"
+        )
+        step = next((step for part, step in _SLACK_STEPS.items() if part in why), _ALLOW_WEBSOCKETS)
+        yield Finding(Status.WARN, "slack", names, text, step)
+    for channel, names in grouped((one.channel, name) for name, one in sockets if one.surplus).items():
+        text = f"the Slack app of the channel {channel} has more connections than this cluster makes"
+        yield Finding(Status.WARN, "slack", names, f"{text}, so clicks may be lost", _OWN_APP)
 
 
 def _names(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:

@@ -129,7 +129,8 @@ _SECRET_OPTION: Final = re.compile(r"token|pass|key|secret|^(auth|user|access|si
 _CREDENTIALS: Final = re.compile(r"(?P<scheme>[a-z][a-z0-9+.-]*://)[^/\s@]{1,300}@", re.IGNORECASE)
 _SLASH: Final = r"(?:\\?/|%2f)"
 _ACTION_LINK: Final = re.compile(
-    rf"(?P<path>{_SLASH}a{_SLASH}[0-9]{{1,15}}{_SLASH})[a-z0-9_-]+", re.IGNORECASE
+    rf"(?P<path>{_SLASH}a{_SLASH}(?:[0-9]{{1,15}}|digest{_SLASH}[0-9a-f]{{1,40}}){_SLASH})[a-z0-9_-]+",
+    re.IGNORECASE,
 )
 """An action link. A provider may echo it verbatim, JSON-escaped or URL-encoded."""
 _NOISY: Final = (
@@ -433,7 +434,9 @@ class Redactor(logging.Filter):
         """Replace what is masked by the secrets of `channels` and `settings`."""
         self._settings = settings
         self._values: list[str] | None = None
+        channels = tuple(channels)
         parts = {part for channel in channels for part in _secret_parts(channel.url.reveal())}
+        parts |= {channel.app_token.reveal() for channel in channels if channel.app_token}
         longest_first = sorted(parts, key=len, reverse=True)
         self._pattern = re.compile("|".join(map(re.escape, longest_first))) if parts else None
 

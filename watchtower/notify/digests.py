@@ -24,6 +24,7 @@ from watchtower.core.records.prometheus import SHORT_MAX, Alert, is_posted
 from watchtower.core.rules import matching
 from watchtower.core.schema.prometheus import alert_summary, shown_labels
 from watchtower.core.settings import Settings
+from watchtower.core.versions import DIGEST_ACKS_SINCE
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY
 from watchtower.notify.message import (
@@ -149,6 +150,10 @@ def digest(item: Notification, state: State, settings: Settings, *, is_alone: bo
         if firing
         else Outline(headline=_counted([], ends), facts=(("Began", since),))
     )
+    if len(firing) > 1 and not is_alone and state.gate >= DIGEST_ACKS_SINCE:
+        absent = wording.absent_peers(state, settings, by_cause[0][0].item.notice.evidence)
+        for_all = wording.acknowledge_all(item.id, len(firing), settings, absent)
+        outline = replace(outline, links=(*for_all, *(outline.links or ())))
     shown = [
         *outline.groups,
         *groups[1:],
@@ -273,7 +278,7 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
 
 
 def _links_of(row: _Row, state: State, settings: Settings) -> Iterator[Link]:
-    """The button names the alert, because it acknowledges none of the others."""
+    """The link to acknowledge names the alert, because it acknowledges none of the others."""
     number = 0 if row.is_alone else row.item.incident
     absent = wording.absent_peers(state, settings, row.item.notice.evidence)
     for link in wording.links(

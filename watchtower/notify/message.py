@@ -197,6 +197,7 @@ class Message(Struct, frozen=True, kw_only=True):
     the alerts of an on-call service that are closed after it.
 
     `is_unconfirmed`: one peer says this alone. No template or size limit removes that mark, or the `caveat`.
+    `is_interactive`: clicks on its buttons reach a peer.
     """
 
     state: str
@@ -215,6 +216,7 @@ class Message(Struct, frozen=True, kw_only=True):
     footer: str = ""
     body: str = ""
     has_custom_subject: bool = False
+    is_interactive: bool = False
     is_unconfirmed: bool = False
     caveat: str = ""
     page: StatusPage | None = None

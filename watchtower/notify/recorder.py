@@ -644,10 +644,10 @@ def _hook_files() -> None:
     requests.sessions.get_netrc_auth = login  # type: ignore[attr-defined,assignment] # a hook is put in on purpose
 
 
-def load_authorities(ca_file: str = "") -> None:
-    """Read what HTTPS channels trust, ahead of the first alert. Raises CaFileError."""
+def load_authorities(ca_file: str = "") -> ssl.SSLContext:
+    """What HTTPS channels trust. The files are kept once they are read. Raises CaFileError."""
     bundle = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
-    files.authorities(bundle or _DEFAULT_CA, ca_file)
+    return files.authorities(bundle or _DEFAULT_CA, ca_file)
 
 
 def _hook_logger() -> None:

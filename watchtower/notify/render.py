@@ -84,6 +84,7 @@ def render(
         return public_message(notification, state, settings, is_repeat=is_repeat)
     message, notice = _describe(notification, state, settings), notification.notice
     is_of_incident = notification.kind.is_of_incident
+    channel = settings.channels.get(notification.channel)
     message = replace(
         message,
         notes=_notes(notification, state, is_repeat=is_repeat),
@@ -106,9 +107,9 @@ def render(
         at_wall=notice.at_wall,
         timezone=settings.alerting.timezone,
         opened=opened(notification, state),
+        is_interactive=bool(channel and channel.app_token),
         is_broadcast=notice.severity is Severity.CRITICAL,
     )
-    channel = settings.channels.get(notification.channel)
     silences = muting.Silences(state, settings, now_wall or notice.at_wall)
     if channel is not None and channel.is_alertmanager:
         message = replace(

@@ -14,10 +14,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from typing import Final
 
-import aiohttp
 from yarl import URL
 
-from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import next_tick
 from watchtower.core.addresses import is_address
@@ -28,9 +26,9 @@ from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
-from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase, proxy_phrase
+from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase
 from watchtower.outbound.proxies import RESOLVING_HERE, SOCKS_PORT, is_socks, proxy_for, proxy_name
-from watchtower.outbound.sessions import Resolver
+from watchtower.outbound.sessions import USER_AGENT, RequestError, session_for
 from watchtower.outbound.threads import Threads
 
 log = logging.getLogger(__name__)
@@ -42,7 +40,6 @@ PEER: Final = "peer"
 CHECK_EVERY_S: Final = 1.0
 PING_REQUEST: Final = b'{"type":"ping"}'
 _SENT: Final = b"sent"
-_HEADERS: Final = {"User-Agent": f"watchtower/{__version__}"}
 _threads: Final = Threads("watchdog")
 
 
@@ -149,40 +146,26 @@ async def _request(url: Secret, ca_file: str = "") -> str:
         ca_file = ca_file if goal.scheme == "https" else ""
         if through is not None and is_socks(through.scheme):
             return await _through_socks(goal, through, ca_file)
-        return await _get(goal, through, ca_file)
+        await _get(goal, through, ca_file)
+    except RequestError as error:
+        return str(error)
     except OSError as error:
         return network_phrase(error) or "no connection"
     except ValueError:
         return f"the URL of {proxy_name(proxy)} is not valid" if proxy else "its URL is not valid"
+    return ""
 
 
-async def _get(goal: URL, through: URL | None, ca_file: str) -> str:
-    hop, proxy = through or goal, proxy_name(str(through)) if through else ""
-    resolver = Resolver(hop)
-    trust: ssl.SSLContext | bool = True
+async def _get(goal: URL, through: URL | None, ca_file: str) -> None:
+    trust = None
     if ca_file:
         trust = await asyncio.wrap_future(_threads.submit(lambda: files.authorities(also=ca_file)))
-    try:
-        async with (
-            aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(resolver=resolver, use_dns_cache=False, ssl=trust),
-                timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
-                headers=_HEADERS,
-            ) as session,
-            session.get(goal, allow_redirects=False, proxy=through) as response,
-        ):
-            if response.status < 300:
-                return ""
-            why = f"HTTP {response.status}"
-    except aiohttp.ClientHttpProxyError as error:
-        why = f"HTTP {error.status}"
-    except aiohttp.InvalidURL:
-        raise
-    except (aiohttp.ClientError, OSError) as error:
-        if proxy and (why := proxy_phrase(proxy, error)):
-            return why
-        why = resolver.why(error, hop.raw_host or "")
-    return f"{why}, through {proxy}" if proxy else why
+    async with (
+        session_for(goal, through, trust, TIMEOUT_S) as session,
+        session.get(goal, allow_redirects=False) as response,
+    ):
+        if response.status >= 300:
+            raise RequestError(f"HTTP {response.status}")
 
 
 async def _through_socks(goal: URL, through: URL, ca_file: str) -> str:
@@ -212,7 +195,7 @@ def _get_by_curl(goal: URL, through: URL, ca_file: str) -> str:
         curl.setopt(pycurl.PROXY, str(through.with_port(port)))
         curl.setopt(pycurl.NOPROXY, "")
         curl.setopt(pycurl.RESOLVE, entries)
-        curl.setopt(pycurl.USERAGENT, _HEADERS["User-Agent"])
+        curl.setopt(pycurl.USERAGENT, USER_AGENT)
         curl.setopt(pycurl.TIMEOUT, round(TIMEOUT_S))
         curl.setopt(pycurl.NOSIGNAL, True)
         curl.setopt(pycurl.WRITEFUNCTION, len)

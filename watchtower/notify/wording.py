@@ -346,6 +346,13 @@ def overview(
     return tuple(link for link in _pages(label, page, settings, absent) if is_web(link.url))
 
 
+def acknowledge_all(digest: str, count: int, settings: Settings, absent: Collection[str]) -> tuple[Link, ...]:
+    """Links that acknowledge the `count` alerts of the digest with this id."""
+    subject = action_links.of_digest(digest)
+    code = action_links.code(settings, subject, "")
+    return overview(settings, f"Acknowledge all {count}", f"a/{subject}/{code}", absent) if code else ()
+
+
 def is_web(url: str) -> bool:
     """Only web addresses become links, and only if nothing in them could end the link."""
     return url.startswith(("http://", "https://")) and not _ENDS_LINK.search(url)

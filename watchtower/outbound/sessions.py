@@ -1,16 +1,28 @@
-"""Makes aiohttp resolve names by the rules of this package. aiohttp itself races the addresses."""
+"""aiohttp sessions that resolve names by the rules of this package. aiohttp itself races the addresses."""
 
 from __future__ import annotations
 
 import socket
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
 
-from aiohttp import ClientConnectorError
+import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
-from watchtower.outbound.failures import at_last_known, network_phrase
+from watchtower import __version__
+from watchtower.outbound.failures import at_last_known, network_phrase, proxy_phrase
 from watchtower.outbound.names import NAMES, SLOW
+from watchtower.outbound.proxies import proxy_name
 from watchtower.outbound.sockets import failed_last, note_failure
+
+USER_AGENT: Final = f"watchtower/{__version__}"
+
+
+class RequestError(Exception):
+    """A request has failed. The text is the reason, which contains no part of the URL."""
 
 
 class Resolver(AbstractResolver):
@@ -64,9 +76,43 @@ class Resolver(AbstractResolver):
             note_failure(address, port)
         # If the addresses fail in different ways, aiohttp raises one error without an errno.
         other = (
-            "no connection at any address" if isinstance(error, ClientConnectorError) else "no valid answer"
+            "no connection at any address"
+            if isinstance(error, aiohttp.ClientConnectorError)
+            else "no valid answer"
         )
         return at_last_known(network_phrase(error) or other, trouble)
 
     async def close(self) -> None:
         """Do nothing, because this resolver holds no resources."""
+
+
+@asynccontextmanager
+async def session_for(
+    goal: URL, through: URL | None, trust: ssl.SSLContext | None, timeout_s: float
+) -> AsyncIterator[aiohttp.ClientSession]:
+    """A session for requests to `goal`, through an HTTP proxy if one is given.
+
+    Raises RequestError for a failure within the block, and ValueError for an invalid URL.
+    """
+    hop, proxy = through or goal, proxy_name(str(through)) if through else ""
+    resolver = Resolver(hop)
+    try:
+        async with aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(resolver=resolver, use_dns_cache=False, ssl=trust or True),
+            timeout=aiohttp.ClientTimeout(total=timeout_s),
+            headers={"User-Agent": USER_AGENT},
+            proxy=through,
+        ) as session:
+            yield session
+            return
+    except RequestError as error:
+        why = str(error)
+    except (aiohttp.ClientHttpProxyError, aiohttp.WSServerHandshakeError) as error:
+        why = f"HTTP {error.status}"
+    except aiohttp.InvalidURL:
+        raise
+    except (aiohttp.ClientError, OSError) as error:
+        if proxy and (why := proxy_phrase(proxy, error)):
+            raise RequestError(why) from None
+        why = resolver.why(error, hop.raw_host or "")
+    raise RequestError(f"{why}, through {proxy}" if proxy else why) from None

@@ -38,6 +38,8 @@ BODY_BYTES_MAX: Final = 32_768
 """This fits the longest post. A character takes up to 12 bytes in a form, or escaped in JSON."""
 BODY_S: Final = 30.0
 PROPOSE_S: Final = 5.0
+NOT_KNOWN: Final = "not known"
+CLOCK_IS_OFF: Final = "clock is off"
 VERSION_S: Final = 8.0
 FOUNDING_S: Final = 30.0
 VERSION_STEP_S: Final = 0.05
@@ -211,7 +213,7 @@ class Resource:
         if is_clock_off(snap.view.me, snap.view):
             off_s = abs(clock_error_s(snap.view.me, snap.view))
             detail = f"the clock of this peer is off by {off_s:.0f} s: send it to another peer"
-            raise HttpError(503, "clock is off", detail)
+            raise HttpError(503, CLOCK_IS_OFF, detail)
 
     async def _propose(self, command: Command, error: str) -> Answer:
         """Propose a command once. Raises HttpError if it is refused or its outcome is unknown."""
@@ -219,7 +221,7 @@ class Resource:
         answer = await self._control.submit(command, timeout_s=PROPOSE_S)
         if answer is None:
             detail = "not confirmed in time, but it may have succeeded: check before you try again"
-            raise HttpError(503, "not known", detail)
+            raise HttpError(503, NOT_KNOWN, detail)
         if not answer.ok:
             raise HttpError(409, error, answer.reason)
         return answer

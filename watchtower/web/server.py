@@ -32,6 +32,7 @@ from watchtower.outbound.names import NAMES
 from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 from watchtower.web import cors
+from watchtower.web.actions import Actions
 from watchtower.web.api.chaos import ChaosApi
 from watchtower.web.api.chaos_builtin import BuiltinApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
@@ -60,6 +61,7 @@ from watchtower.web.api.uptime import HistoryExchange, UptimeApi
 from watchtower.web.auth import CALLER, PERSON, Access, Denied, Scope
 from watchtower.web.filtering import ignored
 from watchtower.web.metrics.scrape import Metrics
+from watchtower.web.pages.action_links import ActionLinks
 from watchtower.web.pages.chaos import ExperimentsPage
 from watchtower.web.pages.cluster import ClusterPage
 from watchtower.web.pages.map import MapPage
@@ -67,7 +69,7 @@ from watchtower.web.pages.oncall import OnCallPage
 from watchtower.web.pages.revisions import ConfigPages
 from watchtower.web.pages.service import ServicePage
 from watchtower.web.pages.statuspage import PostForms
-from watchtower.web.pages.views import HTML, ActionLinks, Login, Pages, Templates
+from watchtower.web.pages.views import HTML, Login, Pages, Templates
 from watchtower.web.routes import (
     BODY_BYTES_MAX,
     BODY_S,
@@ -205,7 +207,7 @@ class WebServer:
             ExperimentsPage(snapshot, templates),
             ConfigPages(snapshot, templates, config),
             self._login,
-            ActionLinks(snapshot, templates, self._access, incidents, silences),
+            ActionLinks(snapshot, templates, self._access, Actions(snapshot, control)),
             OnCallPage(snapshot, templates, oncall),
             PostForms(snapshot, templates, posts),
             StatusPages(snapshot),

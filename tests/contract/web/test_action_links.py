@@ -14,7 +14,7 @@ from watchtower.core.history.archive import Archive, changed_records
 from watchtower.core.model import Acknowledgement, Matcher, SilenceKind, State
 from watchtower.core.rules import action_links
 from watchtower.core.secret import Secret
-from watchtower.web.pages.views import LINK_GRACE_S
+from watchtower.web.actions import LINK_GRACE_S
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 

@@ -114,6 +114,9 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(c.Split, epoch=small, id=ids, parts=st.lists(drafts, max_size=2).map(tuple)),
     st.builds(c.AddNote, incident=small, note=st.builds(Note, by=texts, text=texts, at_wall=walls)),
     st.builds(c.SetSilence, silence=silences),
+    st.builds(
+        c.AcknowledgeDigest, id=ids, ack=st.builds(Acknowledgement, by=texts, note=texts, at_wall=walls),
+    ),
     st.builds(c.EndSilence, id=ids, by=texts, at_wall=walls),
     st.builds(c.Sweep, epoch=small, silences=st.lists(ids, max_size=2).map(tuple)),
     st.builds(

@@ -186,7 +186,8 @@ def config(canaries: Canaries, cluster: Cluster, channels: dict[str, str], watch
         f"    {name}: {{raft: '127.0.0.1:{cluster.raft[name]}', http: 'http://127.0.0.1:{cluster.http[name]}'}}\n"
         for name in cluster.names
     )
-    notify = "".join(f"  {name}: {json.dumps(url)}\n" for name, url in channels.items())
+    bot = {"url": channels["bot"], "app_token": f"xapp-1-A1-1-{canaries.new('notify.bot app token')}"}
+    notify = "".join(f"  {name}: {json.dumps(one)}\n" for name, one in (channels | {"bot": bot}).items())
     tokens = "".join(
         f"    {scope}er: {{scope: {scope}, token: {canaries.new(f'http.tokens {scope}')}}}\n"
         for scope in ("read", "write")

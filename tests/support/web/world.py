@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from watchtower.breaker import Breakers, Purpose
 from watchtower.core import commands
 from watchtower.core.commands import Answer, Command
-from watchtower.core.ledger import oncall, outbox, prometheus, state_machine, statuspage
+from watchtower.core.ledger import acknowledgements, oncall, outbox, prometheus, state_machine, statuspage
 from watchtower.core.model import (
     Attempt,
     ConfigInForce,
@@ -69,7 +69,7 @@ TOKENS = (
     Token(name="root", scope="admin", token=Secret(ADMIN)),
 )
 _EFFECTS: Final[dict[type, Callable[[State, Any], tuple[State, Answer]]]] = {
-    commands.Acknowledge: state_machine.acknowledge,
+    commands.Acknowledge: acknowledgements.acknowledge,
     commands.PutAlerts: prometheus.put,
     commands.AddNote: state_machine.add_note,
     commands.SetSilence: state_machine.set_silence,

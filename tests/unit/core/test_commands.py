@@ -63,6 +63,7 @@ SAMPLES: list[Command] = [
     c.SetSilence(silence=QUIET),
     c.EndSilence(id="s1", by="ops-lead", at_wall=WALL),
     c.Sweep(epoch=1, silences=("s1",)),
+    c.AcknowledgeDigest(id="d1", ack=Acknowledgement(by="x", note="on it", at_wall=WALL)),
     c.Acknowledge(incident=1, ack=Acknowledgement(by="x", note="on it", at_wall=WALL), by="x", at_wall=WALL),
     c.TryChannels(id="t1", channels=("chat",), senders=("a", "b"), by="x", at_wall=WALL),
     c.StartDrill(channel="chat", by="schedule", at_wall=WALL),

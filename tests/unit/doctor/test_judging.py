@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, Tried, Visit, Why
+from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, SlackSocket, Tried, Visit, Why
 from watchtower.doctor.evidence import HERE, Evidence, Status
 from watchtower.doctor.judging import judge
 
@@ -33,6 +33,11 @@ def name(host: str, trouble: str = "") -> Tried:
 def chat(trouble: str = "") -> Tried:
     """A connection to the channel."""
     return Tried("", not trouble or None, "", Kind.CHANNEL, "chat", trouble)
+
+
+def socket(**state: Any) -> Changes:
+    """A connection for the channel's buttons."""
+    return {"slack_sockets": (SlackSocket(channel="chat", **state),)}
 
 
 def visit(peer: str, changes: Changes | str) -> Visit:
@@ -61,6 +66,12 @@ FOUNDED = {"founded_wall": 1.0, "members": ("a", "b", "c")}
 RESTORED = {"founded_wall": 2.0, "members": ("c",)}
 NO_HTTP = {"tests": (port("c", Why.REFUSED, Kind.HTTP),)}
 CASES: list[tuple[dict[str, Changes | str], str]] = [
+    (
+        {"ab": socket(), "c": socket(trouble="HTTP 403")},
+        "warn c has no Socket Mode connection* (HTTP 403); clicks go to a and b. *WebSockets*",
+    ),
+    ({"abc": socket(trouble="Slack says link_disabled")}, "warn *buttons do not work. Turn on Socket Mode*"),
+    ({"ab": socket(surplus=3)}, "warn *more connections than this cluster makes*an app of its own*"),
     ({"abc": Why.REFUSED}, "fail a, b and c do not answer at * (connection refused). Install or start*"),
     ({"abc": Why.TIMEOUT}, "fail a, b and c do not answer at * (timeout). *sudo watchtower doctor*"),
     (

@@ -32,7 +32,8 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/-/healthy", "/-/ready",
         "/livez", "/readyz", "/leader", "/alerter", "/quorum", "/ping/{ping_key}/{name}",
         "/ping/{ping_key}/{name}/{signal}",
-        "/login", "/logout", "/static/{file}", "/a/{number}/{code}", "/route53/{name}/failed",
+        "/login", "/logout", "/static/{file}", "/a/{number}/{code}", "/a/digest/{id}/{code}",
+        "/route53/{name}/failed",
         "/peer/history", "/peer/doctor", "/status/{page}", "/status/{page}/", "/status/{page}/status.json",
         "/status/{page}/feed.atom", "/status/{page}/{file:.+}",
     }  # fmt: skip

@@ -64,6 +64,17 @@ class Tried(Struct, frozen=True):
     listens: str = ""
 
 
+class SlackSocket(Struct, frozen=True, kw_only=True):
+    """A peer's connection for the buttons of `channel`.
+
+    `surplus`: how many more connections Slack has counted for the app than this cluster makes.
+    """
+
+    channel: str
+    trouble: str = ""
+    surplus: int = 0
+
+
 class PeerReport(Struct, frozen=True, kw_only=True):
     """A peer's report about itself. Unless `is_examined`, it has only what any reader may see.
 
@@ -97,6 +108,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     members: tuple[str, ...] = ()
     changed_secrets: tuple[str, ...] = ()
     unusable_secrets: dict[str, str] = {}
+    slack_sockets: tuple[SlackSocket, ...] = ()
 
 
 class Visit(Struct, frozen=True, kw_only=True):

@@ -62,7 +62,7 @@ def proposer_refusal(state: State, entry: Entry) -> str:
         return ""
     if entry.by not in state.members:
         return f"{entry.by} is not a member of the cluster"
-    exempt = c.Join | c.Ping | c.SetSilence | c.EndSilence | c.Acknowledge | c.AddNote
+    exempt = c.Join | c.Ping | c.SetSilence | c.EndSilence | c.Acknowledge | c.AcknowledgeDigest | c.AddNote
     sessionless = isinstance(command, exempt) or (
         isinstance(command, c.Settle) and command.outcome is Outcome.ACCEPTED
     )

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
 from watchtower.core.ledger import (
+    acknowledgements,
     arming,
     chaos,
     decisions,
@@ -41,7 +42,6 @@ from watchtower.core.ledger.peers import (
 from watchtower.core.ledger.transaction import queue_lengths
 from watchtower.core.model import (
     AUTHOR_MAX,
-    DRILL_PREFIX,
     MATCHERS_MAX,
     POSTED_MATCHERS_MAX,
     REASON_MAX,
@@ -54,11 +54,9 @@ from watchtower.core.model import (
     Severity,
     Silence,
     State,
-    proven,
 )
 from watchtower.core.versions import AUDITS_SINCE, FINDINGS_SINCE, RETRACTIONS_SINCE
 
-ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
 _Effect = Callable[[State, Entry, Any], Applied]
 
 
@@ -125,7 +123,7 @@ def _settle(state: State, entry: Entry, command: c.Settle) -> Applied:
     return pruning.tidy(state), answer
 
 
-# Silences and acknowledgements
+# Silences, retractions and notes
 
 
 def set_silence(state: State, command: c.SetSilence) -> Applied:
@@ -183,29 +181,6 @@ def sweep(state: State, command: c.Sweep) -> Applied:
     if len(kept) == len(state.silences):
         return state, refuse("no such silences")
     return replace(state, silences=kept), DONE
-
-
-def acknowledge(state: State, command: c.Acknowledge) -> Applied:
-    """Set or withdraw an acknowledgement. Acknowledging a drill by its link confirms the drill."""
-    incident = state.incidents.get(command.incident)
-    if incident is None or not incident.is_open:
-        return state, refuse("no such open incident")
-    ack = command.ack
-    if ack:
-        ack = replace(ack, by=ack.by[:AUTHOR_MAX], note=ack.note[:REASON_MAX])
-    if incident.ack == ack or (ack is not None and ack.repeats(incident.ack)):
-        return state, refuse("nothing to change")
-    is_drill = incident.service.startswith(DRILL_PREFIX)
-    if ack and is_drill and not command.by_link:
-        return state, refuse(ONLY_BY_LINK)
-    line = f"acknowledged by {ack.by}" if ack else f"acknowledgement withdrawn by {command.by[:AUTHOR_MAX]}"
-    note = f": {ack.note}" if ack and ack.note else ""
-    changed = incidents.noted(replace(incident, ack=ack), command.at_wall, line + note)
-    state = replace(state, incidents={**state.incidents, incident.number: changed})
-    if ack and is_drill:
-        channel = incident.service.removeprefix(DRILL_PREFIX)
-        state = replace(state, drill=proven(state.drill, channel, command.at_wall))
-    return _policy_changed(state), DONE
 
 
 def retract(state: State, command: c.Retract) -> Applied:
@@ -339,7 +314,8 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.SetSilence: _by_any_peer(set_silence),
     c.EndSilence: _by_any_peer(end_silence),
     c.Sweep: _by_alerter(sweep),
-    c.Acknowledge: _by_any_peer(acknowledge),
+    c.Acknowledge: _by_any_peer(acknowledgements.acknowledge),
+    c.AcknowledgeDigest: _by_any_peer(acknowledgements.acknowledge_digest),
     c.AddNote: _by_any_peer(add_note),
     c.TryChannels: _by_any_peer(outbox.try_channels),
     c.StartDrill: _by_any_peer(outbox.start_drill),

@@ -9,7 +9,10 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import re
 from typing import Final
+
+from msgspec import Struct
 
 from watchtower.core.model import DRILL_PREFIX
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
@@ -18,20 +21,39 @@ CODE_BYTES: Final = 12
 CODE_CHARS: Final = 16
 ACTING_SCOPES: Final = ("write", "admin")
 _SALT: Final = b"watchtower acting links"
+_LINK: Final = re.compile(rf"(/a/(?:digest/)?\w+/[\w-]{{{CODE_CHARS}}})(?:#silence)?$")
 
 
-def code(settings: Settings, incident: int, mark: str) -> str:
-    """The code for an incident; "" if there is no secret to derive a key from."""
-    keys = signing_keys(settings)
-    return _code(keys[0], settings.cluster.name, incident, mark) if keys else ""
+class Click(Struct, frozen=True, kw_only=True):
+    """A click on a button that stands for the path `link`. Without `silence_for`, it acknowledges."""
+
+    link: str
+    by: str
+    silence_for: str = ""
 
 
-def is_code(settings: Settings, incident: int, mark: str, presented: str) -> bool:
-    """True if `presented` is the incident's code under any current secret, compared in constant time."""
+def of_digest(delivery_id: str) -> str:
+    """What a digest's link has in place of an incident's number. The id contains the mark."""
+    return f"digest/{delivery_id}"
+
+
+def link_in(url: str) -> str:
+    """The path of an action link, from `/a/` on, or "" for any other URL."""
+    return found[1] if (found := _LINK.search(url)) else ""
+
+
+def code(settings: Settings, subject: int | str, mark: str) -> str:
+    """The code for an incident or `of_digest`; "" if there is no secret to derive a key from."""
+    keys = _link_keys(settings)
+    return _code(keys[0], settings.cluster.name, subject, mark) if keys else ""
+
+
+def is_code(settings: Settings, subject: int | str, mark: str, presented: str) -> bool:
+    """True if `presented` is the subject's code under any current secret, compared in constant time."""
     offered = presented.encode("utf-8", "replace")[: CODE_CHARS + 1]
     found = False
-    for key in signing_keys(settings):
-        known = _code(key, settings.cluster.name, incident, mark).encode()
+    for key in _link_keys(settings):
+        known = _code(key, settings.cluster.name, subject, mark).encode()
         found |= hmac.compare_digest(known, offered)
     return found
 
@@ -41,10 +63,16 @@ def may_silence(subject: str) -> bool:
     return not subject.startswith((DRILL_PREFIX, CHANNEL_PREFIX))
 
 
-def _code(key: bytes, cluster: str, incident: int, mark: str) -> str:
-    text = "\n".join((cluster, str(incident), *([mark] if mark else [])))
+def _code(key: bytes, cluster: str, subject: int | str, mark: str) -> str:
+    text = "\n".join((cluster, str(subject), *([mark] if mark else [])))
     full = hmac.digest(key, text.encode(), "sha256")
     return base64.urlsafe_b64encode(full[:CODE_BYTES]).decode()
+
+
+def _link_keys(settings: Settings) -> list[bytes]:
+    """A single peer may have no secret but the token with which it asks for buttons in Slack."""
+    tokens = (one.app_token for one in settings.channels.values())
+    return signing_keys(settings) or [_derived(token.reveal().encode()) for token in tokens if token]
 
 
 def signing_keys(settings: Settings) -> list[bytes]:

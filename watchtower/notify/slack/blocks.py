@@ -16,6 +16,7 @@ from watchtower.notify.layout import PEERS, Layout, layout_of, post_layout
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
 from watchtower.notify.providers import utf16_units
 from watchtower.notify.shortening import shortened
+from watchtower.notify.slack.buttons import buttons_of
 from watchtower.notify.text_formats import UNLIMITED, at_links, plain_within
 
 SLACK_EVENT: Final = "watchtower_delivery"
@@ -28,7 +29,7 @@ URL_MAX: Final = 3_000
 TEXT_MAX: Final = 3_500
 BLOCKS_MAX: Final = 48
 """These values are within Slack's limits: https://docs.slack.dev/reference/block-kit/blocks"""
-BLOCKS_SIZE_MAX: Final = 10_800
+BLOCKS_SIZE_MAX: Final = 12_000
 """The maximum size of the blocks as JSON.
 
 Slack documents no total, but refuses about 13,000 characters (slackapi/bolt-js#2509).
@@ -104,6 +105,8 @@ def _arranged(message: Message, layout: Layout) -> list[Json]:
     peers = _facts((PEERS, line) for line in layout.peers)
     if len(peers) > 1:
         peers = _group(Group(title=PEERS, lines=layout.peers))
+    # The link stays, for when no peer is connected to Slack.
+    kept = [layout.button] if layout.button and message.is_interactive else []
     spare = _links(layout.spare_links)
     text = [_Span(piece, url=piece if is_link else "") for piece, is_link in at_links(layout.text, message)]
     # Slack folds a long section behind "Show more", so the facts have one of their own.
@@ -112,12 +115,14 @@ def _arranged(message: Message, layout: Layout) -> list[Json]:
         *([{"type": "section", "text": _mrkdwn(_mentions(message))}] if message.mentions else []),
         *_section([[_Span(layout.address, "code")], text]),
         *_section(_facts(layout.facts)),
-        *_button(layout.button),
+        *_actions(message, layout.button),
         *_section([_Span(note)] for note in layout.notes),
         *(block for group in layout.groups for block in _section(_group(group))),
         *_section(peers),
         *_section(_facts(layout.details)),
-        *_context([_links(layout.links), spare and [_Span(f"Via peer {layout.spare_peer}: "), *spare]]),
+        *_context(
+            [_links((*kept, *layout.links)), spare and [_Span(f"Via peer {layout.spare_peer}: "), *spare]]
+        ),
         *_context([[_Span(layout.footer)]]),
     ]
 
@@ -147,16 +152,18 @@ def _joined(lines: Iterable[_Line], joint: str) -> _Line:
     return spans
 
 
-def _button(link: Link | None) -> list[Json]:
-    if link is None or len(link.url) > URL_MAX:
-        return []
-    text = _plain_text(slack_text(link.label, BUTTON_MAX))
-    return [
-        {
-            "type": "actions",
-            "elements": [{"type": "button", "text": text, "url": link.url, "style": "primary"}],
-        }
+def _actions(message: Message, link: Link | None) -> list[Json]:
+    """The buttons that act inside Slack, or else one that opens `link`."""
+    buttons = []
+    if message.is_interactive:
+        buttons = list(buttons_of(message))
+    elif link and len(link.url) <= URL_MAX:
+        buttons = [(link.label, {"url": link.url, "style": "primary"})]
+    elements = [
+        {"type": "button", "text": _plain_text(slack_text(label, BUTTON_MAX)), **fields}
+        for label, fields in buttons
     ]
+    return [{"type": "actions", "elements": elements}] if elements else []
 
 
 def _plain_text(text: str) -> Json:

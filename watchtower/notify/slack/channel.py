@@ -125,6 +125,12 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
         """True for a bot token. Responses to a bot include the channel and timestamp of the message."""
         return self.mode == SlackMode.BOT
 
+    @property
+    def connections_url(self) -> str:
+        """The method that opens a connection for Socket Mode."""
+        is_gov = self.mode == SlackMode.WEBHOOK_GOV and not self._is_elsewhere
+        return ("https://slack-gov.com/api/{}" if is_gov else self.api_url).format("apps.connections.open")
+
     def _direct_at(self, server: str) -> None:
         """Talk to a Slack-compatible server instead of Slack. Raises DeliveryError for an unusable one."""
         server = unquote(server)

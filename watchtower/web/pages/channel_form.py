@@ -18,7 +18,7 @@ from watchtower.web.pages.entry_form import EntryForm, Field
 from watchtower.web.routes import BadBody
 
 _PLACEHOLDER: Final = re.compile(r"__secret_[0-9a-z]+__")
-_CREDENTIALS: Final = ("login", "headers")
+_CREDENTIALS: Final = ("login", "headers", "app_token")
 _MAIL_ADVICE: Final = {
     "use mailto://": 'choose the encryption "none"',
     "write mode=starttls in place of mode=ssl": "choose that encryption",
@@ -63,7 +63,7 @@ class ChannelForm(EntryForm):
 
     @property
     def dropped(self) -> list[str]:
-        """The credentials of a webhook that becomes a mail channel."""
+        """The credentials of a channel that becomes a mail channel."""
         return [key for key in _CREDENTIALS if key in self._written and key not in self.kind.keys]
 
     @property

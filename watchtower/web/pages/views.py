@@ -1,4 +1,4 @@
-"""The HTML pages with their forms, the login, and the action links in messages.
+"""The HTML pages with their forms, and the login.
 
 Everything works without JavaScript. Untrusted text reaches a page only through Jinja's autoescaping.
 """
@@ -16,14 +16,11 @@ from urllib.parse import quote
 import jinja2
 from aiohttp import web
 from markupsafe import Markup
-from msgspec import Struct, field
-from msgspec.structs import replace
 
 from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
-    clean,
     duration,
     lifetime,
     listed,
@@ -34,16 +31,14 @@ from watchtower.core.formatting import (
     utc,
     vote_text,
 )
-from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
-from watchtower.core.model import DRILL_PREFIX, MATCHERS_MAX, Incident, Matcher, SilenceKind
-from watchtower.core.rules import action_links, urgency
+from watchtower.core.model import MATCHERS_MAX, SilenceKind
+from watchtower.core.rules import urgency
 from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.status import Snapshot
 from watchtower.web.api.incidents import (
     IncidentsApi,
     incident_detail,
-    incident_docs,
     incident_list,
 )
 from watchtower.web.api.names import incident_number
@@ -54,17 +49,14 @@ from watchtower.web.api.notifications import (
 )
 from watchtower.web.api.silences import (
     PreviewDoc,
-    SilenceBody,
     SilencesApi,
     as_one,
     for_services,
-    is_active,
     parse_silence,
     preview_doc,
     silence_doc,
     silence_docs,
     silence_from_form,
-    timed_silence,
     window_docs,
 )
 from watchtower.web.api.status import StatusCache, freshness
@@ -78,14 +70,8 @@ from watchtower.web.pages.timeline import timeline
 from watchtower.web.pages.trends import WINDOWS
 from watchtower.web.pages.unconfirmed import Unconfirmed
 from watchtower.web.routes import (
-    BadBody,
     BadQuery,
     HttpError,
-    LongText,
-    ShortText,
-    error_response,
-    json_body,
-    json_response,
     large_response,
     route,
     whole_number,
@@ -96,9 +82,6 @@ REDIRECT: Final = "redirect"
 LATEST: Final = 5
 FRAGMENTS_MAX: Final = 16
 TOKEN_CHARS_MAX: Final = 1_024
-LINK_GRACE_S: Final = 86_400.0
-LINK_SILENCE_MAX_S: Final = 7 * 86_400.0
-BY_LINK: Final = "by link"
 _HERE: Final = Path(__file__).parent
 _STATIC: Final = {
     "style.css": "text/css",
@@ -418,138 +401,6 @@ class Login:
         )
 
 
-class LinkBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a webhook receiver posts to an action link. `act` is acknowledge or silence."""
-
-    act: str = "acknowledge"
-    by: ShortText = ""
-    note: LongText = ""
-    for_: ShortText = field(name="for", default="")
-
-
-class ActionLinks:
-    """The link in a message, which needs no login (docs/internals/alerting.md).
-
-    Its holder may acknowledge that one incident and silence its service, until a day after it is resolved.
-    """
-
-    def __init__(
-        self,
-        snapshot: Callable[[], Snapshot],
-        templates: Templates,
-        access: Access,
-        incidents: IncidentsApi,
-        silences: SilencesApi,
-    ) -> None:
-        self._snapshot = snapshot
-        self._templates = templates
-        self._access = access
-        self._incidents = incidents
-        self._silences = silences
-
-    @route("GET", "/a/{number}/{code}", None, HTML)
-    async def show(self, request: web.Request) -> web.Response:
-        """The incident, with forms to acknowledge it and to silence its service.
-
-        This changes nothing, because mail scanners follow links.
-        """
-        incident = self._incident(request)
-        if incident is None:
-            return self._templates.page("act_gone.html", request, status=404)
-        return self._page(request, incident)
-
-    @route("POST", "/a/{number}/{code}", None, "redirect or application/json")
-    async def act(self, request: web.Request) -> web.Response:
-        """Submit one of the forms, or the same as JSON.
-
-        The JSON is `{"act": "acknowledge", "by": "Jane", "note": "on it"}` or `{"act": "silence", "for":
-        "4h"}`.
-        """
-        incident, is_form = self._incident(request), request.content_type != "application/json"
-        if incident is None:
-            gone = error_response(404, "not found", "this link is invalid or has expired")
-            return self._templates.page("act_gone.html", request, status=404) if is_form else gone
-        try:
-            self._check_origin(request)
-            return await (
-                self._act_on_form(request, incident) if is_form else self._act_on_json(request, incident)
-            )
-        except HttpError as error:
-            if not is_form:
-                raise
-            return self._page(request, incident, status=error.status, error=f"Not done: {error}.")
-
-    def _check_origin(self, request: web.Request) -> None:
-        if not self._access.is_same_origin(request):
-            raise HttpError(403, "not allowed", FOREIGN_PAGE)
-
-    async def _act_on_form(self, request: web.Request, incident: Incident) -> web.Response:
-        form = await form_fields(request)
-        by = _link_author(request, form.get("by", ""))
-        if form.get("act") == "silence":
-            await self._silence(incident, by, silence_from_form({**form, "matchers": "", "starts": ""}))
-        else:
-            await self._incidents.acknowledge(incident.number, by, form.get("note", ""), by_link=True)
-        return self._templates.redirect(f"/a/{incident.number}/{request.match_info['code']}")
-
-    async def _act_on_json(self, request: web.Request, incident: Incident) -> web.Response:
-        body = await json_body(request, LinkBody)
-        by = _link_author(request, body.by)
-        if body.act == "silence":
-            await self._silence(incident, by, SilenceBody(matchers=[], for_=body.for_, reason=body.note))
-        elif body.act == "acknowledge":
-            incident = await self._incidents.acknowledge(incident.number, by, body.note, by_link=True)
-        else:
-            raise BadBody("act must be acknowledge (the default) or silence")
-        return json_response({"done": body.act, "incident": incident.number, "by": by})
-
-    async def _silence(self, incident: Incident, by: str, body: SilenceBody) -> None:
-        if not action_links.may_silence(incident.service):
-            raise HttpError(409, "not set", f"{incident.service} can be acknowledged, not silenced")
-        snap = self._snapshot()
-        only = (Matcher(label="service", patterns=(incident.service,)),)
-        silence = timed_silence(body, only, SilenceKind.SILENCE, by, snap)
-        if silence.ends_wall - silence.starts_wall > LINK_SILENCE_MAX_S:
-            raise BadBody("a silence set by a link lasts at most 7 days: log in to set a longer one")
-        # A link always replaces its own silence, so that its holder cannot fill the ledger.
-        await self._silences.save(replace(silence, id=f"link-{incident.number}"))
-
-    def _incident(self, request: web.Request) -> Incident | None:
-        """The link's incident; None if the link is invalid or has expired."""
-        number, snap = whole_number(request.match_info["number"]), self._snapshot()
-        if number is None:
-            return None
-        state, incident = snap.state, snap.archive.incident(snap.state, number)
-        if number not in state.incidents and (record := snap.archive.get(number)):
-            state = replace(state, notifications={item.id: item for item in record.notifications})
-        mark = outbox.mark_of(state, number)
-        is_code = action_links.is_code(snap.settings, number, mark, request.match_info["code"])
-        if incident is None or not is_code:
-            return None
-        return incident if incident.is_open or snap.now.wall < incident.closed_wall + LINK_GRACE_S else None
-
-    def _page(
-        self, request: web.Request, incident: Incident, *, status: int = 200, error: str = ""
-    ) -> web.Response:
-        snap = self._snapshot()
-        silences = [
-            silence_doc(snap, one)
-            for one in snap.state.silences.values()
-            if is_active(one, snap.now.wall)
-            and one.matchers == (Matcher(label="service", patterns=(incident.service,)),)
-        ]
-        return self._templates.page(
-            "act.html",
-            request,
-            status=status,
-            error=error,
-            incident=incident_docs(snap, [incident])[0],
-            is_drill=incident.service.startswith(DRILL_PREFIX),
-            may_be_silenced=action_links.may_silence(incident.service),
-            silences=silences,
-        )
-
-
 class Templates:
     """Renders templates with the values that every page needs."""
 
@@ -646,11 +497,6 @@ async def form_fields(request: web.Request) -> dict[str, str]:
 
 def _silence_kind(form: Mapping[str, str]) -> SilenceKind:
     return SilenceKind.MAINTENANCE if form.get("kind") == "maintenance" else SilenceKind.SILENCE
-
-
-def _link_author(request: web.Request, given: str) -> str:
-    """Who has used a link, in a form that can follow "silenced by"."""
-    return author(request, clean(given) or "somebody", BY_LINK)
 
 
 def _filled_in(request: web.Request) -> Mapping[str, str]:

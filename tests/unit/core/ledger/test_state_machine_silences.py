@@ -10,8 +10,8 @@ from support.core.builders import WALL, Book
 
 from watchtower.core import commands as c
 from watchtower.core.commands import Command
+from watchtower.core.ledger.acknowledgements import ONLY_BY_LINK
 from watchtower.core.ledger.peers import POLICY_CHANGED
-from watchtower.core.ledger.state_machine import ONLY_BY_LINK
 from watchtower.core.model import (
     AUTHOR_MAX,
     SILENCES_MAX,
