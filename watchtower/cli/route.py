@@ -18,6 +18,7 @@ from watchtower.cli.options import parse_time, peer_option, read_settings
 from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.core.alerting.announce import first_reminders_s
+from watchtower.core.alerting.mentions import mentioned_rotations
 from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.formatting import duration_text, local_time, one_line
@@ -78,6 +79,8 @@ def route_test(
             alert = routed(settings, facts, at=when, swaps=(), can_mention=is_slack, **question)
         except NoMatcher as error:
             raise ConfigError(str(error)) from None
+        if alert.mentions and mentioned_rotations(settings):
+            alert.notes.append("the file has no swaps, so a rotation may mention somebody else.")
     for text in alert.notes:
         click.echo(f"Note: {one_line(text)}", err=True)
     if as_json:

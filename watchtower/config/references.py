@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from watchtower.config.matchers import with_names_as_mapping
+from watchtower.config.mentions import read_mention, unknown_rotation
 from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX
 from watchtower.config.sources import Faults
 from watchtower.config.values import NEED_FORMS, read_local_time
@@ -56,6 +57,7 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_inhibitions(content, known, faults)
     _check_flap(content, faults)
     _check_rotations(content, faults)
+    _check_mentions(content, faults)
     _check_fallbacks(content, faults)
     _check_timeouts(content, faults)
     check_peers(content, faults)
@@ -445,6 +447,24 @@ def _check_rotations(content: Mapping[str, Any], faults: Faults) -> None:
             error = InvalidValue("a channel already has this name", "give the rotation a name of its own")
             faults.at(path[:2], error, at_key=True)
         _check_receivers(people, path, channels, faults)
+
+
+def _mentions(content: Mapping[str, Any]) -> Iterator[tuple[KeyPath, str]]:
+    routes = content.get("routes")
+    owners: list[tuple[KeyPath, object]] = [
+        *((("notify", name), channel) for name, channel in _mapping(content, "notify").items()),
+        *((("routes", at), route) for at, route in enumerate(routes if isinstance(routes, list) else ())),
+    ]
+    for path, owner in owners:
+        for severity, given in _mapping(owner, "mention").items():
+            yield from _one_or_more(given, (*path, "mention", severity))
+
+
+def _check_mentions(content: Mapping[str, Any], faults: Faults) -> None:
+    for path, text in _mentions(content):
+        who = _read(text, read_mention)
+        if who and (error := unknown_rotation(who, _mapping(content, "rotations"))):
+            faults.at(path, error)
 
 
 def _check_fallbacks(content: Mapping[str, Any], faults: Faults) -> None:

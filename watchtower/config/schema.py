@@ -15,7 +15,7 @@ from watchtower.config.allow import ALLOW
 from watchtower.config.chaos import CHAOS, PERIOD
 from watchtower.config.document import Scalar, Sequence, Table, Tree
 from watchtower.config.matchers import Match, matchers_of
-from watchtower.config.mentions import MENTION
+from watchtower.config.mentions import MENTION, SLACK_ID, direct_recipient
 from watchtower.config.oncall import ROTATIONS
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
 from watchtower.config.placement import placed
@@ -188,6 +188,7 @@ def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
     if "app_token" in fields and schema != "slack":
         raise InvalidValue("`app_token` is for Slack only", "remove it, or use a slack:// URL")
     fields.setdefault("resolved", not always_rings(schema, url[1]))
+    fields.setdefault("slack_id", direct_recipient(url[1]))
     channel = Channel(name="", schema=schema, url=url[1], **fields)
     # Alertmanager groups cannot share a digest, so the usual rate would delay a storm of alerts.
     return (
@@ -222,6 +223,7 @@ CHANNEL_KEYS: Final = Section(
     Key(Section(Rate, build=lambda **fields: Rate(is_hard="hour" in fields, **fields)), name="rate"),
     Key(_TEMPLATES, name="template"),
     MENTION,
+    SLACK_ID,
     build=_channel,
     short="url",
 )

@@ -35,6 +35,7 @@ _DESCRIPTIVE: Final = frozenset(
         "mitigation",
         "template",
         "mention",
+        "slack_id",
     )
 )
 """Keys of services and channels that work without the query of a link, or the start of an address."""

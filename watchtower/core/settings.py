@@ -380,6 +380,7 @@ class Channel(Struct, frozen=True, kw_only=True):
         ),
     ] = ""
     mention: tuple[Mention, ...] = ()
+    slack_id: str = ""
     resolved: Annotated[
         bool,
         Key(

@@ -26,7 +26,7 @@ def warnings(settings: Settings) -> list[str]:
             except DeliveryError as error:
                 why = str(error).removeprefix(f"channel {name}: ")
                 found.append(f"notify.{name}: this channel cannot be used: {why}")
-    return [*found, *_unused_mentions(settings), *_watchdog_warnings(settings)]
+    return [*found, *_unused_mentions(settings), *_people_without_id(settings), *_watchdog_warnings(settings)]
 
 
 def is_slack(channel: Channel) -> bool:
@@ -70,6 +70,14 @@ def _unused_mentions(settings: Settings) -> Iterator[str]:
         if slack.isdisjoint(mentions.reached(names, settings)):
             fix = "move it to a Slack channel, or to a route that notifies one"
             yield f"{where}.mention: it reaches no Slack channel, so nobody is mentioned; {fix}"
+
+
+def _people_without_id(settings: Settings) -> Iterator[str]:
+    fix = 'add `slack_id` to this channel, from "Copy member ID" in the menu of the Slack profile'
+    for rotation in mentions.mentioned_rotations(settings):
+        for person in dict.fromkeys(settings.rotations[rotation].people):
+            if not settings.channels[person].slack_id:
+                yield f"notify.{person}: {person} cannot be mentioned while on call in {rotation}; {fix}"
 
 
 def _watchdog_warnings(settings: Settings) -> Iterator[str]:

@@ -89,7 +89,7 @@ def render(
         message,
         notes=_notes(notification, state, is_repeat=is_repeat),
         links=_links(notification, message.tone, state, settings),
-        mentions=mentions.of_notification(notification, state, settings),
+        mentions=mentions.of_notification(notification, state, settings, now_wall),
         footer=_footer(notification, settings),
         delivery_id=notification.id,
         root=message.root or thread_of(notification, state, settings),

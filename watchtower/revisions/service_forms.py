@@ -48,7 +48,7 @@ def channel_forms() -> tuple[KindForm, ...]:
     declared = CHANNEL_KEYS.keys
 
     def form(kind: str, own: tuple[FormKey, ...], *more: str) -> KindForm:
-        names = ("fallback", "resolved", "timeout", "ca", *more)
+        names = ("fallback", "resolved", "timeout", "ca", *more, "slack_id")
         keys = (*own, *(one for name in names for one in _keys(name, declared[name], None)))
         return KindForm(
             kind=kind,
@@ -59,7 +59,7 @@ def channel_forms() -> tuple[KindForm, ...]:
         )
 
     url = FormKey(name="url", doc="", is_secret=True)
-    return form("url", (url,), "login", "headers", "app_token"), form("mail", _MAIL)
+    return form("url", (url,), "login", "headers", "app_token", "mention"), form("mail", _MAIL)
 
 
 def page_forms() -> tuple[KindForm, ...]:

@@ -45,6 +45,15 @@ def test_route_test(tmp_path):
     assert [one["mentions"] for one in notified] == [["@here", "U012ABCDEF"], []]
 
 
+def test_a_mentioned_rotation(tmp_path):
+    rotation = "rotations: {duty: {people: [mail], every: 'day 09:00', start: 2026-01-01}}\n"
+    load_text(tmp_path, FILE.replace('"@here"', "duty") + rotation)
+    assert "mail cannot be mentioned while on call in duty" in in_process("check", cwd=tmp_path).stdout
+    notes = in_process("route", "test", cwd=tmp_path).stderr
+    assert "mail is on call in duty, but is not mentioned" in notes
+    assert "the file has no swaps" in notes
+
+
 def test_the_plan_shows_mentions_and_paths():
     new = FILE.replace("@here", "@channel").replace("nowhere", "etc").replace("U012", "U345")
     new = new.replace("services:", '  team: {url: "slack://a/b/c", mention: {info: "@here"}}\nservices:')

@@ -1,6 +1,7 @@
 """Whom a message mentions in Slack: `here`, `channel`, and IDs of members (U, W) and user groups (S).
 
 They come from the configuration alone: from the channel, and from each route that sends the alert there.
+A rotation stands for the `slack_id` of whoever is on call.
 """
 
 from __future__ import annotations
@@ -27,10 +28,13 @@ _Copies = dict[tuple[int, NoticeKind, float, str], str]
 """The original channel of each fallback copy, by incident, kind, time and channel."""
 
 
-def of_notification(item: Notification, state: State, settings: Settings) -> tuple[str, ...]:
+def of_notification(
+    item: Notification, state: State, settings: Settings, now_wall: float = 0.0
+) -> tuple[str, ...]:
     """The mentions of an alert, or of the alerts in a digest that have not ended.
 
-    Hours and rotations are those at the time of the alert, so a later attempt mentions the same people.
+    The routes are those at the time of the alert. A mentioned rotation is read at `now_wall`, if given, so
+    that a message that has waited past a handover wakes the person who must act on it.
     """
     alerts = _still_firing(item, state) if item.kind is NoticeKind.DIGEST else [item]
     copies = {
@@ -38,7 +42,8 @@ def of_notification(item: Notification, state: State, settings: Settings) -> tup
         for other in state.notifications.values()
         if other.notice.instead_of
     }
-    return _merged(who for alert in alerts for who in _of_alert(alert, state, settings, copies))
+    named = (who for alert in alerts for who in _of_alert(alert, state, settings, copies))
+    return resolved(named, settings, state.swaps, now_wall or item.notice.at_wall)
 
 
 def of_unconfirmed(
@@ -64,13 +69,13 @@ def of_unconfirmed(
         failed = [name for name in meant if channel not in meant and channel in reached([name], settings)]
         found = matching.facts(name, level, weight, settings, alert)
         named += of_facts(found, [channel, *failed], settings, at_wall, swaps)
-    return _merged(named)
+    return resolved(named, settings, swaps, at_wall)
 
 
 def of_facts(
     found: Facts, channels: Collection[str], settings: Settings, at_wall: float, swaps: Swaps = ()
 ) -> tuple[str, ...]:
-    """The mentions of an alert with these labels.
+    """The mentions of an alert with these labels, as configured: they have yet to be `resolved`.
 
     `channels` are its destination and, for a fallback copy, the channels that failed.
     """
@@ -85,7 +90,28 @@ def of_facts(
             names = routing.channels_of(route.notify, settings)
             if any(oncall.channel_of(name, settings, swaps, at_wall) in channels for name in names):
                 rules += route.mention
-    return _merged(rule.who for rule in rules if rule.severity == found["severity"])
+    return tuple(rule.who for rule in rules if rule.severity == found["severity"])
+
+
+def resolved(named: Iterable[str], settings: Settings, swaps: Swaps, at_wall: float) -> tuple[str, ...]:
+    """The mentions for a message. Each rotation becomes the ID of the person on call, if they have one."""
+    unique = dict.fromkeys(named)
+    ids = {
+        name: settings.channels[oncall.channel_of(name, settings, swaps, at_wall)].slack_id
+        for name in rotations_among(unique, settings)
+    }
+    return _merged(filter(None, (ids.get(who, who) for who in unique)))
+
+
+def rotations_among(named: Iterable[str], settings: Settings) -> list[str]:
+    """The mentions that name a rotation. `here` and `channel` never do."""
+    return [who for who in dict.fromkeys(named) if who in settings.rotations and who not in EVERYBODY]
+
+
+def mentioned_rotations(settings: Settings) -> list[str]:
+    """The rotations that any channel or route mentions."""
+    lists = (*(one.mention for one in settings.channels.values()), *(one.mention for one in settings.routes))
+    return rotations_among((rule.who for rules in lists for rule in rules), settings)
 
 
 def reached(names: Iterable[str], settings: Settings) -> set[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import MAXYEAR, MINYEAR, datetime
 from typing import Final
 
@@ -15,7 +15,7 @@ from watchtower.core.formatting import shown_key, suggestion, to_datetime
 from watchtower.core.model import Level, Severity
 from watchtower.core.records.oncall import Swaps
 from watchtower.core.records.prometheus import ALERT_PREFIX, Alert, alert_subject, fingerprint
-from watchtower.core.rules import matching, schedules
+from watchtower.core.rules import matching, oncall, schedules
 from watchtower.core.schema import prometheus
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.schema.passwords import masked
@@ -89,6 +89,14 @@ def routed(
         if (route := audience.route_to(call.channel, settings))
         and groups.key_of(route, labels.get("service") or ALERT_PREFIX, labels, settings)
     }
+    mentioned: dict[str, list[str]] = {}
+    for call in audience.calls:
+        named = mentions.of_facts(labels, [call.channel], settings, at_wall, swaps)
+        if not (named and can_mention(settings.channels[call.channel])):
+            continue
+        notes += [one for one in _unmentioned(named, settings, swaps, at_wall) if one not in notes]
+        if ids := mentions.resolved(named, settings, swaps, at_wall):
+            mentioned[call.channel] = [mentions.shown(who) for who in ids]
     return RoutedAlert(
         labels=labels,
         at=at,
@@ -97,12 +105,7 @@ def routed(
             for number, route in enumerate(settings.routes, 1)
         ],
         audience=audience,
-        mentions={
-            call.channel: [mentions.shown(who) for who in named]
-            for call in audience.calls
-            if (named := mentions.of_facts(labels, [call.channel], settings, at_wall))
-            and can_mention(settings.channels[call.channel])
-        },
+        mentions=mentioned,
         notes=notes,
         groups={
             name: RoutedGroup(route.group_by or (), route.group_wait_s, route.group_interval_s)
@@ -114,6 +117,13 @@ def routed(
             if call.channel in grouping or settings.is_switch(call.channel)
         },
     )
+
+
+def _unmentioned(named: Iterable[str], settings: Settings, swaps: Swaps, at_wall: float) -> Iterator[str]:
+    for rotation in mentions.rotations_among(named, settings):
+        person = oncall.channel_of(rotation, settings, swaps, at_wall)
+        if not settings.channels[person].slack_id:
+            yield f"{person} is on call in {rotation}, but is not mentioned: that channel has no `slack_id`."
 
 
 def _tried(route: Route, misfit: str | None, labels: dict[str, str], at_wall: float) -> TriedRoute:

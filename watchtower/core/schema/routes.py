@@ -20,7 +20,7 @@ _LABELS: Final = ListOf(line(label="label"), 50)
 
 
 class Mention(Struct, frozen=True):
-    """Alerts of `severity` mention `who` in Slack: `here`, `channel`, or the ID of a member or user group."""
+    """Alerts of `severity` mention `who` in Slack: `here`, `channel`, a member or group ID, or a rotation."""
 
     severity: Severity
     who: str

@@ -262,6 +262,17 @@ status_pages: {public: {title: Public, services: {db: Data}, notify: news}}
         Browser(tmp_path, text).save(StatusPageForm, "public", typed)
 
 
+def test_a_channel_mentions_a_rotation(tmp_path: Path) -> None:
+    rotation = "rotations: {duty: {people: [chat], every: 'day 09:00', start: 2026-01-01}}\n"
+    browser = Browser(tmp_path, FILE + rotation)
+    browser.save(ChannelForm, "chat", {"mention.critical": "duty\n@here", "slack_id": "U012ABCDEF"})
+    assert browser.fields(ChannelForm, "chat", {})["mention.critical"] == "duty\n@here"
+    chat = browser.save(ChannelForm, "chat", {"mention.info": "@duty"}).channels["chat"]
+    assert ([one.who for one in chat.mention], chat.slack_id) == (["duty", "here", "duty"], "U012ABCDEF")
+    with pytest.raises(ConfigError, match="no such rotation"):
+        browser.save(ChannelForm, "chat", {"mention.info": "ann"})
+
+
 def test_the_only_channel_of_a_route_stays(browser: Browser) -> None:
     with pytest.raises(ConfigError, match="no such channel"):
         browser.save(ChannelForm, "chat", None)
