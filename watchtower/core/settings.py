@@ -389,6 +389,14 @@ class Channel(Struct, frozen=True, kw_only=True):
             "[every message rings](messages.md#urgency)",
         ),
     ] = True
+    acknowledge: Annotated[
+        bool,
+        Key(
+            FLAG,
+            "`true`: an acknowledgement in watchtower also "
+            "[acknowledges the page](messages.md#acknowledging-pages) at the on-call service",
+        ),
+    ] = False
     format: Annotated[
         str,
         Key(
@@ -998,6 +1006,10 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def is_pager_to_all(self, channel: str, gate: int) -> bool:
         """See `Channel.is_pager_to_all`; false for a channel that is not configured."""
         return channel in self.channels and self.channels[channel].is_pager_to_all(gate)
+
+    def acknowledges(self, channel: str) -> bool:
+        """True if acknowledgements are passed on to the channel's on-call service."""
+        return channel in self.channels and self.channels[channel].acknowledge
 
     def is_pager(self, channel: str) -> bool:
         """True for a configured on-call service."""

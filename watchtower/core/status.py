@@ -140,6 +140,7 @@ class DeliveryStats(Struct, kw_only=True):
     """The dispatcher's counters."""
 
     outcomes_total: dict[tuple[str, str], int] = {}
+    amendments_total: dict[tuple[str, str], int] = {}
     fenced_total: int = 0
     ambiguous_total: int = 0
     takeovers_total: int = 0

@@ -1,18 +1,20 @@
 """Who sends which amendment, and when (docs/internals/alerting.md).
 
 Every peer keeps the queue in memory, and one peer sends for each channel. Sent amendments are not recorded,
-so a peer that takes over reads the thread first. This module reads no clock and does no I/O.
+so a peer that takes over reads the thread first, and acknowledges pages again. A message or a page has at
+most one job, which is for its present state. This module reads no clock and does no I/O.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import changes
 from watchtower.core.alerting import queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
 from watchtower.core.model import (
@@ -32,8 +34,8 @@ from watchtower.core.model import (
 from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.rules import placement
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
-from watchtower.core.status import Content, Notified, Outgoing
-from watchtower.notify import amendments
+from watchtower.core.status import Content, Notified, Outgoing, UnconfirmedAlert
+from watchtower.notify import acknowledged_pages, amendments, handling
 from watchtower.notify.amendments import Amendment, First
 from watchtower.notify.claims import BUDGET_S
 from watchtower.notify.message import Opened
@@ -43,15 +45,21 @@ from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.wording import UNKNOWN_ENDING
 
 EVERY_S: Final = 1.5
-"""The interval applies across channels, which may share a token.
+"""The interval applies across Slack channels, which may share a token.
 
 Slack allows 50 edits a minute and one post a second.
 """
 BACKOFF_S: Final = (2.0, 5.0, 10.0, 30.0)
 KEPT_S: Final = 86_400.0
 INHERITED_S: Final = 900.0
-"""At a start or takeover, an amendment that has been due for longer than this counts as sent."""
+"""At a start or takeover, a reply or last edit that has been due for longer than this counts as sent."""
 QUEUED_MAX: Final = 500
+"""The limit for replies and last edits. The other jobs are limited by the open incidents."""
+LATE_S: Final = 90.0
+RECHECK_S: Final = 30.0
+"""An unanswered edit may take effect for LATE_S. Until then, its message is checked at this interval."""
+_SLACK: Final = ""
+"""The lane of all Slack channels. Each on-call channel has its own."""
 IN_TOUCH_S: Final = 10.0
 """A peer that has seen no renewal of the lease for this long may have an outdated ledger."""
 
@@ -60,6 +68,7 @@ class Job(Struct):
     """A queued amendment. `may_exist` means that another peer or an earlier attempt may have sent it.
 
     `is_local` means that it amends a message sent without a majority, which only this process can find.
+    Until `late_boot`, an earlier edit may still arrive. `is_sent`: the job only remains to check for that.
     """
 
     amendment: Amendment
@@ -68,6 +77,19 @@ class Job(Struct):
     is_local: bool = False
     failures: int = 0
     not_before_boot: float = 0.0
+    late_boot: float = 0.0
+    is_sent: bool = False
+
+    @property
+    def lane(self) -> str:
+        """The jobs of a lane are sent one at a time."""
+        return self.amendment.channel if self.amendment.page else _SLACK
+
+    @property
+    def rank(self) -> tuple[float, ...]:
+        """The lowest goes first: what somebody waits for, then replies, and of each the newest."""
+        amendment = self.amendment
+        return self.is_sent, self.failures, not amendment.is_awaited, not amendment.is_reply, -self.since_boot
 
 
 class _Unconfirmed(Struct):
@@ -78,6 +100,7 @@ class _Unconfirmed(Struct):
     opened: Opened
     failing: set[str]
     back_boot: float = math.inf
+    is_edited: bool = False
 
 
 class AmendmentQueue:
@@ -91,10 +114,13 @@ class AmendmentQueue:
         self._attempted: dict[str, Notification] = {}
         """The messages that were ever claimed. In a storm they are a small part of the outbox."""
         self._unconfirmed: list[_Unconfirmed] = []
-        self._seen: set[str] = set()
+        self._settings: Settings | None = None
+        self._alerts: tuple[UnconfirmedAlert, ...] = ()
+        self._due: dict[str, dict[str, Amendment]] = {}
+        """The amendments that were last seen to be due, by their source and id."""
         self._jobs: dict[str, Job] = {}
         self._mine: frozenset[str] = frozenset()
-        self._free_boot = 0.0
+        self._free_boot: dict[str, float] = {}
 
     def observe(
         self, state: State, session: int, settings: Settings, now: Instant, notified: Notified | None
@@ -103,93 +129,151 @@ class AmendmentQueue:
 
         `notified` holds the open alerts that were sent without a majority.
         """
-        before = self._state
-        slack = [name for name, channel in settings.channels.items() if channel.schema == "slack"]
-        if not (session and slack):  # without a session, the log may still be replaying
+        before, channels = self._state, amended_channels(settings)
+        if not (session and channels):  # without a session, the log may still be replaying
             self._mine = frozenset()
             return
-        if state is before:
+        if state is before and settings is self._settings:
             return
         self._state = state
         if before is None or before.lease != state.lease:
             self._end_confirmed(state, settings, now, notified)
             self._renewed_boot = now.boot
         was_mine = self._mine if before and before.lease.epoch == state.lease.epoch else frozenset()
-        if not (
-            before and before.notifications is state.notifications and before.incidents is state.incidents
-        ):
-            self._derive(state, now, is_start=before is None)
+        self._derive(before, state, settings, now)
         sent = replace(state, notifications=self._attempted)
-        self._mine = frozenset(name for name in slack if sender(sent, name) == (self._me, session))
-        kept = self._mine & was_mine
+        self._mine = frozenset(name for name in channels if sender(sent, name) == (self._me, session))
+        self._review(self._mine & was_mine, now)
+
+    def _review(self, kept: frozenset[str], now: Instant) -> None:
+        """Drop old jobs, and mark those that another peer may send. `kept` channels have stayed this one's."""
+        past = []
         for key, job in tuple(self._jobs.items()):
             is_own = job.is_local or job.amendment.channel in kept
+            if not is_own:
+                _mark_possibly_sent(job, now, job.since_boot)
+            if job.amendment.version is not None:
+                continue
             if now.boot - job.since_boot > (KEPT_S if is_own or job.failures else INHERITED_S):
                 del self._jobs[key]
-            elif not is_own:
-                _mark_possibly_sent(job, now)
+            else:
+                past.append(key)
+        for key in past[:-QUEUED_MAX]:
+            del self._jobs[key]
 
-    def _derive(self, state: State, now: Instant, *, is_start: bool) -> None:
-        self._attempted = {one.id: one for one in state.notifications.values() if one.attempt}
-        self._firsts = amendments.firsts(state, self._firsts, now.wall)
-        shared = {amendment.id: amendment for amendment in amendments.due(state, self._firsts)}
-        due = {amendment.id: amendment for amendment in self._local_replies(state)} | shared
-        for key, amendment in due.items():
-            if key not in self._seen:
-                age_s = max(0.0, now.wall - amendment.at_wall) if is_start else 0.0
-                self._add(Job(amendment, now.boot - age_s, is_local=key not in shared))
-        self._seen = set(due)
-        # An acknowledgement that was withdrawn meanwhile would mislead.
-        self._jobs = {key: job for key, job in self._jobs.items() if key in due or not job.amendment.is_reply}
+    def _derive(self, before: State | None, state: State, settings: Settings, now: Instant) -> None:
+        """Derive again what depends on the rows that have changed."""
+        old = before if before and settings is self._settings else State()
+        is_reloaded, self._settings = settings is not self._settings, settings
+        numbers = set(changes.changed(old.incidents, state.incidents))
+        ids = changes.changed(old.notifications, state.notifications)
+        items = [state.notifications.get(key) or old.notifications[key] for key in ids]
+        if items:
+            self._attempted = {one.id: one for one in state.notifications.values() if one.attempt}
+        pagers = set(filter(settings.acknowledges, settings.channels))
+        due = {
+            "unconfirmed pages": [*acknowledged_pages.of_unconfirmed(state, pagers, self._alerts)],
+            "local": [*self._of_unconfirmed(state, settings, now)],
+        }
+        if is_reloaded or numbers or any(item.channel in pagers for item in items):
+            due["pages"] = [*acknowledged_pages.of_ledger(state, pagers)] if pagers else []
+        if numbers or any(item.receipt for item in items):
+            was_edited = [one for one in self._firsts if one.is_edited]
+            self._update_firsts(numbers, state, settings, now)
+            if (edited := [one for one in self._firsts if one.is_edited]) != was_edited:
+                due["messages"] = [*map(amendments.edit, edited), *amendments.replies(edited)]
+        # If the ledger has a thread too, the reply goes there.
+        shared = {one.id for one in due["messages"]} if "messages" in due else self._due.get("messages", {})
+        due["local"] = [one for one in due["local"] if one.id not in shared]
+        self._queue(due, now, is_start=before is None)
+
+    def _update_firsts(self, numbers: set[int], state: State, settings: Settings, now: Instant) -> None:
+        self._firsts = [
+            one
+            if one.has_ended or (one.incidents and numbers.isdisjoint(one.open_incidents))
+            else amendments.updated(one, state, settings, now.wall)
+            for one in amendments.firsts(state, self._firsts)
+        ]
+
+    def _queue(self, due: dict[str, list[Amendment]], now: Instant, *, is_start: bool) -> None:
+        """Make the jobs agree with what is `due` from these sources."""
+        seen = {key: one for source in due for key, one in self._due.get(source, {}).items()}
+        for source, some in due.items():
+            self._due[source] = {one.id: one for one in some}
+            for one in some:
+                known = seen.pop(one.id, None)
+                if known is None or known.version != one.version:
+                    age_s = max(0.0, now.wall - one.at_wall) if is_start else 0.0
+                    self._add(Job(one, now.boot - age_s, is_local=source == "local"))
+                elif one.id in self._jobs and known.opened == one.opened:
+                    self._jobs[one.id].amendment = one
+        # An acknowledgement that has ended meanwhile would mislead. An edit outlasts its row in the ledger.
+        for key, one in seen.items():
+            if not one.is_edit:
+                self._jobs.pop(key, None)
 
     def _add(self, job: Job) -> None:
+        if replaced := self._jobs.pop(job.amendment.id, None):
+            job.late_boot = replaced.late_boot
         self._jobs[job.amendment.id] = job
-        if len(self._jobs) > QUEUED_MAX:
-            del self._jobs[next(iter(self._jobs))]
 
     def take(self, settings: Settings, now: Instant, blocked: Collection[str]) -> Job | None:
-        """The job to send now. Replies and newer jobs go first, and the next job waits for `ended`."""
-        if now.boot < self._free_boot:
-            return None
+        """A job to send now. The next one of its lane waits for `ended`."""
+        state, usable = self._state, settings.alert_channels.keys() - blocked
         ready = [
-            job for job in self._jobs.values() if job.not_before_boot <= now.boot and self.is_mine(job, now)
+            job
+            for job in reversed(self._jobs.values())
+            if job.amendment.channel in usable and self.is_mine(job, now)
+            if max(job.not_before_boot, self._free_boot.get(job.lane, 0.0)) <= now.boot
         ]
-        if not ready:
-            return None
-        free = (settings.alert_channels.keys() - blocked) & {job.amendment.channel for job in ready}
         # Without a majority nothing leaves the outbox, so there is no need to wait for it.
-        if self._state is not None and self._is_in_touch(now):
-            busy = _busy_channels(self._state, settings, now.wall)
+        if ready and state is not None and self._is_in_touch(now):
+            paused = {name for name, row in state.channels.items() if is_paused(row, now.wall)}
+            ready = [job for job in ready if job.amendment.channel not in paused]
+            free = {job.amendment.channel for job in ready if not job.amendment.is_awaited}
+            busy = _busy_channels(state, settings, now.wall)
             while free and (name := next(busy, "")):  # the later ones need a search of the outbox
                 free.discard(name)
-        job = min(
-            (job for job in ready if job.amendment.channel in free),
-            key=lambda job: (job.failures, not job.amendment.is_reply, -job.since_boot),
-            default=None,
-        )
+            ready = [job for job in ready if job.amendment.is_awaited or job.amendment.channel in free]
+        job = min(ready, key=lambda job: job.rank, default=None)
         if job is not None:
-            self._free_boot = math.inf
+            self._free_boot[job.lane] = math.inf
         return job
 
     def is_mine(self, job: Job, now: Instant) -> bool:
-        """True if this process is the one to send `job`. It may be called from any thread."""
-        return job.is_local or (job.amendment.channel in self._mine and self._is_in_touch(now))
+        """True if `job` is still due, and this process is to send it. It may be called from any thread."""
+        is_sender = job.is_local or (job.amendment.channel in self._mine and self._is_in_touch(now))
+        # An outdated edit is let through, or a message that keeps changing would never be edited.
+        return is_sender and (job.amendment.is_edit or self._jobs.get(job.amendment.id) is job)
 
     def _is_in_touch(self, now: Instant) -> bool:
         return now.boot - self._renewed_boot < IN_TOUCH_S
 
     def ended(self, job: Job, ending: Ending, now: Instant) -> None:
         """Record the end of an attempt."""
-        self._free_boot = now.boot + max(EVERY_S, ending.retry_after_s)
-        if ending.outcome is Outcome.ACCEPTED or ending.is_permanent:
-            self._jobs.pop(job.amendment.id, None)
+        amendment, is_accepted = job.amendment, ending.outcome is Outcome.ACCEPTED
+        pause_s = 0.0 if amendment.page and is_accepted else EVERY_S
+        self._free_boot[job.lane] = now.boot + max(pause_s, ending.retry_after_s)
+        current = self._jobs.get(amendment.id)
+        if current is not None and ending.outcome is Outcome.AMBIGUOUS:
+            _mark_possibly_sent(current, now, now.boot)
+        if current is not job:
             return
-        backoff_s = BACKOFF_S[min(job.failures, len(BACKOFF_S) - 1)]
-        job.failures, job.not_before_boot = job.failures + 1, max(job.not_before_boot, now.boot + backoff_s)
-        if ending.outcome is Outcome.AMBIGUOUS:
-            _mark_possibly_sent(job, now)
+        if is_accepted and now.boot < job.late_boot:
+            job.is_sent = job.may_exist = True
+            job.not_before_boot = now.boot + RECHECK_S
+        elif is_accepted or (ending.is_permanent and not amendment.page):
+            del self._jobs[amendment.id]
+        else:
+            backoff_s = BACKOFF_S[-1 if ending.is_permanent else min(job.failures, len(BACKOFF_S) - 1)]
+            job.failures += 1
+            job.not_before_boot = max(job.not_before_boot, now.boot + backoff_s)
 
     # Messages without a majority
+
+    def on_unconfirmed(self, alerts: tuple[UnconfirmedAlert, ...]) -> None:
+        """Set the alerts that any peer has sent without a majority. They count from the next state on."""
+        self._alerts = alerts
 
     def first_message(self, channel: str, outgoing: Outgoing) -> Opened | None:
         """The bot's alert to which an escalation or recovery replies, if both are about only one subject."""
@@ -259,17 +343,34 @@ class AmendmentQueue:
             return
         self._unconfirmed.remove(alert)
         end = replace(alert.outgoing, content=Content.RESOLVED, is_confirmed=is_confirmed)
-        edit = Amendment(
-            id=alert.opened.receipt, channel=alert.channel, opened=alert.opened, at_wall=now.wall, content=end
-        )
-        self._add(Job(edit, now.boot, is_local=True))
+        self._add(Job(_edit(alert, end, now), now.boot, is_local=True))
 
-    def _local_replies(self, state: State) -> Iterator[Amendment]:
-        """Replies to unconfirmed alerts. The ledger does not repeat these, so they start the thread."""
+    def _of_unconfirmed(self, state: State, settings: Settings, now: Instant) -> Iterable[Amendment]:
+        """The amendments of unconfirmed alerts. The ledger does not repeat these, so they start the thread."""
+        due: dict[str, Amendment] = {}
         for alert in reversed(self._unconfirmed):
-            for name in sorted(alert.failing):
-                if (incident := state.open_incident(name)) and incident.ack:
-                    yield amendments.reply(incident, incident.ack, alert.channel, alert.opened)
+            incidents = [*filter(None, map(state.open_incident, sorted(alert.failing)))]
+            if not incidents:
+                continue
+            joint = amendments.joint_walls(incidents)
+            due |= {one.id: one for one in amendments.replies_below(alert.opened, alert.channel, incidents, joint)}
+            total = len(alert.outgoing.subjects)
+            shown = handling.of(incidents, total, total - len(alert.failing), settings.alerting.timezone)
+            alert.is_edited |= shown.is_by_hand
+            if alert.is_edited and alert.outgoing.content is Content.DOWN:
+                due[alert.opened.receipt] = replace(_edit(alert, alert.outgoing, now), version=shown)
+        return due.values()
+
+
+def _edit(alert: _Unconfirmed, content: Outgoing, now: Instant) -> Amendment:
+    return Amendment(
+        id=alert.opened.receipt, channel=alert.channel, opened=alert.opened, at_wall=now.wall, content=content
+    )
+
+
+def amended_channels(settings: Settings) -> list[str]:
+    """The channels that may get amendments."""
+    return [name for name, one in settings.channels.items() if one.schema == "slack" or one.acknowledge]
 
 
 def _closed(incident: Incident, now: Instant) -> Incident:
@@ -277,11 +378,13 @@ def _closed(incident: Incident, now: Instant) -> Incident:
     return replace(incident, closed_wall=now.wall, timeline=(end,))
 
 
-def _mark_possibly_sent(job: Job, now: Instant) -> None:
+def _mark_possibly_sent(job: Job, now: Instant, sent_boot: float) -> None:
     """Mark the job, and delay it if it is a reply: one still in flight would not be found in the thread."""
     job.may_exist = True
     if job.amendment.is_reply:
         job.not_before_boot = max(job.not_before_boot, now.boot + BUDGET_S)
+    elif job.amendment.is_edit:
+        job.late_boot = max(job.late_boot, sent_boot + LATE_S)
 
 
 def sender(state: State, channel: str) -> tuple[str, int]:
@@ -304,9 +407,9 @@ def sender(state: State, channel: str) -> tuple[str, int]:
 
 
 def _busy_channels(state: State, settings: Settings, now_wall: float) -> Iterator[str]:
-    """The channels that have asked to wait, have just been sent a notification, or are about to get one."""
+    """The channels that have just been sent a notification, or are about to get one."""
     for name, row in state.channels.items():
-        if is_paused(row, now_wall) or any(0 <= now_wall - wall < EVERY_S for wall in row.recent):
+        if any(0 <= now_wall - wall < EVERY_S for wall in row.recent):
             yield name
     for item in queue.sendable(state, settings):
         name, row = item.channel, state.channels.get(item.channel, ChannelRow())

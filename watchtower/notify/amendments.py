@@ -1,4 +1,4 @@
-"""Amendments to a Slack bot's first message: a reply on acknowledgement, and an edit on recovery.
+"""Amendments to what was sent: edits of a Slack bot's first message, replies to it, and acknowledged pages.
 
 Amendments are derived from the applied state, and are not in the ledger. Everything here is pure;
 amendment_queue.py decides who sends them, and when.
@@ -7,17 +7,20 @@ amendment_queue.py decides who sends them, and when.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core.ledger import outbox
+from watchtower.core.formatting import listed
+from watchtower.core.ledger import outbox, timeline
 from watchtower.core.model import Acknowledgement, Incident, Level, NoticeKind, Notification, Stage, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import Outgoing
-from watchtower.notify import quorum_loss
+from watchtower.notify import handling, quorum_loss
+from watchtower.notify.handling import Handling
 from watchtower.notify.message import LINE_MAX, Message, Opened, Tone, clean, direct
 from watchtower.notify.render import render
 from watchtower.notify.slack.channel import ACKNOWLEDGED, is_receipt
@@ -27,11 +30,17 @@ _ID_CHARS: Final = 16
 
 
 class First(Struct, frozen=True):
-    """A bot's message that starts a thread. `parts` are its alerts, or their recoveries once resolved."""
+    """A bot's message that starts a thread. `parts` are its alerts, or their recoveries once resolved.
+
+    `incidents` are those that it has alerted of, as last seen. `is_edited`: it may no longer be as posted.
+    """
 
     message: Notification
     parts: tuple[Notification, ...]
     open_incidents: frozenset[int]
+    incidents: dict[int, Incident] = {}
+    handling: Handling = Handling()
+    is_edited: bool = False
 
     @property
     def has_ended(self) -> bool:
@@ -44,63 +53,95 @@ class First(Struct, frozen=True):
         return Opened(delivery_id=self.message.id, receipt=self.message.receipt)
 
 
-class Acknowledged(Struct, frozen=True):
-    """The content of a reply."""
+class Action(Struct, frozen=True):
+    """An acknowledgement or its withdrawal, in words."""
 
-    incident: Incident
-    ack: Acknowledgement
+    title: str
+    text: str
+    at_wall: float
+
+
+class Remark(Struct, frozen=True):
+    """The content of a reply, or of the acknowledgement of a page."""
+
+    action: Action
+    incidents: tuple[Incident, ...]
 
 
 class Amendment(Struct, frozen=True, kw_only=True):
-    """A reply to the message `opened`, or its edit, due since `at_wall`. `id` is the same on every peer."""
+    """A reply to the message `opened`, its edit, or the acknowledgement of `page`, due since `at_wall`.
+
+    `id` is the same on every peer. It is sent again whenever its `version` changes. That is None for a reply
+    and for the last edit, which are about something past.
+    """
 
     id: str
     channel: str
     opened: Opened
     at_wall: float
-    content: Acknowledged | First | Outgoing
+    content: Remark | First | Outgoing
+    version: Handling | float | None = None
+    page: str = ""
 
     @property
     def is_reply(self) -> bool:
-        """True for a reply. Unlike an edit, a reply would be visible twice if it were sent twice."""
-        return isinstance(self.content, Acknowledged)
+        """True for a reply. Unlike the others, a reply would be visible twice if it were sent twice."""
+        return isinstance(self.content, Remark) and not self.page
+
+    @property
+    def is_edit(self) -> bool:
+        """True for an edit. Unlike the others, an edit that arrives late would undo a newer one."""
+        return not isinstance(self.content, Remark)
+
+    @property
+    def is_awaited(self) -> bool:
+        """True if somebody has acted, and may be waiting to see the effect."""
+        if isinstance(self.version, Handling):
+            return self.version.is_by_hand or not self.version.lines
+        return bool(self.page)
 
 
-def firsts(state: State, before: Iterable[First], now_wall: float) -> list[First]:
-    """The first messages of bots, oldest first.
+def firsts(state: State, before: Iterable[First]) -> list[First]:
+    """The first messages of bots, oldest first. New ones have yet to be `updated`.
 
     `before` is the previous result: the ledger may prune a message in the very entry that ends its incident.
     """
     known = {
         one.message.id: one for one in before if not one.has_ended or one.message.id in state.notifications
     }
-    begun: set[tuple[int, str]] = set()
+    begun = {(one.message.incident, one.message.channel) for one in known.values()}
     posted = (
         one
         for one in state.notifications.values()
-        if one.receipt and one.stage is Stage.DELIVERED and is_receipt(one.receipt)
+        if one.receipt and one.id not in known and one.stage is Stage.DELIVERED and is_receipt(one.receipt)
     )
     for item in sorted(posted, key=lambda item: item.order):
         if item.kind.is_alert and (item.incident, item.channel) not in begun:
             begun.add((item.incident, item.channel))
-            known.setdefault(item.id, _first(item, (item,)))
-        elif item.kind is NoticeKind.DIGEST and item.id not in known:
+            known[item.id] = First(item, (item,), _open_in([item]))
+        elif item.kind is NoticeKind.DIGEST:
             members = tuple(state.notifications[name] for name in item.members if name in state.notifications)
-            if any(member.kind.is_alert for member in members):
-                known[item.id] = _first(item, members)
-    still_open = {one.number for one in state.incidents.values() if not one.closed_wall} if known else set()
-    return [
-        one
-        if one.open_incidents <= still_open
-        else _first(one.message, tuple(_latest(part, state, now_wall) for part in one.parts))
-        for one in sorted(known.values(), key=lambda one: one.message.order)
-    ]
+            if numbers := _open_in(members):
+                known[item.id] = First(item, members, numbers)
+    return sorted(known.values(), key=lambda one: one.message.order)
 
 
-def _first(message: Notification, parts: tuple[Notification, ...]) -> First:
-    return First(
-        message, parts, frozenset(one.incident for one in parts if one.kind is not NoticeKind.RESOLVED)
-    )
+def _open_in(parts: Iterable[Notification]) -> frozenset[int]:
+    return frozenset(one.incident for one in parts if one.kind.is_alert)
+
+
+def updated(first: First, state: State, settings: Settings, now_wall: float) -> First:
+    """The message with the present state of its incidents."""
+    parts = tuple(_latest(part, state, now_wall) for part in first.parts)
+    stored = sorted(number for number in first.open_incidents if number in state.incidents)
+    incidents = first.incidents | {number: state.incidents[number] for number in stored}
+    numbers = _open_in(parts)
+    still_open = [incidents[number] for number in sorted(numbers)]
+    ended = len(incidents) - len(numbers)
+    shown = handling.of(still_open, len(incidents), ended, settings.alerting.timezone)
+    was_silenced = any(timeline.was_silenced_since(one, first.message.created_wall) for one in still_open)
+    is_edited = first.is_edited or was_silenced or bool(shown.lines) or not numbers
+    return First(first.message, parts, numbers, incidents, shown, is_edited)
 
 
 def _latest(part: Notification, state: State, now_wall: float) -> Notification:
@@ -118,63 +159,135 @@ def _latest(part: Notification, state: State, now_wall: float) -> Notification:
     return replace(part, kind=NoticeKind.RESOLVED, notice=notice, is_retracted=UNSET)
 
 
-def due(state: State, known: Iterable[First]) -> Iterator[Amendment]:
-    """All amendments of these messages, whether or not they have been sent."""
-    threads: dict[tuple[int, str], Amendment] = {}
-    acknowledged = {one.number: (one, one.ack) for one in state.incidents.values() if one.ack}
+def edit(first: First) -> Amendment:
+    """The edit that shows the present state."""
+    item = first.message
+    walls = [part.notice.at_wall for part in first.parts]
+    walls += [step.at_wall for one in first.open_incidents for step in first.incidents[one].timeline[-1:]]
+    return Amendment(
+        id=item.id,
+        channel=item.channel,
+        opened=first.opened,
+        at_wall=max(item.settled_wall, *walls),
+        content=first,
+        version=None if first.has_ended else first.handling,
+    )
+
+
+def replies(known: Iterable[First]) -> Iterator[Amendment]:
+    """The replies to these messages, whether or not they have been sent.
+
+    Incidents that were acknowledged together get one reply below their digest. A withdrawal goes where its
+    acknowledgement went.
+    """
+    threads: dict[tuple[int, str], tuple[int, First]] = {}
+    joint: dict[str, set[float]] = {}
     for first in known:
         item = first.message
-        if first.has_ended:
-            at_wall = max(item.settled_wall, *(part.notice.at_wall for part in first.parts))
-            yield Amendment(
-                id=item.id, channel=item.channel, opened=first.opened, at_wall=at_wall, content=first
-            )
-        parts = first.parts if acknowledged else ()
-        for incident, ack in (acknowledged[part.incident] for part in parts if part.incident in acknowledged):
+        joint[item.id] = joint_walls(first.incidents.values())
+        for incident in first.incidents.values():
+            if not (at_wall := _acknowledged_wall(incident)):
+                continue
             place = incident.number, item.channel
             # A thread of its own is better than a digest's, but a later message must not move the reply.
-            if place not in threads or (item.incident and item.settled_wall <= ack.at_wall):
-                threads[place] = reply(incident, ack, item.channel, first.opened)
-    yield from threads.values()
+            rank = 2 if at_wall in joint[item.id] else 1 if item.incident else 0
+            if place not in threads or (rank > threads[place][0] and item.settled_wall <= at_wall):
+                threads[place] = rank, first
+    below: dict[str, tuple[First, list[Incident]]] = {}
+    for (number, _), (_, first) in threads.items():
+        below.setdefault(first.message.id, (first, []))[1].append(first.incidents[number])
+    for key, (first, incidents) in below.items():
+        yield from replies_below(first.opened, first.message.channel, incidents, joint[key])
 
 
-def reply(incident: Incident, ack: Acknowledgement, channel: str, opened: Opened) -> Amendment:
-    """The reply that shows `ack` below the message `opened`."""
-    key = ascii((incident.number, channel, ack.at_wall, ack.by, ack.note))
-    return Amendment(
-        id=hashlib.sha256(key.encode()).hexdigest()[:_ID_CHARS],
-        channel=channel,
-        opened=opened,
-        at_wall=ack.at_wall,
-        content=Acknowledged(incident, ack),
-    )
+def _acknowledged_wall(incident: Incident) -> float:
+    """When it was last acknowledged, or 0.0."""
+    if incident.ack:
+        return incident.ack.at_wall
+    end = timeline.end_of_acknowledgement(incident)
+    return (timeline.acknowledged_walls(incident) or [end.at_wall])[-1] if end else 0.0
+
+
+def joint_walls(incidents: Iterable[Incident]) -> set[float]:
+    """The times at which several of these incidents were acknowledged together."""
+    counts = Counter(wall for one in incidents for wall in timeline.acknowledged_walls(one))
+    return {wall for wall, count in counts.items() if count > 1}
+
+
+def replies_below(
+    opened: Opened, channel: str, incidents: Sequence[Incident], joint: set[float]
+) -> Iterator[Amendment]:
+    """The replies that show the latest action on each incident. `joint` is from `joint_walls`."""
+    found: dict[tuple[tuple[object, ...], Action], list[Incident]] = {}
+    for one in incidents:
+        if ack := one.ack:
+            about = opened.delivery_id if ack.at_wall in joint else one.number
+            found.setdefault(((about, channel, ack.at_wall, ack.by, ack.note), acknowledged(ack)), []).append(one)
+        elif (end := timeline.end_of_acknowledgement(one)) and (by := timeline.withdrawn_by(end)):
+            action = Action(f"Acknowledgement withdrawn by {by}", "Nobody has acknowledged it now.", end.at_wall)
+            found[(one.number, channel, end.at_wall, by), action] = [one]
+    for (key, action), some in found.items():
+        yield Amendment(
+            id=hashlib.sha256(ascii(key).encode()).hexdigest()[:_ID_CHARS],
+            channel=channel,
+            opened=opened,
+            at_wall=action.at_wall,
+            content=Remark(action, tuple(some)),
+        )
+
+
+def acknowledged(ack: Acknowledgement) -> Action:
+    """The acknowledgement in words."""
+    return Action(f"Acknowledged by {ack.by}", ack.note or "Reminders and escalation have stopped.", ack.at_wall)
 
 
 def describe(amendment: Amendment, state: State, settings: Settings) -> Message:
-    """The reply, or the new text of the first message, which keeps its delivery id."""
-    content = amendment.content
-    if isinstance(content, Acknowledged):
-        message = _acknowledged(amendment.id, content, settings)
-    elif isinstance(content, Outgoing):
+    """The remark, or the new text of the first message, which keeps its delivery id."""
+    content, version = amendment.content, amendment.version
+    if isinstance(content, Remark):
+        message = replace(_remark(amendment.id, content, settings), root=amendment.page)
+    elif isinstance(content, First):
+        message = _in_place_of(content, amendment.at_wall, state, settings)
+    elif version is None:
         message = quorum_loss.in_place_of_alert(content, settings, amendment.at_wall)
-    elif content.message.kind is NoticeKind.DIGEST:
-        ended = replace(state, notifications=state.notifications | {one.id: one for one in content.parts})
-        notice = replace(content.message.notice, level=Level.UP, at_wall=amendment.at_wall)
-        message = render(replace(content.message, notice=notice), ended, settings, may_repeat=False)
     else:
-        message = render(content.parts[0], state, settings, may_repeat=False)
-    return replace(message, opened=amendment.opened, notes=(), is_broadcast=False)
+        message = quorum_loss.describe(content, settings, content.alerts[0].at_wall, may_repeat=False)
+    message = replace(message, opened=amendment.opened, notes=(), mentions=(), is_broadcast=False)
+    if isinstance(version, Handling):
+        return handling.shown(message, version)
+    channel = settings.channels.get(amendment.channel)
+    if amendment.is_edit and channel and channel.template:  # its text may be the same as for the alert
+        return replace(message, notes=(message.summary,))
+    return message
 
 
-def _acknowledged(delivery_id: str, content: Acknowledged, settings: Settings) -> Message:
-    ack, incident = content.ack, content.incident
+def _in_place_of(first: First, at_wall: float, state: State, settings: Settings) -> Message:
+    """The message as of now, but silent about acknowledgements, which its `handling` shows."""
+    done = first.handling.done
+    parts = {
+        one.id: replace(one, kind=NoticeKind.FIRING) if one.incident in done and one.kind.is_follow_up else one
+        for one in first.parts
+    }
+    incidents = {number: replace(first.incidents[number], ack=None) for number in done}
+    state = replace(state, incidents=state.incidents | incidents)
+    item = parts.get(first.message.id, first.message)
+    if item.kind is NoticeKind.DIGEST:
+        state = replace(state, notifications=state.notifications | parts)
+        if first.has_ended:
+            item = replace(item, notice=replace(item.notice, level=Level.UP, at_wall=at_wall))
+    return render(item, state, settings, may_repeat=False)
+
+
+def _remark(delivery_id: str, content: Remark, settings: Settings) -> Message:
+    action, incidents = content.action, content.incidents
+    names = [name_of(one.service, settings) for one in incidents[: handling.NAMED_MAX]]
     message = direct(
         settings=settings,
         kind=ACKNOWLEDGED,
-        title=f"Acknowledged by {ack.by}: {name_of(incident.service, settings)}",
-        lines=(ack.note or "Reminders and escalation have stopped.",),
+        title=f"{action.title}: {listed(names, handling.NAMED_MAX, len(incidents))}",
+        lines=(action.text,),
         delivery_id=delivery_id,
-        at_wall=ack.at_wall,
+        at_wall=action.at_wall,
         tone=Tone.INFO,
     )
-    return replace(message, incident=incident.number, service=clean(incident.service, LINE_MAX))
+    return replace(message, incident=incidents[0].number, service=clean(incidents[0].service, LINE_MAX))

@@ -33,9 +33,10 @@ from watchtower.core.status import (
     Notified,
     Outgoing,
     Submit,
+    UnconfirmedAlert,
 )
 from watchtower.notify import amendments, pagers, plain_form, quorum_loss
-from watchtower.notify.amendment_queue import AmendmentQueue, Job
+from watchtower.notify.amendment_queue import AmendmentQueue, Job, amended_channels
 from watchtower.notify.channels import Redactor, build, is_unconfirmed, redacting, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
 from watchtower.notify.message import NOTICE, Message, Tone, direct
@@ -122,6 +123,10 @@ class Dispatcher:
             self._notified = notified
             self._changed.set()
 
+    def on_unconfirmed(self, alerts: tuple[UnconfirmedAlert, ...]) -> None:
+        """Set the records of what was sent without a majority, whose pages may have to be acknowledged."""
+        self._amendments.on_unconfirmed(alerts)
+
     def reload(self, settings: Settings) -> None:
         """Use other channels from now on. Attempts under way finish with the old ones."""
         self._settings = settings
@@ -141,10 +146,10 @@ class Dispatcher:
             await wait_event(self._changed, pause_s if self._may_sleep else min(STEP_AT_LEAST_S, pause_s))
 
     def _has_nothing_to_send(self) -> bool:
-        """True if neither time nor a lease renewal can create work. Either can trigger edits in Slack."""
+        """True if neither time nor a lease renewal can create work. Either can trigger amendments."""
         return (
             self._claims.is_idle
-            and all(channel.schema != "slack" for channel in self._settings.channels.values())
+            and not amended_channels(self._settings)
             and not self._claims.sees_queue
         )
 
@@ -271,14 +276,14 @@ class Dispatcher:
             self._idle.set()
         try:
             self._amendments.observe(self._state, self._session, self._settings, now, notified)
-            if job := self._amendments.take(self._settings, now, full):
+            while job := self._amendments.take(self._settings, now, full):
                 self._tasks.once("an amendment", self._amend(job, self._settings))
         except Exception:  # alerts must go on without them
-            log.exception("internal error while queueing edits and replies for Slack")
+            log.exception("internal error while queueing amendments")
         return orders.wake_boot
 
     async def _amend(self, job: Job, settings: Settings) -> None:
-        """One attempt at an edit or a reply. Neither the ledger nor the breaker learns of it."""
+        """One attempt at an amendment. Neither the ledger nor the breaker learns of it."""
         amendment, channel = job.amendment, settings.channels[job.amendment.channel]
         search_s = SEARCH_S * job.may_exist
         until_boot = self._clock.now().boot + search_s + BEGIN_S
@@ -297,12 +302,25 @@ class Dispatcher:
             log.exception("internal error while amending a message in channel %s", channel.name)
             ending = replace(recorder.abandon(), detail=own_fault(error), is_permanent=True)
         self._amendments.ended(job, ending, self._clock.now())
+        self._report_amendment(job, ending)
+        if amendment.page:  # the next one need not wait
+            self._changed.set()
+
+    def _report_amendment(self, job: Job, ending: Ending) -> None:
+        amendment = job.amendment
+        key = amendment.channel, ending.outcome.value
+        self._stats.amendments_total[key] = self._stats.amendments_total.get(key, 0) + 1
+        what = "reply to message" if amendment.is_reply else "edit of message"
+        level = logging.WARNING if ending.is_permanent else logging.DEBUG if job.failures > 1 else logging.INFO
+        if amendment.page:
+            what = "acknowledgement of page"
+            level = logging.INFO if ending.outcome is Outcome.ACCEPTED or ending.is_fenced else logging.WARNING
         log.log(
-            logging.WARNING if ending.is_permanent else logging.DEBUG if job.failures > 1 else logging.INFO,
-            "%s message %s in %s %s (%s)",
-            "reply to" if amendment.is_reply else "edit of",
+            level,
+            "%s %s in %s %s (%s)",
+            what,
             amendment.opened.delivery_id,
-            channel.name,
+            amendment.channel,
             _outcome_text(ending.outcome),
             ending.detail,
         )

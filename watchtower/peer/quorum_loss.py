@@ -258,6 +258,7 @@ class QuorumLossNotices:
         if self._answer.members != before.members:
             self.sealed_members = self._seal.encrypt(self._answer.members)
         self._dispatcher.on_notified(self._loss.notified)
+        self._dispatcher.on_unconfirmed(self._loss.alerts)
 
     async def _ask(self, group: asyncio.TaskGroup) -> None:
         answers: dict[str, QuorumDoc] = {}

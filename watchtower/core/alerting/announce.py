@@ -24,7 +24,7 @@ from watchtower.core.alerting.context import (
 )
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
@@ -334,9 +334,39 @@ def follow_ups(
     # A step would open a milder page right after that of the worsening.
     yield from (step for step in steps if not pagers.is_getting_worse(context, incident, step.draft.channel))
     skipped = just_notified | {step.draft.channel for step in steps}
+    again = tuple(_pages_again(context, incident, items, skipped))
+    yield from again
+    skipped |= {one.draft.channel for one in again}
     reached = (call for call in follow_up_recipients(context, incident) if due_s[call] <= elapsed_s)
     others = tuple(call for call in reached if call.channel not in skipped)
     yield from _reminders(context, incident, others, first=first, items=items)
+
+
+def _pages_again(
+    context: Context, incident: Incident, items: list[Notification], skipped: set[str]
+) -> Iterator[Enqueue]:
+    """Remind at once where an acknowledgement that has now ended had stopped an on-call service."""
+    end = timeline.end_of_acknowledgement(incident)
+    if end is None:
+        return
+    informed = {
+        channel
+        for item in items
+        if item.notice.at_wall >= end.at_wall and outbox.announces(context.state, item)
+        for channel in routing.in_charge(context, incident, item)
+    }
+    channels = {
+        channel
+        for item in pagers.left_stale(context, incident, items)
+        for channel in routing.in_charge(context, incident, item)
+        if channel == item.channel or channel not in informed
+    }
+    for channel in sorted(channels - skipped):
+        if routing.is_off_duty(context, channel) or pagers.is_getting_worse(context, incident, channel):
+            continue
+        number = f"{incident.number}.again.{end.at_wall}"
+        number += _repeat_suffix(context, items, NoticeKind.REMINDER, channel, 0)
+        yield from enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items)
 
 
 def follow_up_recipients(context: Context, incident: Incident) -> list[Recipient]:

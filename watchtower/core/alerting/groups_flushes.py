@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import digests, groups, muting
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context, per_pass, queued
+from watchtower.core.alerting.pagers import may_be_acknowledged
 from watchtower.core.commands import Command, Flush
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.digests import MEMBERS_MAX
@@ -176,7 +177,7 @@ def _page_to_join(context: Context, new: list[Notification]) -> str:
         is_as_severe = any(
             outbox.has_arrived(state, item) and item.notice.severity.rank <= rank for item in alerts
         )
-        if is_as_severe and not any(state.incidents[item.incident].ack for item in alerts):
+        if is_as_severe and not any(may_be_acknowledged(context, item) for item in alerts):
             return page
     return ""
 

@@ -3,6 +3,9 @@
 So an alert that must wake somebody gets an extra page: when the incident is more severe than ever before on
 that channel, at an escalation step, and when another channel of the same service has the incident's key. All
 other alerts go to the latest of the incident's most severe pages. ledger/pagers.py closes the pages.
+
+A page that watchtower may have acknowledged wakes nobody again. Once that acknowledgement has ended, the page
+is *stale*, and the next alert opens another.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
-from watchtower.core.ledger import outbox, pagers
+from watchtower.core.ledger import outbox, pagers, timeline
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage
 from watchtower.core.versions import EXTRA_PAGES_SINCE
 
@@ -55,6 +58,27 @@ def is_getting_worse(context: Context, incident: Incident, channel: str) -> bool
     return any(one.notice.severity.rank < incident.severity.rank for one in mine)
 
 
+def is_stale(context: Context, incident: Incident, channel: str, notice: Notice) -> bool:
+    """True if the alert with this notice went to a page that is stale now."""
+    return context.settings.acknowledges(channel) and timeline.predates_end_of_acknowledgement(incident, notice)
+
+
+def may_be_acknowledged(context: Context, item: Notification) -> bool:
+    """True if the item's incident is acknowledged, or has left the item's page stale."""
+    incident = context.state.incidents.get(item.incident)
+    return incident is not None and bool(incident.ack or is_stale(context, incident, item.channel, item.notice))
+
+
+def left_stale(context: Context, incident: Incident, items: list[Notification]) -> list[Notification]:
+    """The latest alert of each channel on which the incident has only stale pages."""
+    state = context.state
+    alerts = [one for one in items if pagers.opening_key(state, [one]) is not None]
+    stale = {outbox.place_of(state, one) for one in alerts if is_stale(context, incident, one.channel, one.notice)}
+    paging = {one.channel for one in alerts if outbox.place_of(state, one) not in stale and outbox.announces(state, one)}
+    latest = {one.channel: one for one in sorted(alerts, key=lambda one: one.order)}
+    return [one for channel, one in latest.items() if channel not in paging and context.settings.acknowledges(channel)]
+
+
 @per_pass
 def _proposed(_context: Context, _subject: str) -> list[_Alert]:
     """The subject's alerts of this pass, which are not in the ledger yet."""
@@ -89,15 +113,22 @@ def _page(context: Context, incident: Incident, new: _Alert, items: list[Notific
     mine = mine or [one for one in proposed if one.channel == new.channel]
     if not mine:
         return _first_page(context, incident, new, [*alerts, *proposed], items)
-    if occasion := _occasion(new, mine):
+    stale = {_extra_or_first(one.page) for one in mine if is_stale(context, incident, one.channel, one.notice)}
+    usable = [one for one in mine if _extra_or_first(one.page) not in stale]
+    if occasion := _occasion(new, usable or mine) or ("" if usable else f"{new.notice.severity}-again"):
         used = {page for _, page in _retracted(context, items)} | {
-            one.page for one in mine if not one.is_withdrawn
+            one.page for one in mine if not one.is_withdrawn or one.page in stale
         }
         return _extra_page(
             context, mine[0].page or _own_key(context, incident, items), new.channel, occasion, used
         )
-    latest = min(reversed(mine), key=lambda one: one.notice.severity.rank)
+    latest = min(reversed(usable), key=lambda one: one.notice.severity.rank)
     return latest.page if outbox.is_extra_page(latest.page) else new.page
+
+
+def _extra_or_first(page: str) -> str:
+    """The key of an extra page, or "": not every alert for the first page has its key written in it."""
+    return page if outbox.is_extra_page(page) else ""
 
 
 def _first_page(
@@ -167,11 +198,10 @@ def _extra_page(context: Context, first: str, channel: str, occasion: str, used:
 def _spent_pages(context: Context) -> set[str]:
     """The extra pages that are closed or about to be, or have an incident that somebody has acknowledged."""
     state = context.state
-    acknowledged = {one.number for one in state.incidents.values() if one.ack}
     return {
         outbox.extra_page_of(state, item)
         for item in state.notifications.values()
-        if item.is_retracted or item.kind is NoticeKind.RESOLVED or item.incident in acknowledged
+        if item.is_retracted or item.kind is NoticeKind.RESOLVED or may_be_acknowledged(context, item)
         if item.stage is not Stage.CANCELLED
     }
 

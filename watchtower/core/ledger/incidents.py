@@ -42,7 +42,7 @@ NOTE_CHARS_MAX: Final = 1_000
 ALL_NOTES_CHARS_MAX: Final = 500_000
 """The limit for all incidents in the ledger together. The state is hashed, so it must stay small."""
 SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
-_MUTED: Final = "not told: "
+MUTED: Final = "not told: "
 _UNMUTED: Final = "told from now on"
 _MILDEST_FIRST: Final = (Level.UNKNOWN, Level.UP, Level.PARTIAL, Level.DEGRADED, Level.DOWN)
 
@@ -97,7 +97,7 @@ def opened(transaction: Transaction, command: Open) -> None:
         alert=(state.alerts or {}).get(command.service, UNSET),
     )
     if command.muted is not None:
-        incident = noted(incident, command.at_wall, _MUTED + command.muted.text)
+        incident = noted(incident, command.at_wall, MUTED + command.muted.text)
     row = replace(
         _with_status_change(state.service(command.service), command.at_wall), incident=number, open=True
     )
@@ -165,14 +165,14 @@ def alternated_wall(incident: Incident) -> float | None:
 
 def muted(incident: Incident, command: Mute) -> Incident:
     """Mute or unmute an incident and note that in its timeline."""
-    line = _MUTED + command.muted.text if command.muted else _UNMUTED
+    line = MUTED + command.muted.text if command.muted else _UNMUTED
     return noted(with_muting(incident, command.muted, command.at_wall), command.at_wall, line)
 
 
 def was_muted(incident: Incident, at_wall: float) -> bool:
     """Whether the incident was muted at that time, according to its timeline."""
     lines = (step.reason for step in reversed(incident.timeline) if step.at_wall <= at_wall)
-    return next((one for one in lines if one.startswith((_MUTED, _UNMUTED))), _UNMUTED) != _UNMUTED
+    return next((one for one in lines if one.startswith((MUTED, _UNMUTED))), _UNMUTED) != _UNMUTED
 
 
 def with_muting(incident: Incident, why: Muted | None, at_wall: float) -> Incident:

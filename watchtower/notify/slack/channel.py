@@ -6,6 +6,7 @@ selects a Slack-compatible server, as the tests and the demo do. Plain HTTP is a
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -19,9 +20,9 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.formatting import clean
-from watchtower.core.model import Outcome
+from watchtower.core.model import NoticeKind, Outcome
 from watchtower.errors import DeliveryError
-from watchtower.notify.message import Message
+from watchtower.notify.message import Message, Tone
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Ending, Found, Proof, Recorder, Trace, current, phrase
 from watchtower.notify.responses import read
@@ -33,8 +34,6 @@ from watchtower.outbound.proxies import is_loopback
 SERVER_OPTION: Final = "server"
 ACKNOWLEDGED: Final = "acknowledged"
 """The kind of an amendment that is a reply. Any other is an edit."""
-_ENDED: Final = "ended"
-"""The metadata key that marks an edited message."""
 _RECEIPT: Final = re.compile(r"(?P<channel>[CGD][A-Z0-9]{7,})/(?P<ts>\d{1,12}\.\d{1,9})")
 _CODE: Final = re.compile(r"[a-z][a-z0-9_]{0,59}")
 _SCOPES: Final = re.compile(r"[a-z:.,_]{1,70}")
@@ -277,7 +276,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
                 self._post({"channel": channel, "thread_ts": thread_ts}, message)
             else:
                 payload = slack_payload(message, is_bot=True)
-                payload["metadata"]["event_payload"][_ENDED] = True
+                payload["metadata"]["event_payload"] |= _mark_of_edit(message)
                 # An edit that has only text must remove the old blocks.
                 self._write("chat.update", {"channel": channel, "ts": ts, "blocks": []}, payload, message)
         except SlackError as error:
@@ -371,8 +370,15 @@ def _is_amended(plugin: Slack, message: Message, channel: str, thread_ts: str) -
     query = {"channel": channel, "ts": thread_ts, "limit": HISTORY_PAGE, "include_all_metadata": "true"}
     for posted in _items(plugin, "conversations.replies", "messages", query):
         if _has_delivery_id(posted, message.delivery_id):
-            return message.kind == ACKNOWLEDGED or _ENDED in _metadata(posted)
+            return message.kind == ACKNOWLEDGED or _mark_of_edit(message).items() <= _metadata(posted).items()
     return False
+
+
+def _mark_of_edit(message: Message) -> Json:
+    """The metadata by which any peer can tell which state a message shows."""
+    if message.kind == NoticeKind.RESOLVED or message.tone is Tone.SUCCESS:
+        return {"ended": True}
+    return {"state": hashlib.sha256(ascii(message.notes).encode()).hexdigest()[:16]}
 
 
 def _channel_id(plugin: Slack, target: Target) -> str:

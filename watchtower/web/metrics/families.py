@@ -173,6 +173,17 @@ SENDING: Final[list[Family[Snapshot]]] = [
         note="Outcomes: accepted, not_sent, rejected, ambiguous, dead, superseded.",
     ),
     Family(
+        "watchtower_amendments_total",
+        "Attempts by this peer to acknowledge a page, or to edit or reply to a Slack message.",
+        lambda snap: (
+            (labels(channel=channel, outcome=outcome), count)
+            for (channel, outcome), count in sorted(snap.delivery.amendments_total.items())
+            if channel in snap.settings.channels
+        ),
+        labels="channel, outcome",
+        note="Outcomes: accepted, not_sent, rejected, ambiguous.",
+    ),
+    Family(
         "watchtower_breaker_state",
         "1 for the state that the circuit breaker is in, 0 for every other.",
         lambda snap: (
