@@ -66,7 +66,7 @@ class Receipt(Struct, frozen=True, kw_only=True):
 
 
 class Amended(Struct, frozen=True, kw_only=True):
-    """A reply or an edit that a bot's channel accepted. `first_id`: the original message."""
+    """A reply or an edit of the message `first_id`, or the acknowledgement of `page`, that was accepted."""
 
     at: float
     process: str
@@ -76,6 +76,8 @@ class Amended(Struct, frozen=True, kw_only=True):
     incident: int
     is_reply: bool
     is_green: bool
+    notes: tuple[str, ...] = ()
+    page: str = ""
 
 
 class SimChannel:
@@ -92,7 +94,7 @@ class SimChannel:
         """Messages about this service are rejected, unless they close a page."""
         self.tried: set[str] = set()
         self.received: list[Receipt] = []
-        self.amended: set[str] = set()
+        self.amended: dict[str, tuple[Tone, tuple[str, ...]]] = {}
         self.refused = 0
 
     def mode_for(self, peer: str) -> str:
@@ -212,7 +214,7 @@ class SimTransport:
     def amend(
         self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
-        """Deliver a reply or an edit. Its delay is not random, so that a saved plan keeps its schedule."""
+        """Deliver an amendment. Its delay is not random, so that a saved plan keeps its schedule."""
         future: asyncio.Future[Ending] = self._sender.loop.create_future()
         attempt = _Attempt(self._channels[channel.name], message, recorder, future, [])
         wait_s = (0.01, 0.1, 0.4, 3.0 * self._sender.is_troubled)[int(self._time.now * 1_000) % 4]
@@ -226,7 +228,8 @@ class SimTransport:
             attempt.recorder,
             attempt.future,
         )
-        mode, is_reply = channel.mode_for(self._sender.name), message.kind == ACKNOWLEDGED
+        page = message.thread if channel.way == "merging" else ""
+        mode, is_reply = channel.mode_for(self._sender.name), message.kind == ACKNOWLEDGED and not page
         if future.done() or mode == "drops packets":
             return
         can_read = channel.way == "searchable"
@@ -238,18 +241,22 @@ class SimTransport:
         except Fenced:
             future.set_result(recorder.ending(is_accepted=False))
             return
-        is_found = may_exist and can_read and message.delivery_id in channel.amended
+        shown = message.tone, message.notes
+        is_found = may_exist and can_read and channel.amended.get(message.delivery_id) == shown
         if mode in ("accepts", "hangs", "loses answers") and not is_found:
-            channel.amended.add(message.delivery_id)
+            channel.amended[message.delivery_id] = shown
+            place = message.opened.receipt.partition(".")[2]
             amended = Amended(
                 at=self._time.now,
                 process=self._sender.id,
                 channel=channel.name,
-                first_id=channel.received[int(message.opened.receipt.partition(".")[2])].delivery_id,
+                first_id="" if page else channel.received[int(place)].delivery_id,
                 delivery_id=message.delivery_id,
                 incident=message.incident,
                 is_reply=is_reply,
                 is_green=message.tone is Tone.SUCCESS,
+                notes=message.notes,
+                page=page,
             )
             self._sender.amended(amended)
         if mode in ("hangs", "swallows"):

@@ -193,6 +193,7 @@ def _plain(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Setti
                 url=Secret(f"{SCHEMAS[name]}://{name}.example{paths.get(name, '')}"),
                 schema=SCHEMAS[name],
                 fallback=FALLBACKS.get(name, ""),
+                acknowledge=bool(shape.acks) and name in ON_CALL,
                 rate=Rate(hour=shape.hourly) if shape.hourly else Rate(),
             )
             for name in channels(shape)

@@ -50,6 +50,7 @@ REBOOTS: Final = 0.3
 """The share of crashes that reboot the machine and reset its boot clock."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
+    "withdraw",
     "post", "edit-post", "outage",
 )  # fmt: skip
 """The faults that do not justify a late notification."""
@@ -416,18 +417,21 @@ class Injector:
     maintenance = silence
 
     def acknowledge(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """The open incident of a service or a pod is acknowledged."""
+        """The open incident of a service or a pod is acknowledged, or that is withdrawn."""
         process = self._desk()
         opened = [one for one in process.state.incidents.values() if one.is_open] if process else []
         meant = [one for one in opened if (one.alert.labels["pod"] if one.alert else one.service) == who[0]]
         if process is None or not meant:
             return "there is nothing to acknowledge"
         now_wall = process.host.clock.now().wall
-        ack = Acknowledgement(by="ops", note="", at_wall=now_wall)
+        ack = Acknowledgement(by="ops", note="", at_wall=now_wall) if fault.kind == "acknowledge" else None
         process.propose(Acknowledge(incident=meant[0].number, ack=ack, by="ops", at_wall=now_wall))
-        self._world.history.begin("acknowledged", who[0])
-        self._end_acknowledgement(meant[0].number, who[0])
+        if ack:
+            self._world.history.begin("acknowledged", who[0])
+            self._end_acknowledgement(meant[0].number, who[0])
         return ""
+
+    withdraw = acknowledge
 
     def _end_acknowledgement(self, number: int, name: str) -> None:
         newest = self._world.newest()

@@ -70,6 +70,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `timers`: `short`, `default`, or the name of a mixture such as `mixed-17` (timers.py).
     - `outages`: `long` adds the services of LONG_OUTAGES, and the time to judge them.
     - `steps`: with `features all`, `pagers` makes the nodes escalate on their pager and to a second one.
+    - `acks`: `pagers` passes acknowledgements on to the pagers.
     - `closed`: the service that is well while it cannot be reached.
     """
 
@@ -86,6 +87,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     timers: str = "short"
     outages: str = "short"
     steps: str = ""
+    acks: str = ""
     closed: str = ""
 
     @property

@@ -313,7 +313,8 @@ class Process:
     def amended(self, amended: Amended) -> None:
         """A reply or an edit of ours was accepted."""
         self._world.history.amended.append(amended)
-        self.note(f"{'replies to' if amended.is_reply else 'edits'} {amended.first_id} in {amended.channel}")
+        what = "acknowledges" if amended.page else "replies to" if amended.is_reply else "edits"
+        self.note(f"{what} {amended.page or amended.first_id} in {amended.channel}")
 
     def delivered(self, delivery: Delivery) -> None:
         """A request of ours has reached its receiver."""

@@ -13,10 +13,12 @@ from simulation.exemptions import Span
 from simulation.history import Applied, History
 from simulation.plans import names
 
+from watchtower.core import changes
 from watchtower.core import commands as c
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import (
     Evidence,
+    Incident,
     Level,
     NoticeKind,
     Opinion,
@@ -112,6 +114,9 @@ class Replay:
         self.closed: dict[int, Closed] = {}
         self.shifts: list[tuple[float, str]] = []
         """Each change of an incident's status, with its time and service."""
+        self.withdrawals: dict[int, list[float]] = {}
+        self.versions: dict[int, list[tuple[float, Incident]]] = {}
+        """Each version of each incident, with its time."""
         self.items: dict[str, Item] = {}
         self.digest_of: dict[str, str] = {}
         """Which digest contains a notification, by ids."""
@@ -136,6 +141,12 @@ class Replay:
         """The time in which an incident was open."""
         closed = self.closed.get(number)
         return self.opened[number].at, closed.at if closed else self._ended_at
+
+    def during(self, number: int, since: float, until: float) -> list[Incident]:
+        """The versions that an incident has had in that time."""
+        versions = self.versions[number]
+        earlier = [one for at, one in versions if at <= since]
+        return earlier[-1:] + [one for at, one in versions if since < at <= until]
 
     def parts(self, id_: str) -> list[Item]:
         """The notification, or those that a digest or a summary stands for."""
@@ -171,6 +182,10 @@ class Replay:
             self._settle(command, applied)
         elif isinstance(command, c.ClaimLease):
             self._lease(before, applied)
+        elif isinstance(command, c.Acknowledge) and command.ack is None:
+            self.withdrawals.setdefault(command.incident, []).append(applied.at)
+        for number in changes.written(before.incidents, self.state.incidents):
+            self.versions.setdefault(number, []).append((applied.at, self.state.incidents[number]))
         if self.state.notifications is not before.notifications:
             self._write(before)
 

@@ -53,7 +53,17 @@ seed 1
 peers 3
 8.00 fail api refuses for 40.00
 22.00 acknowledge api
-28.00 restart alerter for 1.00
+32.00 restart alerter for 1.00
+"""
+WITHDRAWN = """
+seed 1
+peers 3
+features all
+acks pagers
+lasts 90
+8.00 fail login refuses for 80.00
+30.00 acknowledge login
+55.00 withdraw login
 """
 MISSED = """
 seed 1
@@ -341,10 +351,28 @@ def test_quiet_sees_an_alert_of_what_is_silenced() -> None:
     assert who_objects(doctored(history, deliveries=early)) == {"quiet"}
 
 
+@pytest.mark.slow
+def test_amendments_sees_an_outdated_state_and_a_wrong_page() -> None:
+    with paced():
+        history = IdealWorld(parse(WITHDRAWN)).run()
+    assert who_objects(history) == set()
+    (page,) = (one for one in history.amended if one.page)
+    acknowledged, withdrawn = (one for one in history.amended if one.notes)
+    for lost in (page, acknowledged, withdrawn):
+        rest = [one for one in history.amended if one is not lost]
+        assert who_objects(doctored(history, amended=rest)) == {"amendments"}
+    second = next(one for one in history.deliveries if one.key and one.at > 55)
+    for at in (56.0, 80.0):
+        wrong = replace(page, page=second.key, at=at)
+        assert who_objects(doctored(history, amended=[*history.amended, wrong])) == {"amendments"}
+
+
 def test_amendments_sees_what_is_missing_early_or_repeated() -> None:
     history = World(parse(ACKNOWLEDGED)).run()
     assert who_objects(history) == set()
-    reply, edit = (one for one in history.amended if one.channel == "hook" and one.incident == 1)
+    reply, edit = (
+        one for one in history.amended if one.channel == "hook" and one.incident == 1 and not one.notes
+    )
     assert reply.process != edit.process
     rest = [one for one in history.amended if one not in (reply, edit)]
     for wrong in ([reply], [edit], [reply, replace(reply, at=1.0), edit], [reply, replace(edit, at=1.0)]):

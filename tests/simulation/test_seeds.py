@@ -65,3 +65,9 @@ def test_groups_among_all_features(place: int) -> None:
     level = "raft" if place % 4 == 3 else "ideal"
     drawn = (together.draw_plan(together.GROUPED_FROM + number, 3, level) for number in range(40))
     must_be_good([one for one in drawn if one.shape.has_groups][place])
+
+
+@pytest.mark.parametrize("place", first_in_ci(1, range(4)))
+def test_acknowledged_pages_among_all_features(place: int) -> None:
+    drawn = (together.draw_plan(together.HANDLED_FROM + number, 3, "ideal") for number in range(40))
+    must_be_good([one for one in drawn if one.shape.acks][place])

@@ -26,6 +26,9 @@ GROUPED_FROM: Final = 100
 """The share of plans with `features groups`, from this seed on. Lower ones keep the plans that CI runs."""
 ESCALATED: Final = 0.5
 """The share of the other plans from that seed on with `steps pagers`."""
+HANDLED_FROM: Final = 200
+HANDLED: Final = 0.3
+"""The share of the plans from that seed on with `acks pagers`."""
 NEEDS: Final = {"shop": "db", "login": "db", "cart": "cache"}
 FEATURES: Final = (
     "dependencies", "silences", "maintenance", "acknowledgements", "rotations", "heartbeats", "alerts",
@@ -53,11 +56,13 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
     of_groups = _of_groups(Random(f"groups {seed}"), lasts) * (seed >= GROUPED_FROM)  # noqa: S311 - as above
     is_ungrouped = seed >= GROUPED_FROM and not of_groups
     worsening = _worsening(Random(f"worsening {seed}"), faults) * is_ungrouped  # noqa: S311 - as above
-    faults += of_groups + worsening
+    handled = _handled(Random(f"handled {seed}"), faults) * (seed >= HANDLED_FROM)  # noqa: S311 - as above
+    faults += of_groups + worsening + handled
     shape = replace(
         plan.shape,
         features="groups" if of_groups else "all",
         steps="pagers" if worsening else "",
+        acks="pagers" if handled else "",
         hourly=random.choice((2, 4, 8)) if random.random() < SLOWED else 0,
         repeat=random.choice((0, 0, 40)),
     )
@@ -115,6 +120,19 @@ def _worsening(random: Random, faults: list[Fault]) -> list[Fault]:
         for name, at in first_at.items()
         if random.random() < 0.8
     ]
+
+
+def _handled(random: Random, faults: list[Fault]) -> list[Fault]:
+    """Outages that page are acknowledged. Some of that is withdrawn, and some given again."""
+    if random.random() >= HANDLED:
+        return []
+    found = []
+    for outage in (one for one in faults if one.kind == "fail" and one.who[0] in (*NODES, *PODS, "shop")):
+        at = outage.at + 5
+        for kind in ("acknowledge", "withdraw", "acknowledge")[: random.randint(0, 3)]:
+            at += random.uniform(0.2, 12)
+            found.append(_at(at, kind, outage.who[:1]))
+    return found
 
 
 def _spared(random: Random, peers: Sequence[str], faults: list[Fault]) -> list[Fault]:

@@ -146,7 +146,7 @@ class AmendmentQueue:
         self._review(self._mine & was_mine, now)
 
     def _review(self, kept: frozenset[str], now: Instant) -> None:
-        """Drop old jobs, and mark those that another peer may send. `kept` channels have stayed this one's."""
+        """Drop old jobs, and mark those that another peer may send. No other sends for `kept` channels."""
         past = []
         for key, job in tuple(self._jobs.items()):
             is_own = job.is_local or job.amendment.channel in kept
@@ -346,14 +346,16 @@ class AmendmentQueue:
         self._add(Job(_edit(alert, end, now), now.boot, is_local=True))
 
     def _of_unconfirmed(self, state: State, settings: Settings, now: Instant) -> Iterable[Amendment]:
-        """The amendments of unconfirmed alerts. The ledger does not repeat these, so they start the thread."""
+        """Amendments of unconfirmed alerts. The ledger does not repeat these, so they start the thread."""
         due: dict[str, Amendment] = {}
         for alert in reversed(self._unconfirmed):
             incidents = [*filter(None, map(state.open_incident, sorted(alert.failing)))]
             if not incidents:
                 continue
             joint = amendments.joint_walls(incidents)
-            due |= {one.id: one for one in amendments.replies_below(alert.opened, alert.channel, incidents, joint)}
+            due |= {
+                one.id: one for one in amendments.replies_below(alert.opened, alert.channel, incidents, joint)
+            }
             total = len(alert.outgoing.subjects)
             shown = handling.of(incidents, total, total - len(alert.failing), settings.alerting.timezone)
             alert.is_edited |= shown.is_by_hand

@@ -222,9 +222,13 @@ def replies_below(
     for one in incidents:
         if ack := one.ack:
             about = opened.delivery_id if ack.at_wall in joint else one.number
-            found.setdefault(((about, channel, ack.at_wall, ack.by, ack.note), acknowledged(ack)), []).append(one)
+            found.setdefault(((about, channel, ack.at_wall, ack.by, ack.note), acknowledged(ack)), []).append(
+                one
+            )
         elif (end := timeline.end_of_acknowledgement(one)) and (by := timeline.withdrawn_by(end)):
-            action = Action(f"Acknowledgement withdrawn by {by}", "Nobody has acknowledged it now.", end.at_wall)
+            action = Action(
+                f"Acknowledgement withdrawn by {by}", "Nobody has acknowledged it now.", end.at_wall
+            )
             found[(one.number, channel, end.at_wall, by), action] = [one]
     for (key, action), some in found.items():
         yield Amendment(
@@ -238,7 +242,9 @@ def replies_below(
 
 def acknowledged(ack: Acknowledgement) -> Action:
     """The acknowledgement in words."""
-    return Action(f"Acknowledged by {ack.by}", ack.note or "Reminders and escalation have stopped.", ack.at_wall)
+    return Action(
+        f"Acknowledged by {ack.by}", ack.note or "Reminders and escalation have stopped.", ack.at_wall
+    )
 
 
 def describe(amendment: Amendment, state: State, settings: Settings) -> Message:
@@ -265,7 +271,9 @@ def _in_place_of(first: First, at_wall: float, state: State, settings: Settings)
     """The message as of now, but silent about acknowledgements, which its `handling` shows."""
     done = first.handling.done
     parts = {
-        one.id: replace(one, kind=NoticeKind.FIRING) if one.incident in done and one.kind.is_follow_up else one
+        one.id: replace(one, kind=NoticeKind.FIRING)
+        if one.incident in done and one.kind.is_follow_up
+        else one
         for one in first.parts
     }
     incidents = {number: replace(first.incidents[number], ack=None) for number in done}

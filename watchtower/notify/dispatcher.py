@@ -147,11 +147,7 @@ class Dispatcher:
 
     def _has_nothing_to_send(self) -> bool:
         """True if neither time nor a lease renewal can create work. Either can trigger amendments."""
-        return (
-            self._claims.is_idle
-            and not amended_channels(self._settings)
-            and not self._claims.sees_queue
-        )
+        return self._claims.is_idle and not amended_channels(self._settings) and not self._claims.sees_queue
 
     async def drain(self, timeout_s: float) -> None:
         """Claim nothing more and wait for what is under way; `run` must be running."""
@@ -311,10 +307,14 @@ class Dispatcher:
         key = amendment.channel, ending.outcome.value
         self._stats.amendments_total[key] = self._stats.amendments_total.get(key, 0) + 1
         what = "reply to message" if amendment.is_reply else "edit of message"
-        level = logging.WARNING if ending.is_permanent else logging.DEBUG if job.failures > 1 else logging.INFO
+        level = (
+            logging.WARNING if ending.is_permanent else logging.DEBUG if job.failures > 1 else logging.INFO
+        )
         if amendment.page:
             what = "acknowledgement of page"
-            level = logging.INFO if ending.outcome is Outcome.ACCEPTED or ending.is_fenced else logging.WARNING
+            level = (
+                logging.INFO if ending.outcome is Outcome.ACCEPTED or ending.is_fenced else logging.WARNING
+            )
         log.log(
             level,
             "%s %s in %s %s (%s)",

@@ -43,7 +43,9 @@ def of(incidents: Sequence[Incident], total: int, ended: int, timezone: str) -> 
     is_by_hand = bool(counted)
     if ended:
         counted.append(("ended", ended))
-    lines = (f"{count} of {total} {text}" if total > 1 else text[0].upper() + text[1:] for text, count in counted)
+    lines = (
+        f"{count} of {total} {text}" if total > 1 else text[0].upper() + text[1:] for text, count in counted
+    )
     word = ""
     if sum(bool(one.ack or _silence(one)) for one in incidents) + ended == total:
         word = "acknowledged" if len(done) == len(incidents) else "silenced"

@@ -112,6 +112,13 @@ def test_an_edit_is_made_once_and_keeps_the_delivery_id(http: HttpSink) -> None:
     assert transport.search(bot(http), "aaaa", time.time(), Recorder(lambda: True)).receipt == first.receipt
 
 
+def test_a_successor_edits_only_what_shows_another_state(http: HttpSink) -> None:
+    edit = replace(FIRST, opened=later(send(bot(http), FIRST)).opened)
+    for note in ("Acknowledged", "Acknowledged", "Withdrawn", "Acknowledged"):
+        assert amend(bot(http), replace(edit, notes=(note,)), may_exist=True).outcome is Outcome.ACCEPTED
+    assert ["Withdrawn" in one.body for one in http.updates.items] == [False, True, False]
+
+
 def test_an_acknowledgement_whose_answer_was_lost_is_not_repeated(http: HttpSink) -> None:
     first = send(bot(http), FIRST)
     ack = replace(later(first), kind="acknowledged")

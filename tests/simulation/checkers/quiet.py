@@ -108,6 +108,8 @@ def _acknowledged_at(
         command = applied.entry.command
         if not isinstance(command, c.Acknowledge) or replay.opened[command.incident].name != name:
             continue
+        if any(applied.at <= at <= delivery.posted_at for at in replay.withdrawals.get(command.incident, ())):
+            continue
         changes = (at for at, service, _ in history.truth if service == name)
         shifts = (at for at, service in replay.shifts if service == name)
         since = replay.opened[command.incident].at - CAUSE_KNOWN_S

@@ -77,6 +77,11 @@ class Alerter:
             "a", c.Acknowledge(incident=self.incident(name).number, ack=ack, by="ops", at_wall=ack.at_wall)
         )
 
+    def withdraw(self, name: str, skew_s: float = 0.0) -> None:
+        """Withdraw the acknowledgement, at a peer whose clock is `skew_s` ahead."""
+        number, at_wall = self.incident(name).number, WALL + self.now_s + skew_s
+        self.book.must("a", c.Acknowledge(incident=number, ack=None, by="ops", at_wall=at_wall))
+
     def until(self, end_s: float) -> Alerter:
         """Let time pass."""
         book = self.book

@@ -9,14 +9,25 @@ from support.notify import builders
 from support.notify.samples import outage
 
 from watchtower.core import commands as c
-from watchtower.core.model import Acknowledgement, Instant, NoticeKind, Notification, Outcome
+from watchtower.core.model import (
+    Acknowledgement,
+    Instant,
+    Muted,
+    MuteReason,
+    NoticeKind,
+    Notification,
+    Outcome,
+)
+from watchtower.core.settings import ChannelTemplate
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 from watchtower.notify import amendments
-from watchtower.notify.amendment_queue import INHERITED_S, AmendmentQueue
+from watchtower.notify.amendment_queue import INHERITED_S, LATE_S, AmendmentQueue
+from watchtower.notify.layout import layout_of
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Ending
 from watchtower.notify.slack.blocks import slack_payload
 from watchtower.notify.text_formats import plain
+from watchtower.notify.transport import apply_template
 
 SETTINGS = builders.settings({"chat": "slack://xoxb-1/#ops"})
 ACCEPTED = Ending(outcome=Outcome.ACCEPTED, detail="")
@@ -29,6 +40,7 @@ class Peer:
     def __init__(self, book: Book, name: str = "a", boot: float = 100.0) -> None:
         self.book, self.name, self.boot = book, name, boot
         self.queue = AmendmentQueue(name)
+        self.settings = SETTINGS
         self.unsure: list[bool] = []
 
     @property
@@ -42,9 +54,9 @@ class Peer:
         for _ in range(seconds):
             self.boot += 1
             state = replace(self.book.state, lease=replace(self.book.state.lease, renewals=int(self.boot)))
-            self.queue.observe(state, state.row(self.name).session, SETTINGS, self.now, {})
-            if job := self.queue.take(SETTINGS, self.now, ()):
-                sent.append(amendments.describe(job.amendment, state, SETTINGS))
+            self.queue.observe(state, state.row(self.name).session, self.settings, self.now, {})
+            while job := self.queue.take(self.settings, self.now, ()):
+                sent.append(amendments.describe(job.amendment, state, self.settings))
                 self.unsure.append(job.may_exist)
                 self.queue.ended(job, ending, self.now)
         return sent
@@ -62,10 +74,33 @@ def end(book: Book, name: str = "web") -> None:
     book.must(book.state.lease.holder, book.closing(name, notice=None, policy_rev=book.state.policy_rev))
 
 
-def acknowledge(book: Book, incident: int = 1, note: str = "on it") -> None:
+def acknowledge(book: Book, incident: int = 1, note: str = "on it", at_s: float = 50) -> None:
     """At a peer that is not the alerter."""
-    ack = Acknowledgement(by="Jane", note=note, at_wall=WALL + 50)
+    ack = Acknowledgement(by="Jane", note=note, at_wall=WALL + at_s)
     book.must("c", c.Acknowledge(incident=incident, ack=ack, by="Jane", at_wall=ack.at_wall))
+
+
+def withdraw(book: Book, incident: int = 1) -> None:
+    """By somebody else."""
+    book.must("c", c.Acknowledge(incident=incident, ack=None, by="Joe", at_wall=WALL + 60))
+
+
+def mute(book: Book, text: str) -> None:
+    """The alerter records a silence, or its end."""
+    muted, state = Muted(why=MuteReason.SILENCED, text=text) if text else None, book.state
+    book.must(
+        "a",
+        c.Mute(
+            epoch=state.lease.epoch, incident=1, muted=muted, at_wall=WALL + 70, policy_rev=state.policy_rev
+        ),
+    )
+
+
+def actions(message: Message) -> set[str]:
+    """What its links offer to do."""
+    layout = layout_of(message)
+    links = filter(None, (layout.button, *layout.links, *layout.spare_links))
+    return {link.label.split()[0] for link in links} & {"Acknowledge", "Silence"}
 
 
 @pytest.fixture
@@ -79,10 +114,11 @@ def peer() -> Peer:
 
 def test_an_acknowledgement_is_one_reply_by_one_peer(peer: Peer) -> None:
     acknowledge(peer.book, note="on it <!channel>")
-    (reply,) = peer.run()
+    edit, reply = peer.run()
+    assert "<!channel>" not in str(slack_payload(edit, is_bot=True))
     shown = str(slack_payload(reply, is_bot=True))
     assert ("Jane" in shown, "on it" in shown, "<!channel>" in shown) == (True, True, False)
-    assert (reply.opened.receipt, peer.unsure) == (RECEIPT, [False])
+    assert (reply.opened.receipt, peer.unsure) == (RECEIPT, [False, False])
     assert Peer(peer.book, "b").run() == []
 
 
@@ -104,7 +140,10 @@ def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> Non
     deliver(book, book.state.notifications[draft.id])
     end(book, "api")
     acknowledge(book, 3)
-    assert [(one.kind, one.opened.delivery_id) for one in peer.run()] == [("acknowledged", draft.id)]
+    assert [(one.kind, one.opened.delivery_id) for one in peer.run()] == [
+        ("digest", draft.id),
+        ("acknowledged", draft.id),
+    ]
     end(book, "db")
     (edit,) = peer.run()
     assert (edit.tone, edit.delivery_id, len(edit.members)) == (Tone.SUCCESS, draft.id, 2)
@@ -158,7 +197,9 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
         deliver(peer.book, *peer.book.opened("shop"), receipt="")
         acknowledge(peer.book)
         peer.book.recovers("shop")
-        assert [one.kind for one in peer.run()] == ["acknowledged"]
+        edit, reply = peer.run()
+        assert (edit.delivery_id, edit.is_unconfirmed, reply.kind) == ("u1", True, "acknowledged")
+        assert "Acknowledged by Jane" in plain(edit)
         end(peer.book, "shop")
     else:
         peer.queue.notified("spare", replace(down, id="u2", content=Content.RESOLVED), "", peer.now)
@@ -178,3 +219,109 @@ def test_the_notice_of_a_flapping_majority_turns_green_only_when_that_is_stable(
     peer.boot += 45
     assert peer.run(290) == []
     assert [one.state for one in peer.run()] == ["RECOVERED"]
+
+
+def test_the_message_follows_acknowledgement_and_withdrawal(peer: Peer) -> None:
+    acknowledge(peer.book)
+    (edit,) = peer.run(1)
+    assert (edit.tone, actions(edit), plain(edit).count("Acknowledged by Jane")) == (
+        Tone.INFO,
+        {"Silence"},
+        1,
+    )
+    peer.run()
+    withdraw(peer.book)
+    edit, reply = peer.run()
+    assert (edit.tone, actions(edit)) == (Tone.FAILURE, {"Acknowledge", "Silence"})
+    assert edit.notes == ("No longer acknowledged: withdrawn by Joe",)
+    assert reply.subject == "Acknowledgement withdrawn by Joe: web"
+    acknowledge(peer.book, at_s=80)
+    assert ["Acknowledged by Jane" in one.subject + plain(one) for one in peer.run()] == [True, True]
+
+
+def test_the_message_follows_silences_also_after_a_late_restart(peer: Peer) -> None:
+    for until in ("14:00", "15:00"):
+        mute(peer.book, f"silenced by Jane until {until}")
+        assert [one.notes for one in peer.run()] == [(f"Silenced by Jane until {until}",)]
+    mute(peer.book, "")
+    for sender in (peer, Peer(peer.book, boot=2 * INHERITED_S)):
+        assert [(one.tone, one.notes) for one in sender.run()] == [(Tone.FAILURE, ())]
+
+
+def test_no_template_hides_the_state(peer: Peer) -> None:
+    channel = replace(SETTINGS.channels["chat"], template=ChannelTemplate(subject="Look", body="at this"))
+    peer.settings = replace(SETTINGS, channels={"chat": channel})
+    for act, words in ((acknowledge, "Acknowledged by Jane"), (end, "no longer monitored")):
+        act(peer.book)
+        assert words in str(slack_payload(apply_template(peer.run()[0], channel), is_bot=True))
+
+
+def test_an_unanswered_edit_cannot_have_the_last_word(peer: Peer) -> None:
+    acknowledge(peer.book)
+    peer.run(1, Ending(outcome=Outcome.AMBIGUOUS, detail=""))
+    end(peer.book)
+    peer.run(int(LATE_S))
+    assert ([one.tone for one in peer.run(200)], peer.unsure[-1]) == ([Tone.SUCCESS], True)
+
+
+def test_acknowledging_many_is_one_edit_and_one_reply() -> None:
+    peer = Peer(book := Book())
+    members = tuple(book.opened(f"s{number}")[0].id for number in range(30))
+    draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
+    book.must("a", c.Coalesce(epoch=book.state.lease.epoch, draft=draft, members=members, at_wall=WALL))
+    deliver(book, book.state.notifications[draft.id])
+    for number in range(3, 31):
+        acknowledge(book, number)
+    edit, reply = peer.run()
+    assert edit.notes[0].startswith("28 of 30 acknowledged by Jane")
+    assert "Acknowledge" in actions(edit)
+    assert reply.subject == "Acknowledged by Jane: s2, s3, s4 and 25 more"
+    end(book, "s0")
+    end(book, "s1")
+    (edit,) = peer.run()
+    assert edit.notes[1] == "2 of 30 ended"
+    assert "Acknowledge" not in actions(edit)
+    withdraw(book, 11)
+    edit, reply = peer.run()
+    assert "Acknowledge" in actions(edit)
+    assert reply.subject == "Acknowledgement withdrawn by Joe: s10"
+
+
+def pager(book: Book, name: str = "a") -> Peer:
+    """A peer whose channel is an on-call service."""
+    made = Peer(book, name)
+    channel = replace(SETTINGS.channels["chat"], schema="pagerduty", acknowledge=True)
+    made.settings = replace(SETTINGS, channels={"chat": channel})
+    return made
+
+
+def test_pages_are_acknowledged_at_once_after_an_outage_and_a_failover() -> None:
+    book = Book()
+    for number in range(1, 43):
+        deliver(book, *book.opened(f"s{number}"), receipt="")
+    for number in range(1, 43):
+        acknowledge(book, number)
+    first, second = pager(book), pager(book, "b")
+    assert len(first.run(20, Ending(outcome=Outcome.REJECTED, detail="", is_permanent=True))) == 10
+    assert second.run(1) == []
+    withdraw(book, 1)
+    end(book, "s2")
+    first.boot += 30
+    assert (len(first.run(1)), first.run()) == (40, [])
+    second.boot += 2 * INHERITED_S
+    book.lease("b")
+    assert sorted(one.incident for one in second.run(1)) == list(range(3, 43))
+
+
+def test_a_page_that_another_peer_opened_without_a_majority_is_acknowledged() -> None:
+    peer = pager(book := Book())
+    alert = UnconfirmedAlert(
+        id="u1", by="b", channel="mail", taken_by="chat", subjects=("web", "db"), at_wall=WALL
+    )
+    peer.queue.on_unconfirmed((alert,))
+    for name in alert.subjects:
+        book.opened(name)
+    for number in (1, 2):
+        assert peer.run() == []
+        acknowledge(book, number)
+    assert [one.thread for one in peer.run()] == [alert.thread]

@@ -60,23 +60,37 @@ def is_getting_worse(context: Context, incident: Incident, channel: str) -> bool
 
 def is_stale(context: Context, incident: Incident, channel: str, notice: Notice) -> bool:
     """True if the alert with this notice went to a page that is stale now."""
-    return context.settings.acknowledges(channel) and timeline.predates_end_of_acknowledgement(incident, notice)
+    return context.settings.acknowledges(channel) and timeline.predates_end_of_acknowledgement(
+        incident, notice
+    )
 
 
 def may_be_acknowledged(context: Context, item: Notification) -> bool:
     """True if the item's incident is acknowledged, or has left the item's page stale."""
     incident = context.state.incidents.get(item.incident)
-    return incident is not None and bool(incident.ack or is_stale(context, incident, item.channel, item.notice))
+    return incident is not None and bool(
+        incident.ack or is_stale(context, incident, item.channel, item.notice)
+    )
 
 
 def left_stale(context: Context, incident: Incident, items: list[Notification]) -> list[Notification]:
     """The latest alert of each channel on which the incident has only stale pages."""
     state = context.state
     alerts = [one for one in items if pagers.opening_key(state, [one]) is not None]
-    stale = {outbox.place_of(state, one) for one in alerts if is_stale(context, incident, one.channel, one.notice)}
-    paging = {one.channel for one in alerts if outbox.place_of(state, one) not in stale and outbox.announces(state, one)}
+    stale = {
+        outbox.place_of(state, one) for one in alerts if is_stale(context, incident, one.channel, one.notice)
+    }
+    paging = {
+        one.channel
+        for one in alerts
+        if outbox.place_of(state, one) not in stale and outbox.announces(state, one)
+    }
     latest = {one.channel: one for one in sorted(alerts, key=lambda one: one.order)}
-    return [one for channel, one in latest.items() if channel not in paging and context.settings.acknowledges(channel)]
+    return [
+        one
+        for channel, one in latest.items()
+        if channel not in paging and context.settings.acknowledges(channel)
+    ]
 
 
 @per_pass
@@ -113,7 +127,9 @@ def _page(context: Context, incident: Incident, new: _Alert, items: list[Notific
     mine = mine or [one for one in proposed if one.channel == new.channel]
     if not mine:
         return _first_page(context, incident, new, [*alerts, *proposed], items)
-    stale = {_extra_or_first(one.page) for one in mine if is_stale(context, incident, one.channel, one.notice)}
+    stale = {
+        _extra_or_first(one.page) for one in mine if is_stale(context, incident, one.channel, one.notice)
+    }
     usable = [one for one in mine if _extra_or_first(one.page) not in stale]
     if occasion := _occasion(new, usable or mine) or ("" if usable else f"{new.notice.severity}-again"):
         used = {page for _, page in _retracted(context, items)} | {

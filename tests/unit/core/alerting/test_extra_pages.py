@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,6 +17,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.versions import EXTRA_PAGES_SINCE
+from watchtower.notify import acknowledged_pages
 from watchtower.notify.render import SHARED_NOTE
 
 NAMES = tuple(f"s{number}" for number in range(1, 8))
@@ -267,4 +269,93 @@ def test_a_peer_without_a_majority_knows_every_page() -> None:
     it.book.must("b", Retract(ids=tuple(one.id for *_, some in unended for one in some), at_wall=WALL + 8))
     assert len(it.woken(8, down=ONE)) == len(closed) == 3
     assert closed.keys().isdisjoint(it.pages)
+    it.recover()
+
+
+class Acknowledging(OnCall):
+    """The channels `web`, `platform` and `spare` pass acknowledgements on."""
+
+    def __init__(self, route: str) -> None:
+        super().__init__(route)
+        text = self.text.replace("fallback: spare", "fallback: spare, acknowledge: true")
+        self.load(re.sub(r": (jira://\S+)", r': {url: "\1", acknowledge: true}', text))
+        self.acknowledged: set[str] = set()
+
+    def escalating(self) -> int:
+        """Send the acknowledgements that are due, and count the pages that have had none."""
+        due = {one.page for one in acknowledged_pages.of_ledger(self.book.state, self.settings.channels)}
+        opened = {key for _, key in self.pages}
+        assert due <= opened
+        self.acknowledged |= due
+        return len(opened - self.acknowledged)
+
+
+@pytest.mark.parametrize("grouped", ["", GROUPED], ids=["alone", "grouped"])
+@pytest.mark.parametrize(("notify", "teams"), [("web", 1), ("again", 1), ("teams", 2)])
+def test_all_pages_are_acknowledged_and_each_withdrawal_pages_again(
+    notify: str, teams: int, grouped: str
+) -> None:
+    it = Acknowledging(f"notify: {notify}{grouped}")
+    assert len(it.woken(20, down=ONE)) == it.escalating()
+    for _ in range(3):
+        it.acknowledge("s1")
+        assert (it.woken(down=ONE), it.escalating()) == ([], 0)
+        it.withdraw("s1")
+        assert (len(it.woken(8, down=ONE)), it.escalating()) == (teams, teams)
+    it.recover()
+    assert it.escalating() == 0
+
+
+@pytest.mark.parametrize("skew_s", [-600, 600])
+def test_a_withdrawal_under_a_wrong_clock_pages_once(skew_s: float) -> None:
+    it = Acknowledging("notify: web")
+    it.woken(down=ONE)
+    it.acknowledge("s1")
+    it.withdraw("s1", skew_s)
+    assert it.woken(10, down=ONE) == ["web critical"]
+
+
+def test_a_withdrawal_pages_nobody_unless_the_channel_acknowledges() -> None:
+    it = OnCall("notify: web")
+    it.woken(down=ONE)
+    it.acknowledge("s1")
+    it.withdraw("s1")
+    assert it.woken(down=ONE) == []
+
+
+def test_each_worsening_after_an_acknowledgement_pages_once() -> None:
+    it = Acknowledging("notify: web")
+    for _ in range(2):
+        it.woken(degraded=ONE)
+        it.acknowledge("s1")
+        assert it.woken(degraded=ONE) == []
+        assert it.escalating() == 0
+        assert (it.woken(6, down=ONE), it.escalating()) == (["web critical"], 1)
+    it.recover()
+
+
+def test_the_page_of_a_fallback_is_acknowledged_and_opened_again() -> None:
+    it = Acknowledging("notify: web")
+    it.broken = {"web"}
+    assert it.woken(150, down=ONE) == ["spare critical"]
+    it.acknowledge("s1")
+    assert it.escalating() == 0
+    it.withdraw("s1")
+    assert it.woken(150, down=ONE) == ["spare critical"]
+
+
+@pytest.mark.parametrize("grouped", ["", GROUPED], ids=["digest", "group"])
+def test_a_shared_page_is_acknowledged_with_its_last_open_member(grouped: str) -> None:
+    it = Acknowledging(f"notify: web{grouped}")
+    it.storm()
+    for name in NAMES[1:]:
+        it.acknowledge(name)
+    assert it.escalating() == 1
+    it.woken(6, degraded=NAMES[1:])
+    assert it.escalating() == 0
+    for name in NAMES[1:]:
+        it.withdraw(name)
+    assert it.woken(8, degraded=NAMES[1:]) == ["web warning"]
+    it.woken(8, degraded=NAMES)
+    assert it.messages("web")[-1].thread not in it.acknowledged
     it.recover()
