@@ -31,9 +31,8 @@ from watchtower.notify import channels, pagers
 from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.fitting import fit
 from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.message import Message, Tone
+from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
 from watchtower.notify.recorder import Ending, Exchange, Fenced, Found, Recorder, Trace
-from watchtower.notify.slack.channel import ACKNOWLEDGED
 from watchtower.notify.text_formats import plain
 
 SENDS_MAX: Final = 2

@@ -58,6 +58,9 @@ QUEUED_MAX: Final = 500
 LATE_S: Final = 90.0
 RECHECK_S: Final = 30.0
 """An unanswered edit may take effect for LATE_S. Until then, its message is checked at this interval."""
+LARGE: Final = 2_000
+LARGE_EVERY_S: Final = 1.0
+"""A ledger with more than LARGE incidents is read only this often, so that a storm leaves time for alerts."""
 _SLACK: Final = ""
 """The lane of all Slack channels. Each on-call channel has its own."""
 IN_TOUCH_S: Final = 10.0
@@ -110,6 +113,7 @@ class AmendmentQueue:
         self._me = me
         self._state: State | None = None
         self._renewed_boot = -math.inf
+        self._observe_boot = -math.inf
         self._firsts: list[First] = []
         self._attempted: dict[str, Notification] = {}
         """The messages that were ever claimed. In a storm they are a small part of the outbox."""
@@ -133,8 +137,9 @@ class AmendmentQueue:
         if not (session and channels):  # without a session, the log may still be replaying
             self._mine = frozenset()
             return
-        if state is before and settings is self._settings:
+        if (state is before and settings is self._settings) or now.boot < self._observe_boot:
             return
+        self._observe_boot = now.boot + (LARGE_EVERY_S if len(state.incidents) > LARGE else 0.0)
         self._state = state
         if before is None or before.lease != state.lease:
             self._end_confirmed(state, settings, now, notified)

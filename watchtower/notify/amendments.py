@@ -21,9 +21,9 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Outgoing
 from watchtower.notify import handling, quorum_loss
 from watchtower.notify.handling import Handling
-from watchtower.notify.message import LINE_MAX, Message, Opened, Tone, clean, direct
+from watchtower.notify.message import ACKNOWLEDGED, LINE_MAX, Message, Opened, Tone, clean, direct
 from watchtower.notify.render import render
-from watchtower.notify.slack.channel import ACKNOWLEDGED, is_receipt
+from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.wording import name_of
 
 _ID_CHARS: Final = 16

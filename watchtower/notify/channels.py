@@ -27,7 +27,7 @@ from apprise.plugins.base import NotifyBase
 from watchtower.core.secret import secrets_in
 from watchtower.core.settings import PLACEHOLDER_SCHEMA, Channel, Settings
 from watchtower.errors import DeliveryError
-from watchtower.notify import pagers, recipients, recorder, urgency
+from watchtower.notify import pagers, providers, recipients, recorder, urgency
 from watchtower.notify.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
 from watchtower.notify.mail.channel import Mail
 from watchtower.notify.mail.graph import Graph
@@ -162,6 +162,12 @@ def validate(channel: Channel) -> None:
     if channel.is_alertmanager and (channel.template or not isinstance(plugin, Webhook | Placeholder)):
         raise DeliveryError(
             f"channel {name}: `format: alertmanager` is for json:// and jsons:// without a `template`"
+        )
+    if channel.acknowledge and not pagers.can_acknowledge(plugin):
+        able = ", ".join(one.name for one in providers.PROVIDERS if one.acknowledge)
+        raise DeliveryError(
+            f"channel {name}: `acknowledge` needs one of these services, and a URL that sets no "
+            f"deduplication key: {able}"
         )
     if channel.search and not isinstance(plugin, Webhook):
         raise DeliveryError(

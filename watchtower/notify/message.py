@@ -26,6 +26,8 @@ SUBJECT_MAX: Final = 150
 LINE_MAX: Final = 300
 NOTICE: Final = "notice"
 """The kind of the messages that bypass the ledger, as all do without a majority."""
+ACKNOWLEDGED: Final = "acknowledged"
+"""The kind of an amendment that replies in Slack or acknowledges a page. Any other is an edit."""
 UNCONFIRMED: Final = "unconfirmed"
 MARK: Final = f", {UNCONFIRMED}"
 UNSEEN_ACKS: Final = "This peer cannot see acknowledgements."

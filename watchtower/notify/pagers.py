@@ -17,8 +17,9 @@ from apprise.plugins.jira import JIRA_API_LOOKUP, NotifyJira
 from apprise.plugins.opsgenie import OPSGENIE_API_LOOKUP, NotifyOpsgenie
 
 from watchtower.core.model import NoticeKind
-from watchtower.notify.message import Message, Tone
+from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
 from watchtower.notify.providers import provider_of
+from watchtower.notify.recorder import Recorder
 
 _KEY_MAX: Final = 250
 
@@ -63,6 +64,24 @@ def join(plugin: Any, message: Message, thread: str = "") -> None:
         plugin.severity = plugin.severity or message.severity or None
 
 
+def can_acknowledge(plugin: NotifyBase) -> bool:
+    """True if a page can be acknowledged without acknowledging those of other incidents."""
+    return bool(provider_of(plugin).acknowledge) and can_close_one(plugin)
+
+
+def acknowledge(plugin: Any, message: Message, recorder: Recorder) -> bool:
+    """Acknowledge the page of `message`. True if that was accepted."""
+    join(plugin, message)
+    plugin.action = action = provider_of(plugin).acknowledge
+    if "pagerduty" in plugin.schemas():
+        # The plugin lacks this event, which has the same fields as the one that resolves.
+        plugin.action = "resolve"
+        recorder.rewrite = lambda event: event | {"event_action": action}
+    elif "signl4" in plugin.schemas():
+        plugin.status = None  # one from the URL would override the action
+    return bool(plugin.send(body=f"{message.subject}. {message.summary}", title=message.subject))
+
+
 def cautions(plugin: Any) -> Iterator[str]:
     """Warnings about the configuration of an on-call channel."""
     name = plugin.service_name
@@ -86,7 +105,7 @@ def cautions(plugin: Any) -> Iterator[str]:
 
 
 class _Alerts:
-    """Opens and closes Opsgenie and Jira Service Management alerts by `alias`.
+    """Opens, acknowledges and closes Opsgenie and Jira Service Management alerts by `alias`.
 
     apprise's plugins keep request ids in the object, so a new object would report success and close nothing.
     The same goes for the notes that they make of informational messages, which therefore open an alert here.
@@ -102,13 +121,15 @@ class _Alerts:
         plugin: Any = self
         if self.message is None:
             return False
-        if notify_type is not NotifyType.SUCCESS:
+        is_acknowledged = self.message.kind == ACKNOWLEDGED
+        if not is_acknowledged and notify_type is not NotifyType.SUCCESS:
             plugin.action = "new"
             return bool(super().send(body, title=title, notify_type=notify_type, **kwargs))  # type: ignore[misc] # the other base class defines it
-        url = f"{self.addresses[str(plugin.region_name)]}/{quote(str(self.alias), safe='')}/close"
+        action = plugin.action if is_acknowledged else "close"
+        url = f"{self.addresses[str(plugin.region_name)]}/{quote(str(self.alias), safe='')}/{action}"
         payload = {"source": plugin.app_desc, "note": body}
-        closed, _request = plugin._fetch(requests.post, url, payload, {"identifierType": "alias"})  # noqa: SLF001 - the plugin's request helper
-        return bool(closed)
+        accepted, _request = plugin._fetch(requests.post, url, payload, {"identifierType": "alias"})  # noqa: SLF001 - the plugin's request helper
+        return bool(accepted)
 
 
 class Opsgenie(_Alerts, NotifyOpsgenie):  # type: ignore[no-untyped-call] # apprise is untyped

@@ -103,6 +103,8 @@ class Provider(Struct, frozen=True, kw_only=True):
     """The attributes of the plugin with which a message is shown without sound or mention."""
     page_key: str = ""
     """For an on-call service, the attribute of the plugin that holds the key of a page."""
+    acknowledge: str = ""
+    """The action that acknowledges a page, if the service has one."""
     is_keyless_pager: bool = False
     """It is an on-call service whose plugin can only open pages."""
 
@@ -264,6 +266,7 @@ PROVIDERS: Final = (
         schemes=("pagerduty",),
         errors=Errors(reason=("message", "errors")),
         page_key="dedup",
+        acknowledge="acknowledge",
     ),
     Provider(
         name="Jira Service Management",
@@ -276,6 +279,7 @@ PROVIDERS: Final = (
         scale=P1_TO_P5,
         priorities={"critical": 1, "warning": 3, "info": 5},
         page_key="alias",
+        acknowledge="acknowledge",
     ),
     Provider(
         name="Opsgenie",
@@ -288,6 +292,7 @@ PROVIDERS: Final = (
         scale=P1_TO_P5,
         priorities={"critical": 1, "warning": 3, "info": 5},
         page_key="alias",
+        acknowledge="acknowledge",
     ),
     Provider(
         name="Splunk On-Call",
@@ -298,6 +303,7 @@ PROVIDERS: Final = (
         schemes=("splunk", "victorops"),
         errors=Errors(reason=("message",)),
         page_key="entity_id",
+        acknowledge="acknowledgement",
     ),
     Provider(
         name="Twilio",
@@ -349,13 +355,14 @@ _FAMILIES: Final = (
     ),
     Provider(name="Better Stack and others", schemes=("betterstack", "lfg", "spike", "xmatters"),
              is_keyless_pager=True),
-    Provider(name="FireHydrant, ilert", schemes=("firehydrant", "ilert"),
-             scale=_ONLY_HIGH, page_key="dedup"),
+    Provider(name="FireHydrant", schemes=("firehydrant",), scale=_ONLY_HIGH, page_key="dedup"),
+    Provider(name="ilert", schemes=("ilert",), scale=_ONLY_HIGH, page_key="dedup", acknowledge="acknowledge"),
     Provider(name="GoAlert, incident.io, OpsiMate", schemes=("goalert", "incidentio", "opsimate"),
              page_key="dedup"),
     Provider(name="PagerTree", schemes=("pagertree",),
-             scale=Scale("high", "critical", option="urgency"), page_key="thirdparty"),
-    Provider(name="SIGNL4", schemes=("signl4",), page_key="external_id"),
+             scale=Scale("high", "critical", option="urgency"),
+             page_key="thirdparty", acknowledge="acknowledge"),
+    Provider(name="SIGNL4", schemes=("signl4",), page_key="external_id", acknowledge="acknowledge"),
     Provider(name="Squadcast", schemes=("squadcast",), scale=P1_TO_P5, page_key="dedup"),
     Provider(name="AnyPush", schemes=("anypush",), scale=_ONLY_HIGH, quiet={"priority": "low"}),
     Provider(name="Bark", schemes=("bark",),

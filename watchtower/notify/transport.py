@@ -27,7 +27,7 @@ from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, pagers, plain_form, urgency
 from watchtower.notify.fitting import Fit, fit, simpler_fit
-from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post, marked
+from watchtower.notify.message import ACKNOWLEDGED, SUBJECT_MAX, Message, clean, clean_post, marked
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.providers import provider_of
@@ -90,7 +90,7 @@ class Transport(Protocol):
     def amend(
         self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
-        """Like `post`, for a Slack bot's reply to `message.opened` or an edit of that message.
+        """Like `post`, to acknowledge a page, or for a Slack bot's reply to `message.opened` or its edit.
 
         It never makes a channel `full`. With `may_exist`, the thread is read first, and an amendment that is
         already there counts as accepted.
@@ -233,13 +233,15 @@ def _attempt(channel: Channel, templated: Message, recorder: Recorder) -> Ending
 
 
 def amend(channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool) -> Ending:
-    """Reply to a Slack bot's message, or edit it. Blocks. Raises DeliveryError for an unusable URL."""
+    """Acknowledge a page, or amend a Slack message. Blocks. Raises DeliveryError for an unusable URL."""
     recorder.ca_file = channel.ca_file
     plugin = channels.build(channel)
+    if message.kind == ACKNOWLEDGED and message.root and pagers.can_acknowledge(plugin):
+        return _attempt(channel, message, recorder)
     if not (isinstance(plugin, Slack) and plugin.is_bot):
-        return Ending(outcome=Outcome.NOT_SENT, detail="it is no longer a Slack bot", is_permanent=True)
+        return Ending(outcome=Outcome.NOT_SENT, detail="its URL does not allow that", is_permanent=True)
     # A template is written for alerts, and would hide who has acknowledged.
-    message = message if message.kind == slack.ACKNOWLEDGED else apply_template(message, channel)
+    message = message if message.kind == ACKNOWLEDGED else apply_template(message, channel)
     with recording(recorder):
         return plugin.amend(message, recorder, may_exist=may_exist)
 
@@ -283,6 +285,8 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     """Pass `message` to the plugin. With `ended`, close that thread's on-call alert instead."""
     if isinstance(plugin, Plugin | Webhook | Opsgenie | ServiceManagement):
         plugin.message = message
+    if message.kind == ACKNOWLEDGED:
+        return pagers.acknowledge(plugin, message, recorder)
     kind = NotifyType((message.tone if provider_of(plugin).reads_type else message.colour).value)
     if pagers.is_joined(plugin):
         pagers.join(plugin, message, ended)

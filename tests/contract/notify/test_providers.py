@@ -37,7 +37,9 @@ from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import NoticeKind, Notification, Outcome
 from watchtower.core.revisions.editing import ChannelTest
 from watchtower.core.settings import PAGERS, Channel, Settings
+from watchtower.errors import DeliveryError
 from watchtower.notify import channels, recorder, transport
+from watchtower.notify.channels import validate
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.providers import provider_of
@@ -236,6 +238,42 @@ def test_an_extra_page_is_opened_and_closed_under_its_whole_key(providers: Provi
         _send(providers.settings.channels[name], replace(_notified(kind)[1], root=key))
     events = [ON_CALL[name][1](item) for item in providers.sink.received[before:]]
     assert events == [(f"prod/{key}", OPENS), (f"prod/{key}", CLOSES)]
+
+
+ACKNOWLEDGES: Final = {
+    "pagerduty": ("event_action", "acknowledge"),
+    "splunk": ("message_type", "ACKNOWLEDGEMENT"),
+    "victorops": ("message_type", "ACKNOWLEDGEMENT"),
+    "ilert": ("eventType", "ACCEPT"),
+    "pagertree": ("event_type", "acknowledge"),
+    "signl4": ("X-S4-Status", "acknowledged"),
+    "jira": None,
+    "opsgenie": None,
+}
+
+
+@pytest.mark.parametrize("name", ACKNOWLEDGES)
+def test_a_page_is_acknowledged_under_its_key(providers: Providers, name: str) -> None:
+    channel, before = (
+        replace(providers.settings.channels[name], acknowledge=True),
+        len(providers.sink.received),
+    )
+    validate(channel)
+    message = replace(_notified(NoticeKind.FIRING)[1], kind="acknowledged", root="page-1")
+    assert (
+        transport.amend(channel, message, Recorder(lambda: True), may_exist=True).outcome is Outcome.ACCEPTED
+    )
+    (request,) = providers.sink.received[before:]
+    if event := ACKNOWLEDGES[name]:
+        assert (ON_CALL[name][1](request)[0], request.json[event[0]]) == ("prod/page-1", event[1])
+    else:
+        assert request.path.endswith("/alerts/prod%2Fpage-1/acknowledge?identifierType=alias")
+
+
+@pytest.mark.parametrize("url", [CHATS["slack bot"], ON_CALL["squadcast"][0], f"jira://{UUID}?alias=all"])
+def test_acknowledge_is_refused_where_it_cannot_work(url: str) -> None:
+    with pytest.raises(DeliveryError, match="`acknowledge` needs"):
+        validate(replace(settings({"new": url}).channels["new"], acknowledge=True))
 
 
 def _press_test(providers: Providers, url: str) -> tuple[ChannelTest, list[Received]]:

@@ -22,7 +22,7 @@ from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.formatting import clean
 from watchtower.core.model import NoticeKind, Outcome
 from watchtower.errors import DeliveryError
-from watchtower.notify.message import Message, Tone
+from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Ending, Found, Proof, Recorder, Trace, current, phrase
 from watchtower.notify.responses import read
@@ -32,8 +32,6 @@ from watchtower.notify.slack.targets import Form, Target, target_of
 from watchtower.outbound.proxies import is_loopback
 
 SERVER_OPTION: Final = "server"
-ACKNOWLEDGED: Final = "acknowledged"
-"""The kind of an amendment that is a reply. Any other is an edit."""
 _RECEIPT: Final = re.compile(r"(?P<channel>[CGD][A-Z0-9]{7,})/(?P<ts>\d{1,12}\.\d{1,9})")
 _CODE: Final = re.compile(r"[a-z][a-z0-9_]{0,59}")
 _SCOPES: Final = re.compile(r"[a-z:.,_]{1,70}")

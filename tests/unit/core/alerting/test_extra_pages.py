@@ -337,11 +337,11 @@ def test_each_worsening_after_an_acknowledgement_pages_once() -> None:
 def test_the_page_of_a_fallback_is_acknowledged_and_opened_again() -> None:
     it = Acknowledging("notify: web")
     it.broken = {"web"}
-    assert it.woken(150, down=ONE) == ["spare critical"]
+    assert it.woken(70, down=ONE) == ["spare critical"]
     it.acknowledge("s1")
     assert it.escalating() == 0
     it.withdraw("s1")
-    assert it.woken(150, down=ONE) == ["spare critical"]
+    assert it.woken(20, down=ONE) == ["spare critical"]
 
 
 @pytest.mark.parametrize("grouped", ["", GROUPED], ids=["digest", "group"])
