@@ -53,7 +53,7 @@ seed 1
 peers 3
 8.00 fail api refuses for 40.00
 22.00 acknowledge api
-32.00 restart alerter for 1.00
+44.00 restart alerter for 1.00
 """
 WITHDRAWN = """
 seed 1

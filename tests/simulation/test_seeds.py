@@ -67,7 +67,8 @@ def test_groups_among_all_features(place: int) -> None:
     must_be_good([one for one in drawn if one.shape.has_groups][place])
 
 
-@pytest.mark.parametrize("place", first_in_ci(1, range(4)))
-def test_acknowledged_pages_among_all_features(place: int) -> None:
-    drawn = (together.draw_plan(together.HANDLED_FROM + number, 3, "ideal") for number in range(40))
-    must_be_good([one for one in drawn if one.shape.acks][place])
+@pytest.mark.parametrize("seed", first_in_ci(1, (221, 222, 205, 209)))
+def test_acknowledged_pages_among_all_features(seed: int) -> None:
+    plan = together.draw_plan(seed, 3, "ideal")
+    assert plan.shape.acks
+    must_be_good(plan)
