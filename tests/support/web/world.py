@@ -229,6 +229,7 @@ class World:
             ),
             delivery=DeliveryStats(
                 outcomes_total={("chat", "accepted"): 2, ("gone", "dead"): 1},
+                amendments_total={("chat", "accepted"): 1},
                 breakers=_breakers(config).views(Instant(wall=NOW, boot=BOOT)),
             ),
         )

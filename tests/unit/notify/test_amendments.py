@@ -20,6 +20,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.settings import ChannelTemplate
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
+from watchtower.core.versions import DIGEST_ACKS_SINCE
 from watchtower.notify import amendments
 from watchtower.notify.amendment_queue import INHERITED_S, LATE_S, AmendmentQueue
 from watchtower.notify.layout import layout_of
@@ -281,10 +282,16 @@ def test_acknowledging_many_is_one_edit_and_one_reply() -> None:
     (edit,) = peer.run()
     assert edit.notes[1] == "2 of 30 ended"
     assert "Acknowledge" not in actions(edit)
-    withdraw(book, 11)
+    book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
+    withdraw(book, 3)
     edit, reply = peer.run()
     assert "Acknowledge" in actions(edit)
-    assert reply.subject == "Acknowledgement withdrawn by Joe: s10"
+    assert reply.subject == "Acknowledgement withdrawn by Joe: s2"
+    withdraw(book, 4)
+    ack = Acknowledgement(by="Ann", note="", at_wall=WALL + 90)
+    book.must("c", c.AcknowledgeDigest(id=draft.id, ack=ack))
+    edit, reply = peer.run()
+    assert (actions(edit), reply.subject) == (set(), "Acknowledged by Ann: s2, s3")
 
 
 def pager(book: Book, name: str = "a") -> Peer:
