@@ -37,6 +37,7 @@ from watchtower.notify.placeholder import Placeholder
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Proof
 from watchtower.notify.slack.channel import Slack
+from watchtower.notify.sns import Sns
 from watchtower.notify.twilio import Twilio
 from watchtower.notify.webhook import Webhook
 
@@ -66,6 +67,7 @@ MODULES: Final[Mapping[str, tuple[str, str]]] = {
     "mmosts": ("mattermost", "NotifyMattermost"),
     "workflow": ("workflows", "NotifyWorkflows"),
     "workflows": ("workflows", "NotifyWorkflows"),
+    "sns": ("sns", "NotifySNS"),
     "twilio": ("twilio", "NotifyTwilio"),
     "pover": ("pushover", "NotifyPushover"),
 }
@@ -104,7 +106,8 @@ _REFUSED_VALUES: Final = {
     ("emojis", "yes"): "it would alter the text that a service returned",
 }
 _OURS: Final[dict[type[NotifyBase], type[NotifyBase]]] = {
-    ours.__bases__[-1]: ours for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement, Twilio)
+    ours.__bases__[-1]: ours
+    for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement, Sns, Twilio)
 }
 _CUSTOM_RECEIVERS: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
 """Custom receivers, whose response bodies cannot be interpreted."""

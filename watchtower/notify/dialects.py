@@ -9,6 +9,8 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
+from watchtower.notify.message import GROUP_NAME
+
 _UNDERSCORE: Final = r"(?<![A-Za-z0-9])_|_(?![A-Za-z0-9])"
 """Within a word it is never markup."""
 _EMOJI: Final = r":(?!\d\d:)(?=[a-z0-9_+-]{1,60}:)"
@@ -21,7 +23,7 @@ _SPECIAL: Final = re.compile(rf"[\\`*\[\]#|~<>]|{_UNDERSCORE}")
 _STARTS_LIST: Final = re.compile(r"(?m)^(\s*|\s*\d+(?=[.)]))([-+=.)])")
 _ENTITY: Final = r"&(?=#?\w{1,32};)"
 _SPECIAL_IN_CHAT: Final = re.compile(f"{_SPECIAL.pattern}|{_ENTITY}|{_EMOJI}")
-_EVERYBODY: Final = re.compile(r"@(?=(?:everyone|here|channel|all|room)\b)", re.IGNORECASE)
+_EVERYBODY: Final = re.compile(rf"@(?={GROUP_NAME})", re.IGNORECASE)
 _PARENTHESES: Final = re.compile(r"(\([^()]*\))|[()]")
 """Every parser takes a plain pair within the URL of a link. Any other parenthesis may end the link."""
 _NEEDS_CODE: Final = re.compile(rf"{CHAT_MARKUP.pattern}|\]\(|\\[(\[.#]|\|\||\$\$|^#", re.MULTILINE)

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.alerting.muting import Silences
-from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
@@ -162,11 +161,11 @@ def digest(item: Notification, state: State, settings: Settings, *, is_alone: bo
     groups += [_ended_group(*pair, again, with_cause=False) for pair in ends.items()]
     affected = _unlisted_dependents(firing, state, settings)
     opening = lead.root if lead and dict(outline.facts).get("Affects") else ""
-    further = [fact for subject, fact in affected.items() if subject != opening]
+    further = [(label, ", ".join(names)) for root, (label, names) in affected.items() if root != opening]
     facts = (
         ("Why", clean(item.notice.reason, LINE_MAX)),
         ("Since", since if firing else ""),
-        *affected.values(),
+        *((label, wording.in_one_line(names)) for label, names in affected.values()),
         *remarks,
     )
     own = outbox.incident_key(state, lead.item.incident) if lead else f"digest-{item.id}"
@@ -175,7 +174,7 @@ def digest(item: Notification, state: State, settings: Settings, *, is_alone: bo
         tone=_tone(firing),
         subject=subject_line(["[DIGEST]", _headline(by_cause, firing, ends, settings)], settings),
         summary=clean(f"{_counted(firing, ends)} in one message.", LINE_MAX),
-        outline=replace(outline, groups=tuple(shown), details=(*further, *remarks)),
+        outline=replace(outline, groups=tuple(shown), details=(*outline.details, *further, *remarks)),
         facts=tuple(fact for fact in facts if fact[1]),
         groups=tuple(groups),
         members=tuple(_member(row) for row in rows),
@@ -185,18 +184,19 @@ def digest(item: Notification, state: State, settings: Settings, *, is_alone: bo
     )
 
 
-def _unlisted_dependents(firing: list[_Row], state: State, settings: Settings) -> dict[str, Fact]:
-    """By subject, the dependents of the first causes, unless those that fail are listed as alerts."""
+def _unlisted_dependents(
+    firing: list[_Row], state: State, settings: Settings
+) -> dict[str, tuple[str, list[str]]]:
+    """For the first causes, a label and the dependents, unless those that fail are listed as alerts."""
     below = Counter(row.root for row in firing if row.root != row.item.service)
     roots = [row for row in firing if row.root == row.item.service and row.root in settings.graph.dependents]
     facts = {}
     for row in roots[:CAUSES_MAX]:
-        found = causes.impact(state, settings, row.root)
+        found = wording.affected_by(row.root, state, settings)
         if found.failing > below[row.root] or (found.count and not below[row.root]):
-            names = listed(wording.dependents(found), len(found.rows), found.count)
             is_ambiguous = sum(other.name == row.name for other in roots) > 1
             name = clean(row.root, LINE_MAX) if is_ambiguous else row.name
-            facts[row.root] = f"Affected by {name}", names
+            facts[row.root] = f"Affected by {name}", wording.dependents(found)
     return facts
 
 
@@ -258,6 +258,8 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
     more = f", and {plural(others, 'more alert')}" * bool(others)
     mark = wording.unconfirmed(notice, is_alone=lead.is_alone)
     are_listed = any(row.root == subject for row in rest)
+    dependents = [] if are_listed else wording.dependents(wording.affected_by(subject, state, settings))
+    affected, also_affected = wording.first_and_others(dependents)
     remarks = (wording.NOBODY * lead.is_unacknowledged, lead.risk and f"It is {lead.risk}.")
     return Outline(
         headline=f"{wording.opening(subject, lead.full)} {phrase}{mark}{more}",
@@ -267,11 +269,9 @@ def _lead_outline(group: list[_Row], others: int, state: State, settings: Settin
             (WHY, _cause(lead)),
             ("Cause", wording.root_cause(subject, notice.level, state, settings)),
             ("Since", utc_and_local(notice.since_wall, settings.alerting.timezone)),
-            (
-                "Affects",
-                "" if are_listed else wording.affects(causes.impact(state, settings, subject))[0],
-            ),
+            ("Affects", affected),
         ),
+        details=(("Also affects", also_affected),),
         groups=(_group(rest, state, settings),) if rest else (),
         links=tuple(_links_of(lead, state, settings)),
     )

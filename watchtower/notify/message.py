@@ -31,15 +31,15 @@ ACKNOWLEDGED: Final = "acknowledged"
 UNCONFIRMED: Final = "unconfirmed"
 MARK: Final = f", {UNCONFIRMED}"
 UNSEEN_ACKS: Final = "This peer cannot see acknowledgements."
-_MENTION: Final = re.compile(
-    r"@(?=(?:everyone|here|channel|all|room)\b)|(?<![\w.+-])@(?=[\w!&])", re.IGNORECASE
-)
+GROUP_NAME: Final = r"(?:everyone|here|channel|all|room)\b"
+_MENTION: Final = re.compile(rf"@(?={GROUP_NAME})|(?<![\w.+-])@(?=[\w!&])", re.IGNORECASE)
 """Group mentions anywhere, user mentions at the start of a word. `ops@example.com` is neither."""
 _MAILBOX: Final = re.compile(
-    r"(?<![\w.+-])((?:@(?!(?:everyone|here|channel|all|room)\b))?[\w.+-]+@[\w-]+(?:\.[\w-]+)+)", re.IGNORECASE
+    rf"(?<![\w.+-])((?:@(?!{GROUP_NAME}))?[\w.+-]+@[\w-]+(?:\.[\w-]+)+)", re.IGNORECASE
 )
 """`help@all-shops.example`, or `@shop@social.example`."""
 _LOOKALIKE: Final = "\N{FULLWIDTH COMMERCIAL AT}"
+_HARMLESS: Final = re.compile(rf"(?<!<){_LOOKALIKE}(?!{GROUP_NAME})", re.IGNORECASE)
 
 _MORE: Final = re.compile(r"and (\d+) more")
 DURATION: Final = re.compile(r"\b[\d.]{1,12} m?s\b")
@@ -327,3 +327,8 @@ def clean_post(text: str, limit: int) -> str:
 def with_at_signs(text: str) -> str:
     """Restore the at signs that `clean` has replaced, for formats in which they cannot mention anyone."""
     return text.replace(_LOOKALIKE, "@")
+
+
+def with_harmless_at_signs(text: str) -> str:
+    """Restore `@daily` for formats that mention nobody. `@here` and `<@U1>` could be relayed to a chat."""
+    return _HARMLESS.sub("@", text)

@@ -11,7 +11,7 @@ from watchtower.core.schema.prometheus import shown_labels
 from watchtower.notify.layout import PEERS, Layout, layout_of
 from watchtower.notify.message import Message, clean
 from watchtower.notify.shortening import shortened
-from watchtower.notify.text_formats import around_links, defused, defuser
+from watchtower.notify.text_formats import around_links, as_data
 
 _NAME_MAX: Final = 255
 _HOST: Final = re.compile(r"://([^/]+)")
@@ -56,10 +56,10 @@ def _details(message: Message, layout: Layout) -> dict[str, str]:
         ("Delivery", layout.footer),
     )
     rows = (
-        ("Alert", defused(layout.headline) if layout.headline != message.subject else ""),
+        ("Alert", as_data(layout.headline) if layout.headline != message.subject else ""),
         ("Address", layout.address),
-        ("Message", around_links(layout.text, message, defuser(message), str)),
-        *((defused(label), defused(text)) for label, text in quoted),
+        ("Message", around_links(layout.text, message, str if message.page else as_data, str)),
+        *((as_data(label), as_data(text)) for label, text in quoted),
     )
     details: dict[str, str] = {}
     for label, text in rows:

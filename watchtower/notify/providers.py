@@ -325,6 +325,8 @@ PROVIDERS: Final = (
     Provider(
         name="Amazon SNS",
         markup=Markup.SMS,
+        # For the mail of a topic, which shares 256 KiB with its subject and the SMS.
+        limits=(Limit(250_000, _json_bytes),),
         source="the API reference in botocore: sns, Publish",
         schemes=("sns",),
         errors=_AWS_ERRORS,

@@ -45,6 +45,8 @@ from watchtower.notify.wording import (
     NAMED_MAX,
     and_more,
     ending,
+    first_and_others,
+    in_one_line,
     level_word,
     name_of,
     on_this_peer,
@@ -249,14 +251,19 @@ def _removed(outgoing: Outgoing, settings: Settings) -> Message:
     headline = f"Peer {settings.me} was removed from the cluster, and closes its alerts"
     names = [name_of(one, settings) for one in outgoing.subjects if one != CLUSTER_SUBJECT]
     closed = ["MONITORING IS BLIND"] * (CLUSTER_SUBJECT in outgoing.subjects) + names
+    first, others = first_and_others(closed)
+    summary = "This is not a recovery. The remaining peers alert of whatever they see down."
     return Message(
         state="CLOSED",
         tone=Tone.SUCCESS,
         subject=subject_line([f"[CLOSED] {headline}"], settings),
-        summary="This is not a recovery. The remaining peers alert of whatever they see down.",
-        facts=(("Closed", clean(listed(closed, NAMED_MAX), LINE_MAX)),),
+        summary=summary,
+        facts=(("Closed", in_one_line(closed)),),
+        outline=Outline(
+            headline=headline, text=summary, facts=(("Closed", first),), details=(("Also closed", others),)
+        ),
         level=Level.UP.value,
-    ).headed(headline)
+    )
 
 
 def _causes(outgoing: Outgoing, settings: Settings) -> list[_Cause]:

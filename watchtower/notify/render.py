@@ -361,15 +361,16 @@ def _resolved(it: _Context) -> Message:
     state, text = _ending(it)
     after = f" after {it.lasted}" if began_wall else ""
     # Dependents that did not recover with this service.
-    found = causes.impact(it.state, it.settings, it.item.service)
+    found = wording.affected_by(it.item.service, it.state, it.settings)
     names = [row.title for row in found.rows if row.is_failing]
+    failing, others = wording.first_and_others([clean(name, LINE_MAX) for name in names])
     facts = {
         "Began": utc_and_local(began_wall, zone) if began_wall else "",
         "Lasted": it.lasted if began_wall else "",
         "Was": clean(incident.reason, LINE_MAX) if incident else "",
         "Last error": wording.cause(incident.evidence) if incident else "",
         "Why": clean(notice.reason, LINE_MAX),
-        "Still failing": clean(listed(names, wording.NAMED_MAX, found.failing), LINE_MAX),
+        "Still failing": wording.in_one_line(names),
     }
     outline = Outline(
         headline=f"{it.opening} {text}",
@@ -377,8 +378,10 @@ def _resolved(it: _Context) -> Message:
         facts=(
             ("Was", facts["Last error"] or _unless_vote_count(facts["Was"])),
             ("Now", _unless_vote_count(facts["Why"]) if notice.evidence else facts["Why"]),
-            *_nonempty_facts(facts, "Began", "Lasted", "Still failing"),
+            *_nonempty_facts(facts, "Began", "Lasted"),
+            ("Still failing", failing),
         ),
+        details=(("Also failing", others),),
     )
     return Message(
         state=state,
@@ -426,7 +429,7 @@ _KINDS: Final[dict[NoticeKind, Callable[[_Context], Message]]] = {
 def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") -> Message:
     """A message about an open incident. Its subject begins with `start`; `phrase` follows the name."""
     notice, subject = it.item.notice, it.item.service
-    found = causes.impact(it.state, it.settings, subject)
+    found = wording.affected_by(subject, it.state, it.settings)
     around, groups = wording.impact(found, it.item.incident, it.state, it.settings)
     cause = wording.headline_cause(notice.evidence, it.cause)
     if subject.startswith(TEST_OUTAGE):  # `state` stays, so that pagers and webhooks treat it as an outage
@@ -479,7 +482,7 @@ def _outline(
     why = reason if it.cause in reason else it.cause
     if groups := _unknown_services(it):
         why = reason = reason.partition(": ")[0]
-    affected, others = wording.affects(found)
+    affected, others = wording.first_and_others(wording.dependents(found))
     return Outline(
         headline=headline,
         address=wording.address_of(it.item.service, it.settings),

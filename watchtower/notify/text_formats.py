@@ -14,7 +14,16 @@ from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
 from watchtower.notify.dialects import COMMONMARK, Dialect, backslashed
 from watchtower.notify.layout import PEERS, WHY, Layout, layout_of
-from watchtower.notify.message import MARK, UNSEEN_ACKS, Fact, Group, Link, Message, Tone
+from watchtower.notify.message import (
+    MARK,
+    UNSEEN_ACKS,
+    Fact,
+    Group,
+    Link,
+    Message,
+    Tone,
+    with_harmless_at_signs,
+)
 from watchtower.notify.shortening import cut_until, shortened
 
 UNLIMITED: Final = 1_000_000
@@ -61,6 +70,11 @@ def defused(text: str) -> str:
 def unlinked(text: str) -> str:
     """Like `defused`, for HTML that is escaped here, in which a tag such as `<nil>` can stay."""
     return _WWW.sub(r"\1[.]", _SCHEME.sub("[:]", text))
+
+
+def as_data(text: str) -> str:
+    """Like `unlinked`, for mail's HTML and fields of JSON, in which an at sign mentions nobody."""
+    return with_harmless_at_signs(unlinked(text))
 
 
 def _without_tags(text: str) -> str:

@@ -47,6 +47,7 @@ from watchtower.notify.recorder import (
 from watchtower.notify.shortening import cut
 from watchtower.notify.slack import channel as slack
 from watchtower.notify.slack.channel import Slack
+from watchtower.notify.sns import Sns
 from watchtower.notify.text_formats import plain
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler
@@ -283,7 +284,7 @@ def _close_other_pages(channel: Channel, plugin: NotifyBase, message: Message, r
 
 def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str = "") -> bool:
     """Pass `message` to the plugin. With `ended`, close that thread's on-call alert instead."""
-    if isinstance(plugin, Plugin | Webhook | Opsgenie | ServiceManagement):
+    if isinstance(plugin, Plugin | Webhook | Opsgenie | ServiceManagement | Sns):
         plugin.message = message
     if message.kind == ACKNOWLEDGED:
         return pagers.acknowledge(plugin, message, recorder)

@@ -359,9 +359,9 @@ def is_web(url: str) -> bool:
 
 
 def _encoded(url: str) -> str:
-    """`url` with its spaces percent-encoded, and in its query all else that could end a link."""
+    """`url` with what could end a link percent-encoded, except `<` and `>` before its query."""
     query = re.sub(r"^[^?#]*", "", url)
-    page = url.removesuffix(query).replace(" ", "%20")
+    page = re.sub(r'[ "|]', lambda found: quote(found[0]), url.removesuffix(query))
     return page + _ENDS_LINK.sub(lambda found: quote(found[0]), query)
 
 
@@ -454,12 +454,20 @@ def impact(
     return facts, (Group(title=f"Affected ({found.count})", lines=and_more(lines, found.count)),)
 
 
-def affects(found: causes.AffectedServices) -> tuple[str, str]:
-    """The affected services that fit above the button, and the others: `shop (failing), login and 3 more`."""
-    names = dependents(found)
+def affected_by(subject: str, state: State, settings: Settings) -> causes.AffectedServices:
+    """All the services that `subject` affects. Only the channel limits how many are named."""
+    return causes.impact(state, settings, subject, limit=len(settings.services))
+
+
+def first_and_others(names: list[str]) -> tuple[str, str]:
+    """The names that fit above the button, as in `shop, login and 3 more`, and the others."""
     count = max(1, sum(size <= AFFECTS_MAX for size in accumulate(len(name) + 2 for name in names)))
-    others = listed(names[count:], len(names), found.count - count) if names[count:] else ""
-    return listed(names, count, found.count), others
+    return listed(names, count), ", ".join(names[count:])
+
+
+def in_one_line(names: list[str]) -> str:
+    """The first NAMED_MAX names, and how many more there are."""
+    return clean(listed(names, NAMED_MAX), LINE_MAX)
 
 
 def dependents(found: causes.AffectedServices) -> list[str]:

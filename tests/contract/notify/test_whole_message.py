@@ -170,6 +170,8 @@ class _Anybody(HttpSink):
     async def _answer(self, request, mode, body):
         if request.path.startswith("/services/"):
             return await super()._answer(request, mode, body)
+        if "Action=CreateTopic" in body:
+            return web.Response(text="<R><TopicArn>arn:ops</TopicArn></R>")
         ids = {"requestId": "1", "room_id": "!ops:example.com", "user_id": "@me:example.com", "event_id": "1"}
         return web.json_response({"ok": True, **ids})
 
@@ -242,9 +244,32 @@ def test_links_and_quoted_text_arrive_unchanged(send, name):
     assert "#silence" in text
 
 
-@pytest.mark.parametrize("name", ["Slack", "Telegram", "Amazon SES"])
+@pytest.mark.parametrize("name", ["Slack", "Telegram", "Amazon SES", "PagerDuty"])
 def test_a_tag_stays_where_it_can_be_escaped(send, name):
     assert "got <nil> and </b>" in shown(send, name, alert("got <nil> and </b>"))
+
+
+@pytest.mark.parametrize("name", ["Slack", "Amazon SES", "PagerDuty"])
+def test_an_at_sign_stays_where_it_mentions_nobody(send, name):
+    text = shown(send, name, alert("@daily needs @types/node, says <@U1> to @here"))
+    assert re.findall(r"@(?:daily|types|U1|here)", text) == ["@daily", "@types"]
+
+
+@pytest.mark.parametrize("name", READERS)
+def test_a_link_with_marks_in_its_path_arrives(send, name):
+    text = shown(send, name, alert("", 'https://runbooks.example.com/@ops/_a_/DB|"full"'))
+    assert "https://runbooks.example.com/@ops/_a_/DB%7C%22full%22" in text
+
+
+def test_a_topic_sends_the_whole_message_by_mail_and_one_segment_to_others(send):
+    message = alert(QUOTED + ("\n" + "\N{FIRE}" * 8_000) * 3)
+    form = parse_qs(send(f"sns://AKIAMADEUP/{HEX}/us-east-1/#ops", message).body)
+    texts = json.loads(within(262_144, form["Message"][0].encode(), len))
+    assert form["MessageStructure"] == ["json"]
+    assert within(99, form["Subject"][0]).startswith(message.subject)
+    assert within(160, texts["default"]).startswith(message.subject)
+    assert RUNBOOK in texts["email"]
+    assert QUOTED in texts["email"]
 
 
 @pytest.mark.parametrize("name", ["Telegram", "Pushover"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from support.notify import builders
 from support.notify import digests as made
 
 from watchtower.core.alerting.incidents import GONE
@@ -12,6 +13,7 @@ from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.verdicts.evaluate import LAST_REPORTED
 from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.message import Message
+from watchtower.notify.render import render
 from watchtower.notify.text_formats import plain
 from watchtower.notify.webhook import webhook_body
 
@@ -148,3 +150,21 @@ def test_the_line_of_an_unhealthy_peer_names_the_cause(has_ended: bool) -> None:
     peer = made.incident(2, "peer/a", closed_wall=(made.BEGAN + 60) * has_ended, **seen)
     both = [made.member(1, "mail"), made.member(2, "peer/a", **seen)]
     assert seen["reason"] in plain(made.digest([made.incident(1, "mail"), peer], both, 0))
+
+
+@pytest.mark.parametrize("about", ["alert", "recovery", "first in a digest", "second in a digest"])
+def test_people_read_every_dependent_and_programs_get_one_line(about: str) -> None:
+    shops = [f"shop-{number:03}" for number in range(1, 121)]
+    incidents = [made.incident(*pair) for pair in enumerate(["orders-db", "mail", *shops], 1)]
+    if about.endswith("digest"):
+        level = Level.DEGRADED if about.startswith("first") else Level.DOWN
+        message = made.digest(
+            incidents, [made.member(1, "orders-db"), made.member(2, "mail", level=level)], 120
+        )
+    else:
+        kind = NoticeKind.FIRING if about == "alert" else NoticeKind.RESOLVED
+        item = builders.notification(kind, service="orders-db", incident=1)
+        message = render(item, made.state(incidents), made.settings(120))
+    text = plain(message)
+    assert [name for name in shops if text.count(name) != 1] == []
+    assert max(map(len, webhook_body(message)["facts"].values())) <= 300

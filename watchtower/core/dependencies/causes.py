@@ -128,14 +128,16 @@ class Affected(Struct, frozen=True, kw_only=True):
 
 
 class AffectedServices(Struct, frozen=True, kw_only=True):
-    """The first AFFECTED_SHOWN_MAX of `count` affected services; the `failing` ones come first."""
+    """The first of `count` affected services; the `failing` ones come first."""
 
     rows: tuple[Affected, ...] = ()
     count: int = 0
     failing: int = 0
 
 
-def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
+def impact(
+    state: State, settings: Settings, subject: str, limit: int = AFFECTED_SHOWN_MAX
+) -> AffectedServices:
     """The services affected by the loss of `subject`, given what is failing already.
 
     A need with enough members left is met. A service that keeps running (`degraded:`) affects others only if
@@ -143,10 +145,12 @@ def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     """
     if subject not in settings.graph.dependents:
         return AffectedServices()
-    return impact_among(failing(state.incidents.values()), settings, subject)
+    return impact_among(failing(state.incidents.values()), settings, subject, limit)
 
 
-def impact_among(bad: Container[str], settings: Settings, subject: str) -> AffectedServices:
+def impact_among(
+    bad: Container[str], settings: Settings, subject: str, limit: int = AFFECTED_SHOWN_MAX
+) -> AffectedServices:
     """The `impact` of `subject` while the services in `bad` are failing."""
     graph, gone, found = settings.graph, {subject: 0}, dict[str, Affected]()
     # Sort dependencies first, so that each service is visited once.
@@ -166,7 +170,7 @@ def impact_among(bad: Container[str], settings: Settings, subject: str) -> Affec
         )
     rows = sorted(found.values(), key=lambda row: (not row.is_failing, row.distance, row.service))
     count = sum(row.is_failing for row in rows)
-    return AffectedServices(rows=tuple(rows[:AFFECTED_SHOWN_MAX]), count=len(rows), failing=count)
+    return AffectedServices(rows=tuple(rows[:limit]), count=len(rows), failing=count)
 
 
 def reached_by(

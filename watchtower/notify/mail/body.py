@@ -14,7 +14,7 @@ from watchtower.core.schema.statuspage import colour_on
 from watchtower.notify.layout import Layout, layout_of, post_layout
 from watchtower.notify.message import Message, Tone, with_at_signs
 from watchtower.notify.shortening import shortened
-from watchtower.notify.text_formats import around_links, plain, unlinked
+from watchtower.notify.text_formats import around_links, as_data, plain
 
 
 class _Colour(NamedTuple):
@@ -40,7 +40,7 @@ _LOGO_SUBTYPES: Final = {"logo.png": "png", "logo.jpg": "jpeg"}
 _ENVIRONMENT: Final = Environment(
     autoescape=True, trim_blocks=True, lstrip_blocks=True, undefined=StrictUndefined
 )
-_ENVIRONMENT.filters |= {"unlinked": unlinked, "colour_on": colour_on, "utc": utc}
+_ENVIRONMENT.filters |= {"as_data": as_data, "colour_on": colour_on, "utc": utc}
 # The template is read at import, because the disk may have failed by the time an alert is due.
 _MAIL: Final = _ENVIRONMENT.from_string(files(__package__).joinpath("body.html").read_text("utf-8"))
 
@@ -89,6 +89,6 @@ def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
 def _linked(text: str, message: Message) -> Markup:
     """`text` with its line breaks, in which only the links of `message` are links."""
     anchor = Markup('<a href="{0}" style="color:inherit">{0}</a>')
-    shown = with_at_signs if message.page else unlinked
+    shown = with_at_signs if message.page else as_data
     html = around_links(text, message, lambda piece: escape(shown(piece)), anchor.format)
     return Markup(html.replace("\n", "<br>\n"))  # noqa: S704 - escaped piece by piece

@@ -13,7 +13,7 @@ from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.notify.dialects import CHAT_MARKUP
 from watchtower.notify.layout import PEERS, Layout, layout_of, post_layout
-from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
+from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone, with_harmless_at_signs
 from watchtower.notify.providers import utf16_units
 from watchtower.notify.shortening import shortened
 from watchtower.notify.slack.buttons import buttons_of
@@ -147,7 +147,7 @@ def _joined(lines: Iterable[_Line], joint: str) -> _Line:
     """The spans of `lines` with `joint` between them, without the empty ones, which Slack refuses."""
     spans: _Line = []
     for line in lines:
-        if filled := [span for span in line if span.text]:
+        if filled := [span._replace(text=with_harmless_at_signs(span.text)) for span in line if span.text]:
             spans += [_Span(joint), *filled] if spans else filled
     return spans
 
