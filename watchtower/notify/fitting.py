@@ -11,6 +11,7 @@ from apprise.common import NotifyFormat
 from apprise.conversion import convert_between
 from apprise.plugins.base import NotifyBase
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.notify import dialects, pagerduty
 from watchtower.notify.mail.body import mail_parts
@@ -62,10 +63,15 @@ def fit(plugin: NotifyBase, message: Message) -> Fit:
 
 
 def simpler_fit(plugin: NotifyBase, message: Message, refused: Exchange, first: Fit) -> Fit | None:
-    """The fallback for a rejected format, if any: text instead of markup, the subject instead of text."""
+    """The fallback for a rejected format, if any: less of it, text instead of markup, or the subject."""
     if refused.status not in _FORM_REFUSED:
         return None
-    limit, is_telegram = int(plugin.body_maxlen), provider_of(plugin).markup is Markup.TELEGRAM
+    limit, markup = int(plugin.body_maxlen), provider_of(plugin).markup
+    # A server may take less than is documented, and these chats would show apprise's escapes of a text.
+    if markup in (Markup.GOOGLE_CHAT, Markup.ROCKET_CHAT) and utf16_units(first.body) > limit:
+        body = markdown_within(message, lambda text: utf16_units(text) <= limit, _DIALECTS[markup])
+        return replace(first, body=body)
+    is_telegram = markup is Markup.TELEGRAM
     if first.format is not NotifyFormat.TEXT and not is_telegram:
         return _text(plugin, message, limit // 2)
     subject = (

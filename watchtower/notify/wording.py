@@ -359,9 +359,9 @@ def is_web(url: str) -> bool:
 
 
 def _encoded(url: str) -> str:
-    """`url` with what could end a link percent-encoded, except `<` and `>` before its query."""
+    """`url` with its spaces and bars percent-encoded, and in its query all else that could end a link."""
     query = re.sub(r"^[^?#]*", "", url)
-    page = re.sub(r'[ "|]', lambda found: quote(found[0]), url.removesuffix(query))
+    page = url.removesuffix(query).replace(" ", "%20").replace("|", "%7C")
     return page + _ENDS_LINK.sub(lambda found: quote(found[0]), query)
 
 

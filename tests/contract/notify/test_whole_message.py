@@ -172,6 +172,8 @@ class _Anybody(HttpSink):
             return await super()._answer(request, mode, body)
         if "Action=CreateTopic" in body:
             return web.Response(text="<R><TopicArn>arn:ops</TopicArn></R>")
+        if "strict" in request.path_qs and len(json.loads(body)["text"]) > 4_096:
+            return web.json_response({"message": "too long"}, status=400)
         ids = {"requestId": "1", "room_id": "!ops:example.com", "user_id": "@me:example.com", "event_id": "1"}
         return web.json_response({"ok": True, **ids})
 
@@ -191,12 +193,12 @@ def send(tmp_path_factory):
         for name in ("NO_PROXY", "no_proxy", "https_proxy"):
             patch.delenv(name, raising=False)
 
-        def sent(url, message):
+        def sent(url, message, pick=max):
             before = len(sink.received)
             channel = made.settings({"chat": url}).channels["chat"]
             ending = transport.attempt(channel, message, recorder.Recorder(lambda: True))
             assert ending.outcome is Outcome.ACCEPTED, ending.detail
-            return max(sink.received[before:], key=lambda one: len(one.body))
+            return pick(sink.received[before:], key=lambda one: len(one.body))
 
         yield sent
 
@@ -257,8 +259,16 @@ def test_an_at_sign_stays_where_it_mentions_nobody(send, name):
 
 @pytest.mark.parametrize("name", READERS)
 def test_a_link_with_marks_in_its_path_arrives(send, name):
-    text = shown(send, name, alert("", 'https://runbooks.example.com/@ops/_a_/DB|"full"'))
-    assert "https://runbooks.example.com/@ops/_a_/DB%7C%22full%22" in text
+    text = shown(send, name, alert("", "https://runbooks.example.com/@ops/_a_/DB|full"))
+    assert "https://runbooks.example.com/@ops/_a_/DB%7Cfull" in text
+
+
+@pytest.mark.parametrize("name", ["Google Chat", "Rocket.Chat"])
+def test_a_server_with_a_lower_limit_gets_less_in_the_same_markup(send, name):
+    url, read = READERS[name]
+    text = read(send(url.replace(HEX, f"{HEX}strict"), alert(QUOTED + " more" * 2_000), pick=min))
+    assert QUOTED in within(4_096, text)
+    assert RUNBOOK in text
 
 
 def test_a_topic_sends_the_whole_message_by_mail_and_one_segment_to_others(send):

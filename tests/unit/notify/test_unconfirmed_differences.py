@@ -172,7 +172,7 @@ DIFFERENCES = (
     Difference(
         "Nothing can be acknowledged or silenced.",
         ALL - ENDS,
-        r" ((Acknowledge[^:]*|Silence): )?https\S+/a/\d\S+"
+        r" ((Acknowledge[^:]*|Silence): )?https\S+/a/(\d|digest/)\S+"
         r"|^blocks.*> (actions|button|primary)|^blocks.elements.text\..*",
     ),
     differs("It has no incident number.", ALL, r"incident \d \| |^members.incident> \d|(?<=> incident:) \d"),
