@@ -42,7 +42,7 @@ from watchtower.core.alerting import (
 from watchtower.core.alerting import digests as digest_rules
 from watchtower.core.alerting import pagers as pager_rules
 from watchtower.core.commands import Answer, ClaimLease, Release
-from watchtower.core.ledger import decisions, outbox, pagers, peers, pruning, state_machine
+from watchtower.core.ledger import acknowledgements, decisions, outbox, pagers, peers, pruning, state_machine
 from watchtower.core.ledger import digests as ledger_digests
 from watchtower.core.ledger import incidents as ledger_incidents
 from watchtower.core.model import (
@@ -2183,3 +2183,15 @@ def _(patch):
 def _(patch):
     """On a failing primary channel, alerts wait for a recovery that is retried forever."""
     patch(Sending, "_goes_first", lambda self, _step, missing: missing.channel in self._pagers)
+
+
+@fault("acknowledges-what-has-worsened", PlanFile("acknowledge-all-after-a-worsening"))
+def _(patch):
+    """A digest's link also acknowledges the members that have worsened since."""
+    members_of = acknowledgements.members_of
+
+    def with_worsened(state, digest):
+        members = members_of(state, digest)
+        return replace(members, unacknowledged=members.unacknowledged + members.worsened)
+
+    patch(acknowledgements, "members_of", with_worsened)

@@ -21,6 +21,7 @@ from simulation.texts import Stored
 
 from watchtower.core.commands import (
     Acknowledge,
+    AcknowledgeDigest,
     AddPost,
     AddSwap,
     EditPost,
@@ -29,8 +30,9 @@ from watchtower.core.commands import (
     SetSilence,
     StartRun,
 )
+from watchtower.core.ledger.acknowledgements import members_of
 from watchtower.core.ledger.revisions import proposal_refusal
-from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind
+from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind, Stage
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.oncall import Swap
 from watchtower.core.records.revisions import base_of
@@ -50,8 +52,7 @@ REBOOTS: Final = 0.3
 """The share of crashes that reboot the machine and reset its boot clock."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
-    "withdraw",
-    "post", "edit-post", "outage",
+    "withdraw", "acknowledge-all", "post", "edit-post", "outage",
 )  # fmt: skip
 """The faults that do not justify a late notification."""
 LASTING: Final = ("cut", "paused", "slow disk", "full disk", "spared")
@@ -432,6 +433,29 @@ class Injector:
         return ""
 
     withdraw = acknowledge
+
+    def acknowledge_all(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """The first digest that has announced the open incident of a service is acknowledged."""
+        process = self._desk()
+        if process is None or not (incident := process.state.open_incident(who[0])):
+            return "there is nothing to acknowledge"
+        rows = process.state.notifications
+        digests = (
+            rows[one.digest]
+            for one in rows.values()
+            if one.incident == incident.number and one.digest in rows
+        )
+        delivered = [one for one in digests if one.stage is Stage.DELIVERED]
+        if not delivered:
+            return "no digest has announced it"
+        digest = min(delivered, key=lambda one: one.order)
+        ack = Acknowledgement(by="ops", note="", at_wall=process.host.clock.now().wall)
+        process.propose(AcknowledgeDigest(id=digest.id, ack=ack))
+        for one in members_of(process.state, digest).unacknowledged:
+            name = one.alert.labels.get("pod", one.service) if one.alert else one.service
+            self._world.history.begin("acknowledged", name)
+            self._end_acknowledgement(one.number, name)
+        return ""
 
     def _end_acknowledgement(self, number: int, name: str) -> None:
         newest = self._world.newest()

@@ -19,12 +19,13 @@ from simulation.network import Network
 from simulation.plans import load, short_plan
 from simulation.process import Process
 from simulation.world import World
+from support.notify.formats import markdown
 from support.raft.sim_disk import SimDisk
 from support.web import world
 
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import markdown, plain, short
+from watchtower.notify.text_formats import plain, short
 from watchtower.notify.webhook import webhook_body
 
 SEEDS = (1, 3, 8)

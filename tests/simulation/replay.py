@@ -71,6 +71,7 @@ class Item(Struct, frozen=True, kw_only=True):
     channel: str
     incident: int
     instead_of: str
+    level: Level
     severity: Severity
     step: int
     group: str = ""
@@ -114,6 +115,8 @@ class Replay:
         self.closed: dict[int, Closed] = {}
         self.shifts: list[tuple[float, str]] = []
         """Each change of an incident's status, with its time and service."""
+        self.acknowledged: dict[int, list[int]] = {}
+        """The incidents that each entry has acknowledged, by its index."""
         self.withdrawals: dict[int, list[float]] = {}
         self.versions: dict[int, list[tuple[float, Incident]]] = {}
         """Each version of each incident, with its time."""
@@ -186,6 +189,8 @@ class Replay:
             self.withdrawals.setdefault(command.incident, []).append(applied.at)
         for number in changes.written(before.incidents, self.state.incidents):
             self.versions.setdefault(number, []).append((applied.at, self.state.incidents[number]))
+            if isinstance(command, c.Acknowledge | c.AcknowledgeDigest) and command.ack:
+                self.acknowledged.setdefault(applied.number, []).append(number)
         if self.state.notifications is not before.notifications:
             self._write(before)
 
@@ -209,7 +214,9 @@ class Replay:
 
     def _check_session(self, before: State, applied: Applied) -> None:
         entry, command = applied.entry, applied.entry.command
-        is_free = isinstance(command, c.Found | c.Join | c.Ping | c.SetSilence | c.Acknowledge)
+        is_free = isinstance(
+            command, c.Found | c.Join | c.Ping | c.SetSilence | c.Acknowledge | c.AcknowledgeDigest
+        )
         is_free = is_free or (isinstance(command, c.Settle) and command.outcome is Outcome.ACCEPTED)
         row = before.row(entry.by)
         if not is_free and (row.boot_id, row.session) != (entry.boot, entry.session):
@@ -320,6 +327,7 @@ class Replay:
                     service=item.service,
                     channel=item.channel,
                     incident=item.incident,
+                    level=item.notice.level,
                     severity=item.notice.severity,
                     step=item.notice.step,
                     instead_of=item.notice.instead_of,

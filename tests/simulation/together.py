@@ -123,7 +123,7 @@ def _worsening(random: Random, faults: list[Fault]) -> list[Fault]:
 
 
 def _handled(random: Random, faults: list[Fault]) -> list[Fault]:
-    """Outages that page are acknowledged. Some of that is withdrawn, and some given again."""
+    """Outages that page are acknowledged, singly or by digest. Some of that is withdrawn and given again."""
     if random.random() >= HANDLED:
         return []
     found = []
@@ -132,7 +132,11 @@ def _handled(random: Random, faults: list[Fault]) -> list[Fault]:
         for kind in ("acknowledge", "withdraw", "acknowledge")[: random.randint(0, 3)]:
             at += random.uniform(0.2, 12)
             found.append(_at(at, kind, outage.who[:1]))
-    return found
+    of_nodes = [one for one in faults if one.kind == "fail" and one.who[0] in NODES]
+    return found + [
+        _at(one.at + random.uniform(6, 25), "acknowledge-all", one.who[:1])
+        for one in random.sample(of_nodes, 3)
+    ]
 
 
 def _spared(random: Random, peers: Sequence[str], faults: list[Fault]) -> list[Fault]:

@@ -162,11 +162,6 @@ def at_links(text: str, message: Message) -> list[tuple[str, bool]]:
 # Markdown: Discord, Mattermost, Teams, Google Chat and others
 
 
-def markdown(message: Message, limit: int = UNLIMITED) -> str:
-    """Subject and body as Markdown, at most `limit` characters, never truncated inside markup."""
-    return markdown_within(message, lambda text: len(text) <= limit)
-
-
 def markdown_within(message: Message, fits: Callable[[str], bool], dialect: Dialect = COMMONMARK) -> str:
     """As much of subject and body as `fits`, as Markdown."""
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
+from simulation.channels import Amended
 from simulation.clocks import WALL_S
 from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemption
@@ -34,7 +35,9 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     yield from _wrong(history, replay)
     yield from _pages(history, replay) if history.shape.acks else ()
     edited = {one.first_id for one in history.amended if one.is_green}
-    replied = {(one.incident, one.channel) for one in history.amended if one.is_reply}
+    replied = {
+        (number, one.channel) for one in history.amended if one.is_reply for number in _subjects(one, replay)
+    }
     acknowledged_at = {
         number: incident.ack.at_wall - WALL_S
         for number, incident in replay.state.incidents.items()
@@ -58,6 +61,15 @@ def check(history: History, replay: Replay) -> Iterator[str]:
                 history, channel, max(acknowledged_at[number], sent_at)
             ):
                 yield f"the acknowledgement of incident {number} is not in {channel}"
+
+
+def _subjects(reply: Amended, replay: Replay) -> set[int]:
+    """The reply's incident, and those of the message above it that the same entry has acknowledged."""
+    above = (
+        {part.incident for part in replay.parts(reply.first_id)} if reply.first_id in replay.items else set()
+    )
+    together = {number for some in replay.acknowledged.values() if reply.incident in some for number in some}
+    return {reply.incident} | (above & together)
 
 
 def _calm_moments(

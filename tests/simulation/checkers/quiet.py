@@ -18,6 +18,7 @@ from simulation.replay import Replay
 from simulation.targets import NAMED
 
 from watchtower.core import commands as c
+from watchtower.core.model import Level, NoticeKind
 
 KNOWN_S: Final = 3.0
 """A silence or an acknowledgement may take this long to stop messages in progress."""
@@ -35,8 +36,11 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     said = [
         one
         for one in history.log.values()
-        if one.ok and isinstance(one.entry.command, c.SetSilence | c.Acknowledge)
+        if one.ok and isinstance(one.entry.command, c.SetSilence | c.Acknowledge | c.AcknowledgeDigest)
     ]
+    for one in said:
+        if isinstance(one.entry.command, c.AcknowledgeDigest):
+            yield from _misread_digest(one, replay)
     for delivery in history.deliveries if said else ():
         if delivery.closes or not delivery.is_first:
             continue
@@ -55,6 +59,22 @@ def check(history: History, replay: Replay) -> Iterator[str]:
                 continue
             if not _began_with_wrong_time(history, delivery):
                 yield f"{delivery.at:.2f} {delivery.channel} gets {delivery.subject!r}, though {why}"
+
+
+def _misread_digest(applied: Applied, replay: Replay) -> Iterator[str]:
+    """A digest's link acknowledges no incident that it lacks or shows milder, and all unchanged alerts."""
+    parts = sorted(replay.parts(applied.entry.command.id), key=lambda one: one.order)
+    sent, taken = {one.incident: one for one in parts}, replay.acknowledged[applied.number]
+    for number in sorted({*sent, *taken}):
+        item, versions = sent.get(number), replay.during(number, 0.0, applied.at)
+        if number in taken:
+            shown = next(one for one in versions if one.ack == applied.entry.command.ack).level
+            if item is None or (item.level, shown) == (Level.DEGRADED, Level.DOWN):
+                yield f"{applied.at:.2f} incident {number} is acknowledged unread"
+            continue
+        is_unchanged = all(one.is_open and not one.ack and one.level is item.level for one in versions)
+        if is_unchanged and item.kind is NoticeKind.FIRING and item.id not in replay.retracted:
+            yield f"{applied.at:.2f} incident {number} is not acknowledged with its digest"
 
 
 def _is_escalated(
@@ -104,15 +124,16 @@ def _acknowledged_at(
     history: History, replay: Replay, known: list[Applied], name: str, delivery: Delivery
 ) -> float:
     """When the present outage was acknowledged, if it has not become another one since; else 0."""
-    for applied in known:
-        command = applied.entry.command
-        if not isinstance(command, c.Acknowledge) or replay.opened[command.incident].name != name:
+    for applied, number in (
+        (one, number) for one in known for number in replay.acknowledged.get(one.number, ())
+    ):
+        if replay.opened[number].name != name:
             continue
-        if any(applied.at <= at <= delivery.posted_at for at in replay.withdrawals.get(command.incident, ())):
+        if any(applied.at <= at <= delivery.posted_at for at in replay.withdrawals.get(number, ())):
             continue
         changes = (at for at, service, _ in history.truth if service == name)
         shifts = (at for at, service in replay.shifts if service == name)
-        since = replay.opened[command.incident].at - CAUSE_KNOWN_S
+        since = replay.opened[number].at - CAUSE_KNOWN_S
         is_same = sum(since < at < delivery.at for at in changes if at) <= 1 and _lasts(
             history, name, applied.at, delivery.at
         )

@@ -7,13 +7,14 @@ from pathlib import Path
 
 import pytest
 from support.core.alerter import Alerter
+from support.notify.formats import markdown
 from support.notify.injection import slack_texts
 
 from watchtower.core.model import Incident, Level
 from watchtower.core.records.prometheus import Alert
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.slack.blocks import BLOCKS_SIZE_MAX, SECTION_MAX, slack_payload
-from watchtower.notify.text_formats import markdown, plain
+from watchtower.notify.text_formats import plain
 from watchtower.notify.transport import apply_template
 from watchtower.notify.webhook import webhook_body
 from watchtower.notify.wording import with_alert

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from support.notify import builders as made
 from support.notify import digests as storms
 from support.notify import samples
+from support.notify.formats import markdown
 from support.notify.injection import assert_inert_slack, slack_texts
 
 from watchtower.config.loader import load
@@ -23,7 +24,7 @@ from watchtower.notify.layout import layout_of
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.render import STOPPED_NOTE, render
 from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import markdown, plain
+from watchtower.notify.text_formats import plain
 from watchtower.notify.wording import address_of
 from watchtower.probes.kinds.http import HttpTarget
 

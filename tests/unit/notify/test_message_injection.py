@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.notify import builders as made
+from support.notify.formats import markdown
 from support.notify.injection import (
     HOSTILE,
     assert_inert_html,
@@ -26,7 +27,7 @@ from support.notify.injection import (
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Group, Link, Message, Opened, PeerEvidence, Tone, direct
 from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import markdown, plain, short
+from watchtower.notify.text_formats import plain, short
 from watchtower.notify.webhook import webhook_body
 
 SHAPES: dict[str, Callable[[Message], None]] = {

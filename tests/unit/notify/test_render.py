@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, service, settings
 from support.notify import builders as made
 from support.notify import digests as storms
+from support.notify.formats import markdown
 from support.notify.samples import SAMPLES, UNCONFIRMED, unconfirmed
 
 from watchtower.core import commands as c
@@ -37,7 +38,7 @@ from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Message
 from watchtower.notify.render import LOST_NOTE, STOPPED_NOTE, UNDELIVERED_NOTE, render
 from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import markdown, plain, short
+from watchtower.notify.text_formats import plain, short
 from watchtower.notify.webhook import webhook_body
 from watchtower.probes.kinds.tcp import TcpTarget
 

@@ -7,10 +7,11 @@ import re
 import pytest
 from msgspec.structs import replace
 from support.notify import samples
+from support.notify.formats import markdown
 from support.notify.injection import assert_valid_block
 
 from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import markdown, plain
+from watchtower.notify.text_formats import plain
 
 RUNBOOK = "https://runbooks.example.com/checkout"
 

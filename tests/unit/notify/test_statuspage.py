@@ -6,13 +6,14 @@ import html
 import json
 
 import pytest
+from support.notify.formats import markdown
 from support.notify.samples import post
 
 from watchtower.core.statuspage.post_text import clean_line, split_links
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.mail.headers import clean_subject
 from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import markdown, plain, short
+from watchtower.notify.text_formats import plain, short
 
 LINKS = (
     "https://social.example/@shop",

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 from support.notify import builders as made
 from support.notify import digests as storms
+from support.notify.formats import markdown
 from support.notify.injection import (
     HOSTILE,
     assert_inert_html,
@@ -25,7 +26,7 @@ from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Message
 from watchtower.notify.render import render
 from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import markdown, plain, short
+from watchtower.notify.text_formats import plain, short
 from watchtower.notify.transport import apply_template, values_of
 
 OWN = ChannelTemplate(

@@ -1,0 +1,8 @@
+"""Formats within a number of characters. Providers have limits in their own units."""
+
+from watchtower.notify.message import Message
+from watchtower.notify.text_formats import UNLIMITED, markdown_within
+
+
+def markdown(message: Message, limit: int = UNLIMITED) -> str:
+    return markdown_within(message, lambda text: len(text) <= limit)
