@@ -245,9 +245,9 @@ def _(patch):
         if is_first:
             self._seen_boot = -math.inf
 
-    def looked(self, state, now):
+    def looked(self, state, now, *, is_current):
         is_first = not self._seen
-        look(self, state, now)
+        look(self, state, now, is_current=is_current)
         for seen in self._seen.values() if is_first else ():
             seen.claim_boot = -math.inf
 

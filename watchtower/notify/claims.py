@@ -51,6 +51,7 @@ from watchtower.core.model import (
 from watchtower.core.quorum_loss.incidents import is_outage
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Notified
+from watchtower.core.view import STILL_S
 from watchtower.notify.recorder import Ending, Found, Trace
 
 CONNECT_TIMEOUT_S: Final = 4.0
@@ -217,7 +218,8 @@ class Claims:
         majority, and is therefore not in the ledger. It is None while unknown, and nothing is claimed or
         started during that time.
         """
-        self._timers.observe(state, now)
+        has_recent_report = now.wall - state.row(self._me).reported_wall <= STILL_S
+        self._timers.observe(state, now, is_current=session != 0 and has_recent_report)
         if session == 0:
             return Orders(wake_boot=now.boot + IDLE_S)
         begun = tuple(self._begun(state, session, settings, now, notified))
@@ -518,7 +520,7 @@ class Timers:
     """Maps the claims, failures and channel pauses in the ledger to the local clock.
 
     A claim's timer starts when this process first sees the claim id, so a restart resets it. Other events are
-    dated by their writer's wall clock, clamped between the previous observation and now: a wrong clock
+    dated by their writer's wall clock, clamped between the last current state and now: a wrong clock
     changes a wait by at most that interval. The waits themselves are defined in core/alerting/delivery.py.
     """
 
@@ -531,7 +533,7 @@ class Timers:
         self.queued: list[Notification] = []
         """The unfinished messages of the state that was observed last."""
 
-    def observe(self, state: State, now: Instant) -> None:
+    def observe(self, state: State, now: Instant, *, is_current: bool) -> None:
         """Start timers for what `state` shows for the first time. Call it before anything else."""
         if state.notifications is not self._outbox:
             self._outbox, self.queued = state.notifications, state.queued()
@@ -546,7 +548,9 @@ class Timers:
         for name, row in state.channels.items():
             self._observe_channel(self._rows.setdefault(name, _ObservedChannel()), row, now)
         self._refused = {key: boot for key, boot in self._refused.items() if boot > now.boot}
-        self._observed_boot = now.boot
+        # A peer that is starting or cut off has yet to catch up, so what it sees next can be old.
+        if is_current:
+            self._observed_boot = now.boot
 
     def _observe_channel(self, seen: _ObservedChannel, row: ChannelRow, now: Instant) -> None:
         if seen.row == row:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import BUSY, Bench
 
-from watchtower.core.model import ChannelRow, Outcome, Stage
+from watchtower.core.model import ChannelRow, Outcome, Stage, State
 from watchtower.notify.claims import Orders
 from watchtower.notify.recorder import Ending
 
@@ -21,6 +21,7 @@ def test_a_new_sender_honours_what_the_channel_asked_of_the_old_one(is_over: boo
     """
     book = Book()
     old, new = Bench(book, "a"), Bench(book, "b")
+    book.report("b", at_wall=instant(new.boot).wall)
     new.step()
     (rejected,) = book.opened("web")
     new.step(5.0)
@@ -38,7 +39,8 @@ def test_a_new_sender_honours_what_the_channel_asked_of_the_old_one(is_over: boo
 
 
 @pytest.mark.parametrize("late_s", [0.0, 20.0, 40.0])
-def test_a_restarted_sender_waits_for_the_remaining_time(late_s: float) -> None:
+@pytest.mark.parametrize("must_catch_up", [False, True])
+def test_a_restarted_sender_waits_for_the_remaining_time(late_s: float, must_catch_up: bool) -> None:
     """It knows only the other sender's wall time, and waits exactly for the remainder of the pause."""
     book = Book()
     (rejected,) = book.opened("web")
@@ -47,11 +49,29 @@ def test_a_restarted_sender_waits_for_the_remaining_time(late_s: float) -> None:
     (other,) = book.opened("api")
     book.assign(other, "b")
     new = Bench(book, "b")
+    if must_catch_up:
+        new.sender.step(State(), 0, settings(), instant(new.boot + late_s))
     claims = new.step(late_s).claims
     assert [claim.id for claim in claims] == ([other.id] if late_s > 30.0 else [])
     if not claims:
         assert new.step(29.9 - late_s).claims == ()
         assert [claim.id for claim in new.step(0.2).claims] == [other.id]
+
+
+def test_a_pause_does_not_begin_anew_for_a_peer_that_was_cut_off() -> None:
+    """It learns of the rejection 20 s late, and waits for the remaining 10 s."""
+    bench = Bench(me="b")
+    book = bench.book
+    book.report("b", at_wall=instant(bench.boot).wall)
+    bench.step()
+    bench.step(60.0)
+    (rejected,) = book.opened("web")
+    book.claim(rejected)
+    book.settle(rejected, Outcome.REJECTED, retry_after_s=30.0, at_wall=instant(bench.boot - 20.0).wall)
+    book.assign(rejected, "b")
+    assert bench.step().claims == ()
+    assert bench.step(9.9).claims == ()
+    assert [claim.id for claim in bench.step(0.2).claims] == [rejected.id]
 
 
 def test_retry_after_pauses_the_whole_channel() -> None:
