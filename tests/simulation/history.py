@@ -161,6 +161,8 @@ class History:
         self.processes: dict[str, LifeSpan] = {}
         self.truth: list[tuple[float, str, str]] = []
         """Each actual change of a service: the time, the service and its new condition."""
+        self.pods: dict[str, str] = {}
+        """The pod of each alert from Prometheus by its subject, even if it never reached the ledger."""
         self.misled: list[tuple[str, str, float, float]] = []
         """Who saw which service wrongly, from when to when."""
         self.first_success: dict[str, float] = {}

@@ -65,7 +65,9 @@ class Prometheus:
                 ends_wall=(until or self._world.time.now + VALID_S) + to_wall,
                 received_wall=snap.now.wall,
             )
-            sent[alert_subject(alert, fingerprint(labels))] = alert
+            subject = alert_subject(alert, fingerprint(labels))
+            sent[subject] = alert
+            self._world.history.pods[subject] = pod
         if is_clock_off(process.name, snap.view):
             return
         news = {name: one for name, one in sent.items() if merged((snap.state.alerts or {}).get(name), one)}

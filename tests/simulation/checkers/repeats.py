@@ -180,7 +180,7 @@ def _is_news(history: History, replay: Replay, subject: str, earlier: Receipt, a
     is_alone = earlier.process == again.process and not (earlier.is_confirmed or again.is_confirmed)
     if is_alone and again.channel != NO_ENDS:
         return False  # one peer alone knows only down and up, and would have reported the change
-    name = replay.name_of(subject)
+    name = history.pods.get(subject, subject)
     same = ("well",) if dict(again.about)[subject] == NoticeKind.RESOLVED else FAILURES
     truth = [
         (at, condition) for at, service, condition in history.truth if service == name and at <= again.at
