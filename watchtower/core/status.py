@@ -137,7 +137,7 @@ class BreakerView(Struct, frozen=True, kw_only=True):
 
 
 class DeliveryStats(Struct, kw_only=True):
-    """The dispatcher's counters."""
+    """The dispatcher's counters. `unacknowledged`: by channel, why a page could not be acknowledged."""
 
     outcomes_total: dict[tuple[str, str], int] = {}
     amendments_total: dict[tuple[str, str], int] = {}
@@ -145,6 +145,7 @@ class DeliveryStats(Struct, kw_only=True):
     ambiguous_total: int = 0
     takeovers_total: int = 0
     reconciled_total: int = 0
+    unacknowledged: dict[str, str] = {}
     breakers: tuple[BreakerView, ...] = ()
 
 

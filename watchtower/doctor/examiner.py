@@ -186,6 +186,7 @@ class PeerExaminer:
             changed_secrets=secrets.changed + pulled,
             unusable_secrets=secrets.unusable,
             slack_sockets=self._slack_sockets(),
+            unacknowledged=snap.delivery.unacknowledged,
         )
 
 

@@ -62,6 +62,7 @@ def judge(seen: Evidence) -> list[Finding]:
         *_clocks(offsets),
         *_versions(seen),
         *_slack_buttons(seen),
+        *_unacknowledged_pages(seen),
     ]
     for rule in (_disks, _channels, _names, _configurations, _majority, _health, _unexamined):
         found += [*rule(seen, found)]
@@ -290,6 +291,14 @@ def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     ).items():
         step = "Run `watchtower check --connect` there; `watchtower route53 policy` lists the permissions."
         yield Finding(Status.WARN, "aws", names, f"{joined(names)} cannot read from AWS: {why}", step)
+
+
+def _unacknowledged_pages(seen: Evidence) -> Iterator[Finding]:
+    step = "Acknowledge it at the on-call service, and check that the channel's key may update alerts."
+    for name, report in seen.reports.items():
+        for channel, why in report.unacknowledged.items():
+            text = f"{name} cannot acknowledge a page of the channel {channel} ({why}), so it may escalate"
+            yield Finding(Status.WARN, "channel", (name,), text, step)
 
 
 def _slack_buttons(seen: Evidence) -> Iterator[Finding]:

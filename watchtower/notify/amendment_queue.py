@@ -8,6 +8,7 @@ most one job, which is for its present state. This module reads no clock and doe
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
@@ -49,6 +50,12 @@ EVERY_S: Final = 1.5
 
 Slack allows 50 edits a minute and one post a second.
 """
+PAGES_BURST: Final = 10
+PAGES_EVERY_S: Final = 2.0
+"""An on-call channel gets a burst of acknowledgements at once, and then one at this interval.
+
+They share a key's rate limit with the alerts: 120 events a minute at PagerDuty, and 50 at ilert.
+"""
 BACKOFF_S: Final = (2.0, 5.0, 10.0, 30.0)
 KEPT_S: Final = 86_400.0
 INHERITED_S: Final = 900.0
@@ -72,6 +79,7 @@ class Job(Struct):
 
     `is_local` means that it amends a message sent without a majority, which only this process can find.
     Until `late_boot`, an earlier edit may still arrive. `is_sent`: the job only remains to check for that.
+    `trouble` is why the latest attempt has failed.
     """
 
     amendment: Amendment
@@ -82,6 +90,7 @@ class Job(Struct):
     not_before_boot: float = 0.0
     late_boot: float = 0.0
     is_sent: bool = False
+    trouble: str = ""
 
     @property
     def lane(self) -> str:
@@ -124,7 +133,9 @@ class AmendmentQueue:
         """The amendments that were last seen to be due, by their source and id."""
         self._jobs: dict[str, Job] = {}
         self._mine: frozenset[str] = frozenset()
-        self._free_boot: dict[str, float] = {}
+        self._sending: set[str] = set()
+        self._free_boot: defaultdict[str, float] = defaultdict(lambda: -math.inf)
+        """When each lane may send again. The further that is in the past, the longer its burst may be."""
 
     def observe(
         self, state: State, session: int, settings: Settings, now: Instant, notified: Notified | None
@@ -228,8 +239,8 @@ class AmendmentQueue:
         ready = [
             job
             for job in reversed(self._jobs.values())
-            if job.amendment.channel in usable and self.is_mine(job, now)
-            if max(job.not_before_boot, self._free_boot.get(job.lane, 0.0)) <= now.boot
+            if job.amendment.channel in usable and job.lane not in self._sending and self.is_mine(job, now)
+            if max(job.not_before_boot, self._free_boot[job.lane]) <= now.boot
         ]
         # Without a majority nothing leaves the outbox, so there is no need to wait for it.
         if ready and state is not None and self._is_in_touch(now):
@@ -242,7 +253,7 @@ class AmendmentQueue:
             ready = [job for job in ready if job.amendment.is_awaited or job.amendment.channel in free]
         job = min(ready, key=lambda job: job.rank, default=None)
         if job is not None:
-            self._free_boot[job.lane] = math.inf
+            self._sending.add(job.lane)
         return job
 
     def is_mine(self, job: Job, now: Instant) -> bool:
@@ -257,8 +268,11 @@ class AmendmentQueue:
     def ended(self, job: Job, ending: Ending, now: Instant) -> None:
         """Record the end of an attempt."""
         amendment, is_accepted = job.amendment, ending.outcome is Outcome.ACCEPTED
-        pause_s = 0.0 if amendment.page and is_accepted else EVERY_S
-        self._free_boot[job.lane] = now.boot + max(pause_s, ending.retry_after_s)
+        every_s = PAGES_EVERY_S if amendment.page else EVERY_S
+        saved_s = (PAGES_BURST - 1) * every_s if amendment.page and is_accepted else 0.0
+        turn_boot = max(self._free_boot[job.lane], now.boot - saved_s)
+        self._free_boot[job.lane] = turn_boot + max(every_s, ending.retry_after_s)
+        self._sending.discard(job.lane)
         current = self._jobs.get(amendment.id)
         if current is not None and ending.outcome is Outcome.AMBIGUOUS:
             _mark_possibly_sent(current, now, now.boot)
@@ -272,7 +286,13 @@ class AmendmentQueue:
         else:
             backoff_s = BACKOFF_S[-1 if ending.is_permanent else min(job.failures, len(BACKOFF_S) - 1)]
             job.failures += 1
+            job.trouble = job.trouble if ending.is_fenced else ending.detail
             job.not_before_boot = max(job.not_before_boot, now.boot + backoff_s)
+
+    def unacknowledged(self) -> dict[str, str]:
+        """By channel, why this process has failed to acknowledge a page that is still escalating."""
+        failed = (job for job in self._jobs.values() if job.trouble and job.amendment.page)
+        return {job.amendment.channel: job.trouble for job in failed if job.amendment.channel in self._mine}
 
     # Messages without a majority
 

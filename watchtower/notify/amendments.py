@@ -16,13 +16,14 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import listed
 from watchtower.core.ledger import outbox, timeline
+from watchtower.core.ledger.acknowledgements import members_of
 from watchtower.core.model import Acknowledgement, Incident, Level, NoticeKind, Notification, Stage, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import Outgoing
 from watchtower.notify import handling, quorum_loss
 from watchtower.notify.handling import Handling
 from watchtower.notify.message import ACKNOWLEDGED, LINE_MAX, Message, Opened, Tone, clean, direct
-from watchtower.notify.render import render
+from watchtower.notify.render import fallback_note, render
 from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.wording import name_of
 
@@ -46,6 +47,13 @@ class First(Struct, frozen=True):
     def has_ended(self) -> bool:
         """True once all its incidents have ended."""
         return not self.open_incidents
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What an edit keeps of its notes: that an open alert has not reached its own channel."""
+        notice = self.message.notice
+        is_kept = notice.instead_of and not self.has_ended
+        return (fallback_note(notice.instead_of, notice.instead_because),) if is_kept else ()
 
     @property
     def opened(self) -> Opened:
@@ -138,7 +146,9 @@ def updated(first: First, state: State, settings: Settings, now_wall: float) -> 
     numbers = _open_in(parts)
     still_open = [incidents[number] for number in sorted(numbers)]
     ended = len(incidents) - len(numbers)
-    shown = handling.of(still_open, len(incidents), ended, settings.alerting.timezone)
+    digest = state.notifications.get(first.message.id) if first.message.members else None
+    members = members_of(state, digest) if digest and numbers else None
+    shown = handling.of(still_open, len(incidents), ended, settings.alerting.timezone, members)
     was_silenced = any(timeline.was_silenced_since(one, first.message.created_wall) for one in still_open)
     is_edited = first.is_edited or was_silenced or bool(shown.lines) or not numbers
     return First(first.message, parts, numbers, incidents, shown, is_edited)
@@ -258,7 +268,8 @@ def describe(amendment: Amendment, state: State, settings: Settings) -> Message:
         message = quorum_loss.in_place_of_alert(content, settings, amendment.at_wall)
     else:
         message = quorum_loss.describe(content, settings, content.alerts[0].at_wall, may_repeat=False)
-    message = replace(message, opened=amendment.opened, notes=(), mentions=(), is_broadcast=False)
+    notes = content.notes if isinstance(content, First) else ()
+    message = replace(message, opened=amendment.opened, notes=notes, mentions=(), is_broadcast=False)
     if isinstance(version, Handling):
         return handling.shown(message, version)
     channel = settings.channels.get(amendment.channel)

@@ -103,8 +103,9 @@ class Dispatcher:
 
     @property
     def stats(self) -> DeliveryStats:
-        """Delivery counters and the current state of the breakers."""
+        """Delivery counters, and the current state of the breakers and of acknowledgements."""
         self._stats.breakers = self.paths.views(self._clock.now())
+        self._stats.unacknowledged = self._amendments.unacknowledged()
         return self._stats
 
     def blocked(self) -> dict[str, str]:
@@ -299,7 +300,7 @@ class Dispatcher:
             ending = replace(recorder.abandon(), detail=own_fault(error), is_permanent=True)
         self._amendments.ended(job, ending, self._clock.now())
         self._report_amendment(job, ending)
-        if amendment.page:  # the next one need not wait
+        if amendment.page:  # the next one of a burst need not wait
             self._changed.set()
 
     def _report_amendment(self, job: Job, ending: Ending) -> None:

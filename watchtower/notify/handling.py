@@ -11,10 +11,12 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import listed, utc_and_local
 from watchtower.core.ledger import timeline
+from watchtower.core.ledger.acknowledgements import Members
 from watchtower.core.model import Incident, MuteReason
+from watchtower.core.rules.action_links import of_digest
 from watchtower.notify.layout import ACKNOWLEDGE
 from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Link, Message, Tone, clean, marked
-from watchtower.notify.wording import level_word
+from watchtower.notify.wording import ACKNOWLEDGE_ALL, level_word
 
 NAMED_MAX: Final = 3
 """This many people are named, and as many silences and withdrawals."""
@@ -25,22 +27,32 @@ class Handling(Struct, frozen=True, kw_only=True):
     """The state of a message's incidents.
 
     `word` is "acknowledged" or "silenced" if no open incident needs attention. `done` holds the numbers of
-    the acknowledged ones. `is_by_hand`: the `lines` are about more than recoveries.
+    the acknowledged ones. `left` is how many a digest's link would acknowledge. `is_by_hand`: the `lines` are
+    about what a person has done.
     """
 
     lines: tuple[str, ...] = ()
     word: str = ""
     done: frozenset[int] = frozenset()
+    left: int = 0
     is_by_hand: bool = False
 
 
-def of(incidents: Sequence[Incident], total: int, ended: int, timezone: str) -> Handling:
-    """The state of a message about `total` incidents, of which these are open and `ended` have ended."""
+def of(
+    incidents: Sequence[Incident], total: int, ended: int, timezone: str, members: Members | None = None
+) -> Handling:
+    """The state of a message about `total` incidents, of which these are open and `ended` have ended.
+
+    A digest that is still in the ledger has `members`.
+    """
+    members = members or Members()
     done = frozenset(one.number for one in incidents if one.ack)
     counted = [*_acknowledgements(incidents, timezone)]
     for phrase_of in (_end_of_acknowledgement, _silence):
         counted += Counter(filter(None, map(phrase_of, incidents))).most_common(NAMED_MAX)
     is_by_hand = bool(counted)
+    if worsened := {one.number for one in members.worsened} & {one.number for one in incidents}:
+        counted.append(("worsened or changed since", len(worsened)))
     if ended:
         counted.append(("ended", ended))
     lines = (
@@ -50,7 +62,11 @@ def of(incidents: Sequence[Incident], total: int, ended: int, timezone: str) -> 
     if sum(bool(one.ack or _silence(one)) for one in incidents) + ended == total:
         word = "acknowledged" if len(done) == len(incidents) else "silenced"
     return Handling(
-        lines=tuple(clean(line, LINE_MAX) for line in lines), word=word, done=done, is_by_hand=is_by_hand
+        lines=tuple(clean(line, LINE_MAX) for line in lines),
+        word=word,
+        done=done,
+        left=len(members.unacknowledged),
+        is_by_hand=is_by_hand,
     )
 
 
@@ -82,7 +98,8 @@ def shown(message: Message, handling: Handling) -> Message:
     outline = message.outline
     if outline and outline.links:
         outline = replace(outline, links=_useful(outline.links, handling))
-    message = replace(message, outline=outline, links=_useful(message.links, handling), notes=handling.lines)
+    notes = (*handling.lines, *message.notes)
+    message = replace(message, outline=outline, links=_useful(message.links, handling), notes=notes)
     if not handling.word:
         return message
     subject = clean(f"[{handling.word.upper()}] {message.subject}", SUBJECT_MAX)
@@ -96,8 +113,21 @@ def shown(message: Message, handling: Handling) -> Message:
 
 def _useful(links: tuple[Link, ...], handling: Handling) -> tuple[Link, ...]:
     """The links, without those that have nothing left to acknowledge."""
+    return tuple(_recounted(link, handling.left) for link in links if not _is_spent(link, handling))
 
-    def is_spent(link: Link) -> bool:
-        return handling.word == "acknowledged" or any(f"/a/{number}/" in link.url for number in handling.done)
 
-    return tuple(link for link in links if not (link.label.startswith(ACKNOWLEDGE) and is_spent(link)))
+def _is_spent(link: Link, handling: Handling) -> bool:
+    if _is_for_digest(link):
+        return not handling.left
+    return link.label.startswith(ACKNOWLEDGE) and any(f"/a/{number}/" in link.url for number in handling.done)
+
+
+def _is_for_digest(link: Link) -> bool:
+    return link.label.startswith(ACKNOWLEDGE_ALL) and f"/a/{of_digest('')}" in link.url
+
+
+def _recounted(link: Link, left: int) -> Link:
+    if not _is_for_digest(link) or link.name == f"{ACKNOWLEDGE_ALL}{left}":
+        return link
+    name = f"{ACKNOWLEDGE} the other {left if left > 1 else 'one'}"
+    return replace(link, label=link.label.replace(link.name, name))

@@ -53,6 +53,7 @@ from watchtower.notify.message import (
     clean_lines,
 )
 
+ACKNOWLEDGE_ALL: Final = "Acknowledge all "
 NAME_MAX: Final = 60
 
 CAUSE_MAX: Final = 48
@@ -350,7 +351,7 @@ def acknowledge_all(digest: str, count: int, settings: Settings, absent: Collect
     """Links that acknowledge the `count` alerts of the digest with this id."""
     subject = action_links.of_digest(digest)
     code = action_links.code(settings, subject, "")
-    return overview(settings, f"Acknowledge all {count}", f"a/{subject}/{code}", absent) if code else ()
+    return overview(settings, f"{ACKNOWLEDGE_ALL}{count}", f"a/{subject}/{code}", absent) if code else ()
 
 
 def is_web(url: str) -> bool:

@@ -59,7 +59,7 @@ def channel_forms() -> tuple[KindForm, ...]:
         )
 
     url = FormKey(name="url", doc="", is_secret=True)
-    return form("url", (url,), "login", "headers", "app_token", "mention"), form("mail", _MAIL)
+    return form("url", (url,), "acknowledge", "login", "headers", "app_token", "mention"), form("mail", _MAIL)
 
 
 def page_forms() -> tuple[KindForm, ...]:

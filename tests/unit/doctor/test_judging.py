@@ -71,6 +71,7 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
         "warn c has no Socket Mode connection* (HTTP 403); clicks go to a and b. *WebSockets*",
     ),
     ({"abc": socket(trouble="Slack says link_disabled")}, "warn *buttons do not work. Turn on Socket Mode*"),
+    ({"a": {"unacknowledged": {"duty": "HTTP 403"}}}, "warn a cannot acknowledge a page*duty (HTTP 403)*"),
     ({"ab": socket(surplus=3)}, "warn *more connections than this cluster makes*an app of its own*"),
     ({"abc": Why.REFUSED}, "fail a, b and c do not answer at * (connection refused). Install or start*"),
     ({"abc": Why.TIMEOUT}, "fail a, b and c do not answer at * (timeout). *sudo watchtower doctor*"),

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import WALL, Book
+from support.core.builders import WALL, Book, notice
 from support.notify import builders
 from support.notify.samples import outage
 
 from watchtower.core import commands as c
+from watchtower.core.ledger.incidents import TIMELINE_KEPT
 from watchtower.core.model import (
     Acknowledgement,
     Instant,
+    Level,
     Muted,
     MuteReason,
     NoticeKind,
@@ -249,6 +251,15 @@ def test_the_message_follows_silences_also_after_a_late_restart(peer: Peer) -> N
         assert [(one.tone, one.notes) for one in sender.run()] == [(Tone.FAILURE, ())]
 
 
+def test_an_edit_on_a_fallback_still_says_why_the_alert_is_there() -> None:
+    peer = Peer(book := Book())
+    alert = replace(book.draft("chat", "web", "1"), notice=replace(notice(Level.DOWN), instead_of="duty"))
+    book.must("a", book.opening(drafts=(alert,)))
+    deliver(book, *book.items(1))
+    mute(book, "silenced by Jane")
+    assert [one.notes for one in peer.run()] == [("Silenced by Jane", "Sent here instead of duty.")]
+
+
 def test_no_template_hides_the_state(peer: Peer) -> None:
     channel = replace(SETTINGS.channels["chat"], template=ChannelTemplate(subject="Look", body="at this"))
     peer.settings = replace(SETTINGS, channels={"chat": channel})
@@ -294,6 +305,59 @@ def test_acknowledging_many_is_one_edit_and_one_reply() -> None:
     assert (actions(edit), reply.subject) == (set(), "Acknowledged by Ann: s2, s3")
 
 
+def degraded_digest(count: int) -> tuple[Peer, str]:
+    """The alerter, and the id of a digest of the services s1, s2 and so on."""
+    peer = Peer(book := Book())
+    book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
+    for number in range(1, count + 1):
+        alert = replace(book.draft("chat", f"s{number}", str(number)), notice=notice(Level.DEGRADED))
+        book.must("a", book.opening(f"s{number}", level=Level.DEGRADED, drafts=(alert,)))
+    draft, members = book.draft("chat", "*", "1", NoticeKind.DIGEST), tuple(book.state.notifications)
+    book.must("a", c.Coalesce(epoch=book.state.lease.epoch, draft=draft, members=members, at_wall=WALL))
+    deliver(book, book.state.notifications[draft.id])
+    assert peer.run() == []
+    return peer, draft.id
+
+
+def test_acknowledge_all_counts_what_it_would_acknowledge() -> None:
+    peer, _ = degraded_digest(4)
+    book = peer.book
+
+    def edited() -> tuple[set[str], tuple[str, ...]]:
+        edit = peer.run()[0]
+        return {one.name for one in edit.outline.links if "/a/digest/" in one.url}, edit.notes
+
+    end(book, "s4")
+    assert edited() == ({"Acknowledge all 3"}, ("1 of 4 ended",))
+    book.must("a", book.shifting(Level.DOWN, "s3"))
+    assert edited() == ({"Acknowledge the other 2"}, ("1 of 4 worsened or changed since", "1 of 4 ended"))
+    acknowledge(book, 1)
+    assert edited()[0] == {"Acknowledge the other one"}
+    acknowledge(book, 2)
+    assert edited()[0] == set()
+
+
+def test_a_full_timeline_repeats_no_reply() -> None:
+    peer, digest = degraded_digest(2)
+    peer.book.must(
+        "c", c.AcknowledgeDigest(id=digest, ack=Acknowledgement(by="Ann", note="", at_wall=WALL + 9))
+    )
+    assert len(peer.run()) == 2
+    for text in ("silenced by Jane", "") * TIMELINE_KEPT:
+        mute(peer.book, text)
+    assert peer.run() == []
+
+
+@pytest.mark.parametrize("reason", ["acknowledged by no broker", "acknowledgement withdrawn by the bank"])
+def test_the_text_of_an_alert_is_no_acknowledgement(reason: str) -> None:
+    peer = Peer(book := Book())
+    book.must("a", book.opening(reason=reason))
+    deliver(book, *book.items(1))
+    for level in (Level.DEGRADED, Level.DOWN):
+        book.must("a", book.shifting(level, reason=reason))
+    assert peer.run() == []
+
+
 def pager(book: Book, name: str = "a") -> Peer:
     """A peer whose channel is an on-call service."""
     made = Peer(book, name)
@@ -302,22 +366,24 @@ def pager(book: Book, name: str = "a") -> Peer:
     return made
 
 
-def test_pages_are_acknowledged_at_once_after_an_outage_and_a_failover() -> None:
+def test_pages_are_acknowledged_at_a_pace_after_an_outage_and_a_failover() -> None:
     book = Book()
     for number in range(1, 43):
         deliver(book, *book.opened(f"s{number}"), receipt="")
     for number in range(1, 43):
         acknowledge(book, number)
     first, second = pager(book), pager(book, "b")
-    assert len(first.run(20, Ending(outcome=Outcome.REJECTED, detail="", is_permanent=True))) == 10
+    assert len(first.run(20, Ending(outcome=Outcome.REJECTED, detail="HTTP 403", is_permanent=True))) == 10
     assert second.run(1) == []
+    assert (first.queue.unacknowledged(), second.queue.unacknowledged()) == ({"chat": "HTTP 403"}, {})
     withdraw(book, 1)
     end(book, "s2")
     first.boot += 30
-    assert (len(first.run(1)), first.run()) == (40, [])
+    assert [len(first.run(seconds)) for seconds in (1, 40, 20, 60)] == [10, 20, 10, 0]
+    assert first.queue.unacknowledged() == {}
     second.boot += 2 * INHERITED_S
     book.lease("b")
-    assert sorted(one.incident for one in second.run(1)) == list(range(3, 43))
+    assert sorted(one.incident for one in second.run(61)) == list(range(3, 43))
 
 
 def test_a_page_that_another_peer_opened_without_a_majority_is_acknowledged() -> None:

@@ -346,7 +346,7 @@ def _pages_again(
     context: Context, incident: Incident, items: list[Notification], skipped: set[str]
 ) -> Iterator[Enqueue]:
     """Remind at once where an acknowledgement that has now ended had stopped an on-call service."""
-    end = timeline.end_of_acknowledgement(incident)
+    end = timeline.possible_end_of_acknowledgement(incident)
     if end is None:
         return
     informed = {

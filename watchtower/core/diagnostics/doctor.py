@@ -80,6 +80,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
 
     `warnings`: about its configuration and folders. `rejections`: by channel, why it rejects all messages.
     `listens`: its addresses, by Kind. `founded_wall` identifies its cluster; a restore or rescue renews it.
+    `unacknowledged`: by channel, why it has failed to acknowledge a page.
     """
 
     peer: str
@@ -109,6 +110,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     changed_secrets: tuple[str, ...] = ()
     unusable_secrets: dict[str, str] = {}
     slack_sockets: tuple[SlackSocket, ...] = ()
+    unacknowledged: dict[str, str] = {}
 
 
 class Visit(Struct, frozen=True, kw_only=True):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-from watchtower.core.ledger.incidents import MUTED, SEEN_UP_ALONE, Move, move
+from watchtower.core.ledger.incidents import MUTED, SEEN_UP_ALONE, TIMELINE_KEPT, Move, move
 from watchtower.core.model import Incident, Notice, Step
 
 ACKNOWLEDGED: Final = "acknowledged by "
@@ -15,21 +16,50 @@ _SILENCED: Final = (f"{MUTED}silenced", f"{MUTED}in maintenance")
 
 def acknowledged_walls(incident: Incident) -> list[float]:
     """The times of its acknowledgements, including those that have ended."""
-    return [step.at_wall for step in incident.timeline if step.reason.startswith(ACKNOWLEDGED)]
+    steps = (incident.timeline[place] for place in _actions(incident))
+    walls = [step.at_wall for step in steps if step.reason.startswith(ACKNOWLEDGED)]
+    return walls or ([incident.ack.at_wall] if incident.ack else [])
+
+
+def _actions(incident: Incident) -> list[int]:
+    """The places of its acknowledgements and withdrawals. An alert's own text may begin like these."""
+    return [
+        place
+        for place, (before, step) in enumerate(pairwise(incident.timeline), 1)
+        if step.reason.startswith((ACKNOWLEDGED, WITHDRAWN))
+        and step.level is before.level
+        and not step.finding
+    ]
 
 
 def end_of_acknowledgement(incident: Incident) -> Step | None:
     """The withdrawal or the change that has ended its latest acknowledgement, if that has ended."""
-    if incident.ack is not None:
+    if incident.ack is not None or not (places := _actions(incident)):
         return None
-    change = None
-    for step, before in pairwise(reversed(incident.timeline)):
-        if step.reason.startswith(WITHDRAWN):
+    steps = incident.timeline[places[-1] :]
+    if steps[0].reason.startswith(WITHDRAWN):
+        return steps[0]
+    # The timeline does not mark the change from a finding to none.
+    return _first_change(steps) or next(iter(steps[1:]), None)
+
+
+def possible_end_of_acknowledgement(incident: Incident) -> Step | None:
+    """The same, but a full timeline is assumed to have lost the line of an acknowledgement.
+
+    If it has not, that costs a needless page each time that the timeline has been wholly replaced.
+    """
+    end = end_of_acknowledgement(incident)
+    if end is None and incident.ack is None and len(incident.timeline) >= TIMELINE_KEPT:
+        return _first_change(incident.timeline)
+    return end
+
+
+def _first_change(steps: Sequence[Step]) -> Step | None:
+    """The first step of a kind that ends an acknowledgement."""
+    for before, step in pairwise(steps):
+        is_other = step.finding and step.level is before.level
+        if is_other or move(before.level, step.level) is Move.WORSENED or step.reason == SEEN_UP_ALONE:
             return step
-        if move(before.level, step.level) is Move.WORSENED or step.finding or step.reason == SEEN_UP_ALONE:
-            change = step
-        if before.reason.startswith(ACKNOWLEDGED):
-            return change or step
     return None
 
 
@@ -39,8 +69,8 @@ def withdrawn_by(step: Step) -> str:
 
 
 def predates_end_of_acknowledgement(incident: Incident, notice: Notice) -> bool:
-    """True if the incident's acknowledgement has ended since the notice was written."""
-    end = end_of_acknowledgement(incident)
+    """True if the incident's acknowledgement may have ended since the notice was written."""
+    end = possible_end_of_acknowledgement(incident)
     if end is None:
         return False
     # Any peer may date a withdrawal, and its clock may be behind.

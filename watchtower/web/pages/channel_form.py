@@ -63,8 +63,9 @@ class ChannelForm(EntryForm):
 
     @property
     def dropped(self) -> list[str]:
-        """The credentials of a channel that becomes a mail channel."""
-        return [key for key in _CREDENTIALS if key in self._written and key not in self.kind.keys]
+        """The keys that a channel cannot keep when it becomes a mail channel."""
+        keys = (*_CREDENTIALS, "acknowledge")
+        return [key for key in keys if key in self._written and key not in self.kind.keys]
 
     @property
     def unshown(self) -> list[str]:

@@ -13,7 +13,7 @@ from support.core.builders import WALL
 
 from watchtower.core.alerting import queue
 from watchtower.core.commands import Retract
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.versions import EXTRA_PAGES_SINCE
@@ -331,6 +331,22 @@ def test_each_worsening_after_an_acknowledgement_pages_once() -> None:
         assert it.woken(degraded=ONE) == []
         assert it.escalating() == 0
         assert (it.woken(6, down=ONE), it.escalating()) == (["web critical"], 1)
+    it.recover()
+
+
+@pytest.mark.parametrize("is_passed_on", [True, False])
+def test_a_worsening_pages_when_the_timeline_has_lost_the_acknowledgement(is_passed_on: bool) -> None:
+    it = (Acknowledging if is_passed_on else OnCall)("notify: web")
+    it.woken(down=ONE)
+    it.acknowledge("s1")
+    it.woken(degraded=ONE)
+    incident = it.incident("s1")
+    for _ in range(incidents.TIMELINE_KEPT):
+        incident = incidents.noted(incident, WALL + it.now_s, f"{incidents.MUTED}in maintenance")
+    it.book.state = replace(it.book.state, incidents={incident.number: incident})
+    assert it.woken(degraded=ONE) == []
+    assert it.woken(6, down=ONE) == ["web critical"] * is_passed_on
+    assert it.woken(degraded=ONE) + it.woken(6, down=ONE) == []
     it.recover()
 
 

@@ -273,6 +273,13 @@ def test_a_channel_mentions_a_rotation(tmp_path: Path) -> None:
         browser.save(ChannelForm, "chat", {"mention.info": "ann"})
 
 
+def test_a_pager_passes_acknowledgements_on(browser: Browser) -> None:
+    typed = {"url": "pagerduty://key@token", "headers": "", "acknowledge": "true"}
+    assert browser.save(ChannelForm, "chat", typed).acknowledges("chat")
+    as_mail = MAIL | {"name": "chat", "password": "hunter3"}
+    assert not browser.save(ChannelForm, "chat", as_mail).acknowledges("chat")
+
+
 def test_the_only_channel_of_a_route_stays(browser: Browser) -> None:
     with pytest.raises(ConfigError, match="no such channel"):
         browser.save(ChannelForm, "chat", None)
