@@ -96,5 +96,5 @@ SLACK_ID: Final = Key(
     Value(_read_slack_id, "Slack ID"),
     "for a person in a rotation: the member ID by which Slack [mentions](routing.md#mentions) them",
     name="slack_id",
-    unset="that in the URL of a bot's direct messages",
+    unset="a Slack bot's recipient",
 )
