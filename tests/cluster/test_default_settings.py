@@ -151,8 +151,7 @@ def test_one_alert_names_the_cause(site: Site, round_: int, measured: Callable[[
         with fault():
             took_s, text = site.page(number, failed_wall)
             assert text.startswith("[DOWN] database"), text
-            unnamed = min(map(int, re.findall(r"and (\d+) more", text)), default=0)
-            assert len(named_in(text, set(urls))) + unnamed == len(urls), text
+            assert named_in(text, set(urls)) == set(urls), text
             site.wait_incidents({"database", *urls})
             ended_wall = at_a_random_moment()
         site.assert_all_closed(number)
