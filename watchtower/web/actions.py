@@ -145,7 +145,9 @@ class Actions(Resource):
             ack = incident.ack or (await self.acknowledge(incident, click.by)).ack
             done = f"acknowledged by {ack.by if ack else click.by}"
         (doc,) = incident_docs(snap, [incident])
-        return f"Incident {doc.number} ({doc.title}, now {doc.level}) is {done}."
+        # A drill is not down, and an alert from Prometheus only fires.
+        status = f", now {doc.level}" if incident.service in snap.settings.services else ""
+        return f"Incident {doc.number} ({doc.title}{status}) is {done}."
 
 
 def summary(members: Members) -> Iterator[str]:

@@ -119,6 +119,13 @@ def test_a_click_whose_answer_is_lost_is_confirmed_from_the_ledger(tmp_path):
     assert len(desk.submitted) == 1
 
 
+def test_only_a_service_has_a_status_in_the_answer(tmp_path):
+    desk = Desk(tmp_path, ["s0"])
+    desk.alerter.post("DiskFull", team="db")
+    desk.buttons = buttons(slack_payload(desk.alerter.until(30).messages("chat")[-1], is_bot=True))
+    assert desk.click("Acknowledge") == "Incident 2 (DiskFull) is acknowledged by jane (in Slack)."
+
+
 def test_without_a_majority_nothing_is_claimed(tmp_path, monkeypatch):
     monkeypatch.setattr(actions, "ELECTION_S", 0.0)
     desk = Desk(tmp_path, ["s0"])
