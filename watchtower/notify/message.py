@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import formatting
+from watchtower.core.model import NoticeKind
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.schema.prometheus import shown_text
 from watchtower.core.schema.statuspage import StatusPage
@@ -248,6 +249,11 @@ class Message(Struct, frozen=True, kw_only=True):
     def thread(self) -> str:
         """Messages with the same thread belong together: one per incident, or as `root` says."""
         return self.root or (f"incident-{self.incident}" if self.incident else self.kind or "notice")
+
+    @property
+    def is_resolved(self) -> bool:
+        """True if it says that its incidents have ended, whether or not they have recovered."""
+        return self.kind == NoticeKind.RESOLVED or self.tone is Tone.SUCCESS
 
     @property
     def colour(self) -> Tone:

@@ -43,7 +43,7 @@ def can_close_one(plugin: NotifyBase) -> bool:
 
 def event_of(message: Message) -> NotifyType:
     """The event type: SUCCESS closes the alert, INFO does not page."""
-    if message.kind == NoticeKind.RESOLVED or message.tone is Tone.SUCCESS:
+    if message.is_resolved:
         return NotifyType.SUCCESS
     if message.state == "DRILL" or message.severity in ("", "critical"):
         return NotifyType.FAILURE

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from watchtower.core.model import Level, NoticeKind, Severity
-from watchtower.notify.message import Message, Tone
+from watchtower.notify.message import Message
 from watchtower.notify.providers import P1_TO_P5, Scale, provider_of
 
 _HIGH: Final = frozenset(("h", "hi", "high", "important", "major"))
@@ -59,7 +59,7 @@ def adjust(plugin: Any, message: Message) -> None:
     severity = message.severity if provider_of(plugin).page_key else _alert_severity(message)
     if severity in plugin.priority_by_severity:
         plugin.priority = plugin.priority_by_severity[severity]
-    if message.kind == NoticeKind.RESOLVED or message.tone is Tone.SUCCESS or message.state == "MISSED":
+    if message.is_resolved or message.state == "MISSED":
         _quieten(plugin)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Final
@@ -22,7 +23,8 @@ from watchtower.errors import DeliveryError
 from watchtower.notify import channels, recorder
 from watchtower.notify.responses import read
 from watchtower.notify.slack.channel import Slack
-from watchtower.outbound.failures import network_phrase
+from watchtower.notify.slack.errors import CODE
+from watchtower.outbound.failures import network_phrase, retry_after_s
 from watchtower.outbound.proxies import is_loopback, is_socks, proxy_for, proxy_name
 from watchtower.outbound.sessions import RequestError, session_for
 from watchtower.outbound.threads import Threads
@@ -35,7 +37,6 @@ FRAME_BYTES_MAX: Final = 1_048_576
 ANSWER_BYTES_MAX: Final = 16_384
 RETRY_AFTER_MAX_S: Final = 300
 _SLACK_HOSTS: Final = (".slack.com", ".slack-gov.com")
-_CODE: Final = re.compile(r"[a-z][a-z0-9_]{0,59}")
 _threads: Final = Threads("socket mode")
 
 WebSocket = aiohttp.ClientWebSocketResponse
@@ -90,8 +91,8 @@ class AppApi:
             body = b""
             while piece := await response.content.read(ANSWER_BYTES_MAX - len(body)):
                 body += piece
-        if re.fullmatch("[0-9]{1,9}", wait := response.headers.get("Retry-After", "")):
-            self.retry_after_s = min(float(wait), RETRY_AFTER_MAX_S)
+        wait = response.headers.get("Retry-After", "")
+        self.retry_after_s = retry_after_s(wait, time.time(), RETRY_AFTER_MAX_S)
         answer = read(body)
         if response.status == 200 and answer.get("ok") is True:
             return answer.get("url")
@@ -114,7 +115,7 @@ class AppApi:
 
 def said(code: Any) -> str:
     """Slack's code as a reason, or "" if it does not look like one."""
-    return f"Slack says {code}" if isinstance(code, str) and _CODE.fullmatch(code) else ""
+    return f"Slack says {code}" if isinstance(code, str) and CODE.fullmatch(code) else ""
 
 
 def _checked(given: Any, api: URL) -> URL:

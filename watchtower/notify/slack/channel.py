@@ -20,20 +20,19 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.formatting import clean
-from watchtower.core.model import NoticeKind, Outcome
+from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
-from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
+from watchtower.notify.message import ACKNOWLEDGED, Message
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Ending, Found, Proof, Recorder, Trace, current, phrase
 from watchtower.notify.responses import read
 from watchtower.notify.slack.blocks import SLACK_EVENT, Json, slack_bare, slack_payload
-from watchtower.notify.slack.errors import CLASSES, UNKNOWN, Course, ErrorClass, Scope
+from watchtower.notify.slack.errors import CLASSES, CODE, UNKNOWN, Course, ErrorClass, Scope
 from watchtower.notify.slack.targets import Form, Target, target_of
 from watchtower.outbound.proxies import is_loopback
 
 SERVER_OPTION: Final = "server"
 _RECEIPT: Final = re.compile(r"(?P<channel>[CGD][A-Z0-9]{7,})/(?P<ts>\d{1,12}\.\d{1,9})")
-_CODE: Final = re.compile(r"[a-z][a-z0-9_]{0,59}")
 _SCOPES: Final = re.compile(r"[a-z:.,_]{1,70}")
 _TO: Final = re.compile(r"[?&;]to=([^&;]+)", re.IGNORECASE)
 _TOKEN: Final = re.compile(r"xox[a-z][.-].*")
@@ -323,7 +322,7 @@ def _refusal(status: int, answer: Json, body: bytes) -> SlackError:
         kind = CLASSES["msg_too_long"]
         return SlackError(f"HTTP {status}; {kind.remedy}", kind=kind)
     # Any other status says more than a code that we do not know.
-    is_new = _CODE.fullmatch(code) and (status == 400 or (status == 200 and answer))
+    is_new = CODE.fullmatch(code) and (status == 400 or (status == 200 and answer))
     if code not in CLASSES and not is_new:
         return SlackError(f"HTTP {status}")
     kind, needed = CLASSES.get(code, UNKNOWN), str(answer.get("needed", ""))
@@ -374,7 +373,7 @@ def _is_amended(plugin: Slack, message: Message, channel: str, thread_ts: str) -
 
 def _mark_of_edit(message: Message) -> Json:
     """The metadata by which any peer can tell which state a message shows."""
-    if message.kind == NoticeKind.RESOLVED or message.tone is Tone.SUCCESS:
+    if message.is_resolved:
         return {"ended": True}
     return {"state": hashlib.sha256(ascii(message.notes).encode()).hexdigest()[:16]}
 

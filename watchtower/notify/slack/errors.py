@@ -6,6 +6,7 @@ The table has those of incoming webhooks, chat.postMessage, chat.update, convers
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 from typing import Final
 
@@ -37,6 +38,8 @@ class ErrorClass(Struct, frozen=True):
     remedy: str
 
 
+CODE: Final = re.compile(r"[a-z][a-z0-9_]{0,59}")
+"""The form of an error code. Other text from a response is not shown as one."""
 UNKNOWN: Final = ErrorClass(Scope.MESSAGE, Course.LASTING, "look this code up at docs.slack.dev")
 """An unknown code sends the alert to the fallback at once, but does not mark the channel as broken."""
 
