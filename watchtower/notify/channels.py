@@ -167,7 +167,7 @@ def validate(channel: Channel) -> None:
             f"channel {name}: `format: alertmanager` is for json:// and jsons:// without a `template`"
         )
     if channel.acknowledge and not pagers.can_acknowledge(plugin):
-        able = ", ".join(one.name for one in providers.PROVIDERS if one.acknowledge)
+        able = ", ".join(providers.ACKNOWLEDGING)
         raise DeliveryError(
             f"channel {name}: `acknowledge` needs one of these services, and a URL that sets no "
             f"deduplication key: {able}"

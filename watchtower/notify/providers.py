@@ -404,6 +404,7 @@ _FAMILIES: Final = (
     Provider(name="Exotel, SMSEagle", schemes=("exotel", "smseagle"), markup=Markup.SMS, scale=_ONLY_HIGH),
 )  # fmt: skip
 """Less common providers. What is known of them comes from apprise's plugins."""
+ACKNOWLEDGING: Final = tuple(row.name for row in (*PROVIDERS, *_FAMILIES) if row.acknowledge)
 UNKNOWN: Final = Provider(name="any other", schemes=())
 _BY_SCHEME: Final = {scheme: row for row in (*PROVIDERS, *_FAMILIES) for scheme in row.schemes}
 

@@ -272,7 +272,7 @@ def test_a_page_is_acknowledged_under_its_key(providers: Providers, name: str) -
 
 @pytest.mark.parametrize("url", [CHATS["slack bot"], ON_CALL["squadcast"][0], f"jira://{UUID}?alias=all"])
 def test_acknowledge_is_refused_where_it_cannot_work(url: str) -> None:
-    with pytest.raises(DeliveryError, match="`acknowledge` needs"):
+    with pytest.raises(DeliveryError, match=r"`acknowledge` needs.*PagerDuty.*ilert, PagerTree, SIGNL4"):
         validate(replace(settings({"new": url}).channels["new"], acknowledge=True))
 
 
