@@ -16,7 +16,7 @@ from support.cluster.processes import TESTS, Cluster, running
 
 from watchtower.core.model import COMMAND_VERSION
 
-BASELINE = "259d969"
+BASELINE = "ca969ae"
 
 T = TypeVar("T")
 
