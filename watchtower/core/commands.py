@@ -82,6 +82,7 @@ class Report(Struct, frozen=True, kw_only=True, tag="report"):
     """Update the proposer's PeerRow, in full or as a difference.
 
     In a difference, a vote of None resets a service to the default. `default` is used only if `full`.
+    A difference with a new hash names every service that is probed otherwise than under the old one.
     """
 
     seq: int

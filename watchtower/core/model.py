@@ -53,7 +53,7 @@ DEFERRED: Final = "this message was deferred: "
 TOO_LATE: Final = "its time to send had run out"
 """The detail of an attempt for which the cluster was too slow. It does not count against the channel."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 17
+COMMAND_VERSION: Final = 18
 
 
 class Instant(Struct, frozen=True, kw_only=True):

@@ -117,3 +117,6 @@ FOLLOWED_SINCE: Final = 16
 
 DIGEST_ACKS_SINCE: Final = 17
 """One entry acknowledges the members of a digest."""
+
+KEPT_VOTES_SINCE: Final = 18
+"""A report can change the hash of its row and keep the votes that it does not name."""

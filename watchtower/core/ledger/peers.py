@@ -28,6 +28,7 @@ from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.settings import ClusterSettings
 from watchtower.core.versions import (
     CHAOS_HASHES_SINCE,
+    KEPT_VOTES_SINCE,
     LATE_PINGS_SINCE,
     MISDATED_PINGS_SINCE,
     PLACEMENT_SINCE,
@@ -152,7 +153,7 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
     row = state.row(entry.by)
     if command.seq != row.report_seq:
         return state, refuse(f"report {command.seq} is not the expected {row.report_seq}")
-    if not command.full and command.config_hash != row.config_hash:
+    if not command.full and command.config_hash != row.config_hash and not may_keep_votes(state, row):
         return state, refuse("a difference against another config")
     kept = {} if command.full else row.votes
     merged = kept.copy() if command.votes else kept
@@ -176,6 +177,11 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
     )
     after = _with_row(state, entry.by, reported, None if command.full else command.votes)
     return _with_watch(after, entry.by, command.at_wall), DONE
+
+
+def may_keep_votes(state: State, row: PeerRow) -> bool:
+    """Whether a difference may give the row another hash. The sequence number says which row it is for."""
+    return state.gate >= KEPT_VOTES_SINCE and row.report_seq > 0
 
 
 def _with_row(state: State, peer: str, row: PeerRow, named: Iterable[str] | None = None) -> State:
