@@ -24,6 +24,7 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     # Storms.
     "storm": storm.one_peer,
     "storm3": storm.three_peers,
+    "change": storm.change,
     "alerts": storm.posted_alerts,
     # Large files.
     "large-file": large_file.rows,

@@ -40,6 +40,7 @@ CANARIES = 24
 """They fail in turn, because a single one would be muted as flapping."""
 CANARY_EVERY_S = 4.3
 USUAL_SAMPLES = 9
+AFTER_CHANGE_S = 12.0
 ALERTS_PER_POST = 64
 """The batch size of Prometheus."""
 BODY_BYTES_MAX = 2**26
@@ -64,6 +65,16 @@ def three_peers(run: Run) -> Iterator[Row]:
     size = run.options.services
     new = _storm(run, PEERS, size, CURRENT, run.new_folder())
     yield from _rows(f"storm of {size:,}, three peers", None, new, within_s=75, canary_times=4)
+
+
+def change(run: Run) -> Iterator[Row]:
+    """One service is changed on three peers while all others are down."""
+    old, (usual_s, worst_s) = run.both(partial(_change, run))
+    yield Row(
+        f"a critical alert among {run.options.services:,} healthy services", "s", old and old[0], usual_s
+    )
+    work = "that alert at worst while one is changed, with all others down"
+    yield Row(work, "s", old and old[1], worst_s, at_most=2 * usual_s)
 
 
 def posted_alerts(run: Run) -> Iterator[Row]:
@@ -117,6 +128,19 @@ class Outcome:
 
 
 def _storm(run: Run, peers: tuple[str, ...], size: int, build: Build, folder: Path) -> Outcome:
+    with _prepared(run, peers, size, build, folder) as (storm, listeners, ports):
+        return storm.measure(listeners, ports, LIMIT_S if build is CURRENT else BASELINE_LIMIT_S)
+
+
+def _change(run: Run, build: Build, folder: Path) -> tuple[float, float]:
+    with _prepared(run, PEERS, run.options.services, build, folder) as (storm, listeners, ports):
+        return storm.measure_change(listeners, ports)
+
+
+@contextlib.contextmanager
+def _prepared(
+    run: Run, peers: tuple[str, ...], size: int, build: Build, folder: Path
+) -> Iterator[tuple[Storm, Listeners, list[int]]]:
     size = min(size, SERVICES_MAX - CANARIES)
     keys = f"interval: {run.options.interval}s, severity: {run.options.severity}"
     ports = free_ports(PORTS)
@@ -131,8 +155,7 @@ def _storm(run: Run, peers: tuple[str, ...], size: int, build: Build, folder: Pa
         channels = "\n".join(f"{name}: json://127.0.0.1:{sink.port}/{name}" for name in ("storm", *canaries))
         cluster = Cluster(folder, services="\n".join(services), notify=channels, names=peers)
         with build.running(cluster):
-            storm = Storm(cluster, sink, Canaries(listeners, canaries), size)
-            return storm.measure(listeners, ports, LIMIT_S if build is CURRENT else BASELINE_LIMIT_S)
+            yield Storm(cluster, sink, Canaries(listeners, canaries), size), listeners, ports
 
 
 class Storm:
@@ -174,6 +197,38 @@ class Storm:
             unhealthy=len(self._unhealthy),
             cpu_s=Over(cpu_s) if closed_s is None or isinstance(closed_s, Over) else cpu_s,
         )
+
+    def measure_change(self, listeners: Listeners, ports: list[int]) -> tuple[float, float]:
+        """The usual delay of a critical alert, and the worst from a change until AFTER_CHANGE_S after it."""
+        wait_for(self._is_calm, LIMIT_S, "all services are up and all peers are healthy", every_s=3.0)
+        usual_s = self._usual_delay_s()
+        listeners.refuse(ports)
+        assert not isinstance(self._until_all("opened", 2 * LIMIT_S)[1], Over), "not all were notified"
+        self._await_canaries(LIMIT_S)
+        self._canaries.take_delays_s()
+        with ThreadPoolExecutor(1) as thread:
+            changing, ends = thread.submit(self._change_one), math.inf
+            while time.monotonic() < ends:
+                self._canaries.fail_next(after_s=1.1)
+                self._step()
+                ends = changing.result() + AFTER_CHANGE_S if changing.done() else ends
+        self._await_canaries(LIMIT_S)
+        return usual_s, max(self._canaries.take_delays_s())
+
+    def _change_one(self) -> float:
+        """Change an interval in the form, and return the time at which all peers run that."""
+        cluster = self._cluster
+        url = f"http://127.0.0.1:{cluster.http[PEERS[0]]}/config/service?name=storm00000"
+        request = urllib.request.Request(
+            url, b"act=save&interval=45s", {"Authorization": f"Bearer {ADMIN_TOKEN}"}
+        )
+        urllib.request.urlopen(request, timeout=LIMIT_S).close()  # noqa: S310 - it begins with http
+
+        def is_running() -> bool:
+            return all((cluster.get(peer, "/api/v1/config/revisions") or {}).get("running") for peer in PEERS)
+
+        wait_for(is_running, LIMIT_S, "all peers run the change", every_s=0.5)
+        return time.monotonic()
 
     def _usual_delay_s(self) -> float:
         self._cluster.wait_verdict("unrelated00", "up")

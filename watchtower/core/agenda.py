@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from watchtower.core import decide
 from watchtower.core.alerting import due, groups, muting, routing
 from watchtower.core.alerting.context import Context, is_full, queued
+from watchtower.core.alerting.incidents import orphan_reason
 from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.changes import changed, with_changed_incidents
 from watchtower.core.commands import Command, Drop, Enqueue, Mute, Transition
@@ -49,6 +51,11 @@ REST_MAX: Final = 200
 """The limit for the remaining subjects, most of which need nothing."""
 ALL_EVERY_S: Final = 300.0
 """All subjects are revisited this often, so that a bug here would delay an alert and not lose it."""
+_OF_SERVICES: Final = ("services", "paused", "paused_services", "unpaused_needs", "parts")
+_OF_THE_TEXT: Final = ("config_hash", "file_hash", "section_hashes", "cautions", "errors", "insertions")
+_RULES: Final = attrgetter(
+    *(one for one in Settings.__struct_fields__ if one not in _OF_SERVICES + _OF_THE_TEXT)
+)
 
 
 class Agenda:
@@ -112,14 +119,18 @@ class Agenda:
     def _note(self, before: Context | None, context: Context) -> None:
         """Add what has changed since the pass `before`, and what is due."""
         state, settings = context.state, context.settings
-        if before is None or before.settings is not settings:
-            self._priorities, self._urgent.needs = {}, settings.graph.needs
+        self._urgent.needs = settings.graph.needs
+        if before is None or not _has_same_rules(before.settings, settings):
+            self._priorities = {}
             self._sources = Sources(settings, {}) if settings.inhibitions else None
             before = Context(State(), settings, replace(context.view, held_verdicts={}), context.now)
         judged, written = (
             list(_with_changed_status(before, context)),
             dict.fromkeys(_with_changed_rows(before.state, state)),
         )
+        for subject in _reconfigured(before, context):
+            self._priorities.pop(subject, None)
+            written[subject] = None
         for subject in judged:
             if _levels(before, subject) != _levels(context, subject):
                 self._priorities.pop(subject, None)
@@ -148,6 +159,7 @@ class Agenda:
         """The open incidents whose inhibition changes because these subjects have changed."""
         if self._sources is None:
             return []
+        self._sources.settings = context.settings
         if muting.is_starting(before) != muting.is_starting(context):
             subjects = [*subjects, *context.settings.services]
         incidents = {subject: context.state.open_incident(subject) for subject in subjects}
@@ -201,6 +213,24 @@ def _needs_transition(context: Context, subject: str) -> bool:
     return held is not None and held.level not in (incident.level if incident else Level.UP, Level.UNKNOWN)
 
 
+def _has_same_rules(old: Settings, new: Settings) -> bool:
+    """True if the settings differ at most in their services. Rules can name a service by a former name."""
+    return old is new or (
+        _RULES(old) == _RULES(new)
+        and list(old.channels) == list(new.channels)
+        and old.former_names == new.former_names
+    )
+
+
+def _reconfigured(before: Context, context: Context) -> Iterator[str]:
+    """The changed services, and the incidents that another configuration in force ends."""
+    yield from changed(before.settings.services, context.settings.services)
+    old, new = ((one.config, decide.is_config_agreed(one)) for one in (before.state, context.state))
+    if old != new:
+        opened = (one for one in context.state.incidents.values() if one.is_open)
+        yield from (one.service for one in opened if orphan_reason(context, one))
+
+
 def _with_changed_status(before: Context, context: Context) -> Iterator[str]:
     """The subjects with new votes, pings or statuses. A heartbeat whose age has merely grown is ignored."""
     yield from changed(before.state.heartbeats, context.state.heartbeats)
@@ -240,7 +270,7 @@ def _shared_inputs(context: Context) -> tuple[object, ...]:
     """What the rules for a subject read besides the settings, its own rows and those of its causes."""
     state, settings, view, now = context.state, context.settings, context.view, context.now
     return (
-        (state.gate, state.config, decide.is_config_agreed(state)),
+        state.gate,
         (state.silences, muting.active_now(state, settings, now.wall)),
         [schedules.is_active(route.active, now.wall) for route in settings.routes if route.active],
         state.swaps,

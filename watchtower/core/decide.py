@@ -33,6 +33,7 @@ from watchtower.core.placement import replacements
 from watchtower.core.records.prometheus import ALERT_PREFIX
 from watchtower.core.records.revisions import is_behind
 from watchtower.core.rollout import rollout
+from watchtower.core.rules.switching import LEASE_KEPT_S, is_switching
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.statuspage.recording import page_records
 from watchtower.core.verdicts import quorum, selfcheck
@@ -286,7 +287,8 @@ def lease_refusal(
     if is_clock_off(view.me, view):
         return "its clock is off"
     context = Context(state, settings, view, now)
-    if not _can_decide(context):
+    is_holder = state.lease.holder == view.me and not state.lease.released
+    if not _can_decide(context) and not (is_holder and is_switching(state, now, LEASE_KEPT_S)):
         return "its config is not in force"
     others = {
         name: state.row(name)

@@ -14,6 +14,7 @@ from typing import Final
 
 from watchtower.clock import wait_event
 from watchtower.core.addresses import is_address
+from watchtower.core.changes import changed
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock
@@ -55,6 +56,7 @@ class Lookups:
         self._has_hindered = False
         self._relapses = 0
         self._faulty_boot = self._working_boot = -math.inf
+        self._services: dict[str, Service] = {}
         self._name_of: dict[str, str] = {}
         self._own: set[str] = set()
         # The name that most recently had a quick answer comes last.
@@ -62,13 +64,18 @@ class Lookups:
 
     def reload(self, settings: Settings) -> None:
         """Collect the host names of the services that this peer probes."""
-        self._name_of = {one.name: name for one in settings.probed_by(settings.me) if (name := _name(one))}
+        old, self._services = self._services, {one.name: one for one in settings.probed_by(settings.me)}
+        for service in changed(old, self._services):
+            self._name_of.pop(service, None)
+            if service in self._services and (name := _name(self._services[service])):
+                self._name_of[service] = name
         names = dict.fromkeys(self._name_of.values())
         if names.keys() != self._names.keys():
             self._names = names
         own = {name for service, name in self._name_of.items() if service not in settings.substitutions}
-        if own != self._own:  # the new names may need no nameserver
-            self._own, self.fault, self._relapses = own, "", 0
+        if not own >= self._own:  # the remaining names may need no nameserver
+            self.fault, self._relapses = "", 0
+        self._own = own
 
     def take(self, result: Result) -> None:
         """Note how the lookup of a probe went."""

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, TypeGuard
 
 from watchtower.core.changes import changed, with_changed_incidents
 from watchtower.core.model import (
+    Instant,
     Opinion,
     PeerRow,
     State,
     Vote,
 )
+from watchtower.core.rules.switching import is_switching
+from watchtower.core.settings import Settings
 from watchtower.probes.queues import PacedQueue, Priorities
 from watchtower.probes.track import Track
 
@@ -38,12 +41,19 @@ class Others:
         self.elsewhere: dict[str, bool] = {}
         """Whether services that this peer does not probe have begun to fail, or else to recover."""
 
-    def follow(self, state: State) -> list[str]:
+    def reload(self, settings: Settings, redefined: Iterable[str]) -> None:
+        """Apply new settings, in which the `redefined` services are new, gone or probed otherwise."""
+        self._settings = settings
+        for name in redefined:
+            self._seen_alone.discard(name)
+            self.suspects.discard(name)
+            for row in self._rows.values():
+                self._note_vote(name, None, row.votes.get(name))
+
+    def follow(self, state: State, now: Instant) -> list[str]:
         """Record a new state, and return the services that it may affect."""
         before, self._state = self._state, state
         names = with_changed_incidents(before, state)
-        if state.peers is before.peers and state.gate == before.gate:
-            return names
         rows = {peer: row for peer, row in state.peers.items() if peer != self._settings.me}
         for peer in self._rows | rows:
             old, new = before.row(peer).votes, state.row(peer).votes
@@ -58,7 +68,8 @@ class Others:
         defaults = {
             peer: row.default
             for peer, row in rows.items()
-            if row.boot_id and not row.leaving_until_wall and row.config_hash == config_hash
+            if row.boot_id and not row.leaving_until_wall
+            if row.config_hash == config_hash or (row.config_hash and is_switching(state, now))
         }
         if defaults != self._defaults:
             names += [name for name, track in self._tracks.items() if track.opinion is Opinion.DOWN]

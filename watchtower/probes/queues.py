@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from watchtower.core.model import Level, Severity
 from watchtower.core.rules import matching
 from watchtower.core.rules.priority import Priority, SubjectQueue, priority
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import PEER_PREFIX, Settings
 
 
@@ -19,10 +20,17 @@ class Priorities:
     """
 
     def __init__(self, settings: Settings) -> None:
-        self.settings = settings
-        self.needs = {name: service.needs for name, service in settings.services.items() if service.needs}
+        self.needs: dict[str, tuple[Need, ...]] = {}
         self.causes: dict[str, Severity] = {}
         """The services that others need, directly or not, each with its dependents' highest severity."""
+        self.reload(settings)
+
+    def reload(self, settings: Settings) -> None:
+        """Apply new settings. `needs` and `causes` change in place, because the queues share them."""
+        self.settings = settings
+        self.causes.clear()
+        self.needs.clear()
+        self.needs.update((name, one.needs) for name, one in settings.services.items() if one.needs)
         self._known: dict[str, tuple[Severity, tuple[str, ...]]] = {}
         self._distinct: dict[object, tuple[Severity, tuple[str, ...]]] = {}
         for name in sorted(self.needs, key=lambda dependent: settings.services[dependent].severity.rank):

@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 
 from watchtower.clock import wait_event
+from watchtower.core.changes import changed
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, ProbeStats, Trouble, WorkerStats
@@ -165,6 +166,8 @@ class Workers:
 
 def _worker_of(service: Service, count: int) -> int:
     """The worker that probes a service; the same in every process."""
+    if count == 1:
+        return 0
     name = service.kind if kinds.get(service.kind).stores_answers else service.name
     return int.from_bytes(hashlib.blake2b(name.encode(), digest_size=8).digest()) % count
 
@@ -200,9 +203,19 @@ class Supervisor:
         self._requested: dict[float, list[str]] = {}
 
     def reload(self, share: Settings) -> None:
-        """Send the worker its new share of the services."""
+        """Send the worker what has changed in its share of the services."""
+        old, new = self._share.services, share.services
         self._share = share
-        self._send(Reload(share))
+        if self._process is None:
+            return
+        names = changed(old, new)
+        obsolete = tuple(
+            name for name in names if name in old and not old[name].is_probed_like(new.get(name))
+        )
+        self._process.reloads += 1
+        self._process.obsolete |= dict.fromkeys(obsolete, self._process.reloads)
+        changes = msgspec.structs.replace(share, services={name: new[name] for name in names if name in new})
+        self._send(Reload(changes, obsolete, self._process.reloads))
 
     def probe_now(self, names: tuple[str, ...], in_s: float) -> None:
         """Request extra probes. The rechecks of one batch travel together, and wake the worker once."""
@@ -320,13 +333,16 @@ class Supervisor:
             self._send(Links(links))
         for entry in batch.logs:
             _forward_log(entry)
-        if batch.config_hash != self._share.config_hash:
-            return  # results of the previous configuration
+        process.obsolete = {
+            name: number for name, number in process.obsolete.items() if number > batch.reloads
+        }
         for name in batch.unanswered:  # before the results, which may include these probes
-            self._on_unanswered(name)
+            if name not in process.obsolete:
+                self._on_unanswered(name)
         age_s = max(0.0, self._clock.now().boot - batch.sent_boot)
         for result in batch.results:
-            self._on_result(result, age_s)
+            if result.service not in process.obsolete:
+                self._on_result(result, age_s)
 
     def _set_trouble(self, trouble: Trouble) -> None:
         """Record a problem. It lasts while the worker is unresponsive and for REMEMBERED_S afterwards."""
@@ -349,6 +365,9 @@ class _Process:
         self.reason = ""
         self.dump_stack = False
         self.latest: Batch | None = None
+        self.reloads = 0
+        self.obsolete: dict[str, int] = {}
+        """By service, the reload that the worker must apply before its results count again."""
         mine, theirs = socket.socketpair()
         try:
             self._process = _spawn(theirs)

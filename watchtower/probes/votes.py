@@ -8,6 +8,9 @@ because it cannot vote up for services that it does not know. Steady DNS answers
 So are those of a substitute: its default would count before it has probed the service. While
 configurations differ, so are those on services that name their peers: another file may name other peers.
 
+The report that changes the row's hash names every service that is now probed otherwise, and keeps the other
+votes. If those services do not fit into one report, it replaces the row.
+
 Only touched services are compared: whatever a vote depends on must touch its service when it changes.
 """
 
@@ -15,7 +18,7 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Final
 
@@ -24,7 +27,9 @@ from msgspec.structs import replace
 
 from watchtower.core.changes import changed
 from watchtower.core.commands import Report
+from watchtower.core.ledger.peers import may_keep_votes
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Instant, Opinion, Result, ResultKind, State, Vote
+from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
@@ -61,8 +66,9 @@ class Vantage:
         self._tracks: dict[str, Track] = {}
         self._row_mark: tuple[int, int] = (0, 0)
         self._reported_boot = 0.0
+        self._priorities = Priorities(settings)
         # Services that failed while no reference target was reachable.
-        self._unproven = PacedQueue(Priorities(settings), per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
+        self._unproven = PacedQueue(self._priorities, per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
         # The local problems at the time when the votes were last computed.
         self._troubles: dict[Cause, str] = {}
         # Services whose probes were invalidated by a resolver fault.
@@ -74,34 +80,15 @@ class Vantage:
         """These are reported like a reason for being unhealthy, but they invalidate no result."""
         self.note_loop_lag = self._health.note_loop_lag
         self.lookups = self._health.lookups
-        self.reload(settings, now)
-
-    def reload(self, settings: Settings, now: Instant) -> None:
-        """Apply new settings. Services that are probed as before keep their opinions."""
-        self._settings = settings
-        self._has_reference = bool(settings.cluster.reference) or len(settings.cluster.peers) > 1
-        if not self._has_reference:
-            self._health.forget_reference()
-        self.lookups.reload(settings)
-        old, self._tracks = self._tracks, {}
-        for service in settings.probed_by(settings.me):
-            track = old.get(service.name)
-            if track is None or not service.is_probed_like(track.service):
-                track = Track(service, now.boot)
-            track.service = service
-            self._tracks[service.name] = track
-        priorities, unproven = Priorities(settings), self._unproven
-        self._others = Others(self._tracks, priorities)
-        self._unreported = Unreported(priorities)
-        self._unproven = PacedQueue(priorities, per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
-        self._prove(unproven.drain())
+        self._others = Others(self._tracks, self._priorities)
+        self._unreported = Unreported(self._priorities)
         # Services that may not be simply up, those whose vote is not, and those without any result.
-        self._notable = {name: None for name, track in self._tracks.items() if not track.is_plain}
+        self._notable: dict[str, None] = {}
         self._exceptions: dict[str, None] = {}
         self._pending: set[str] = set()
         # These heaps hold the earliest time at which each result can become stale, and the failures that
         # await a reference check.
-        self._expiries = sorted((track.fresh_until_boot, name) for name, track in self._tracks.items())
+        self._expiries: list[tuple[float, str]] = []
         self._unchecked: list[tuple[float, str]] = []
         # The row that the votes were last compared with.
         self._listed: Mapping[str, Vote] = {}
@@ -109,10 +96,63 @@ class Vantage:
         self._configs_differ = False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
+        # Services on which the row may have a vote from another configuration.
+        self._redefined: dict[str, None] = {}
+        self._compared: dict[str, None] = {}
+        self._touched: dict[str, None] = {}
+        self._settings, self._probed = settings, dict[str, Service]()
+        self.reload(settings, now)
+
+    def reload(self, settings: Settings, now: Instant) -> None:
+        """Apply new settings. Services that are probed as before keep their opinions and their votes."""
+        before, self._settings = self._settings, settings
+        self._has_reference = bool(settings.cluster.reference) or len(settings.cluster.peers) > 1
+        if not self._has_reference:
+            self._health.forget_reference()
+        if settings.cluster != before.cluster:
+            self._touched |= self._notable
+        self.lookups.reload(settings)
+        self._priorities.reload(settings)
+        old, self._probed = self._probed, {one.name: one for one in settings.probed_by(settings.me)}
+        redefined = dict.fromkeys(changed(before.substitutions, settings.substitutions))
+        for name in changed(old, self._probed):
+            if self._retrack(name, self._probed.get(name), now):
+                redefined[name] = None
+        self._redefine(redefined)
         compared = (name for name, one in settings.services.items() if getattr(one.target, "compare", False))
         first = sorted(compared)[:COMPARED_MAX] if len(settings.cluster.peers) > 1 else ()
+        self._touch((*self._compared, *first))
         self._compared = {name: None for name in first if name in self._tracks}
-        self._touched = self._notable | self._compared | dict.fromkeys(settings.substitutions)
+
+    def _retrack(self, name: str, service: Service | None, now: Instant) -> bool:
+        """Update the track of a changed service. True if a vote under the old settings says nothing now."""
+        track = self._tracks.get(name)
+        if service is None:
+            del self._tracks[name]
+        elif track is None or not service.is_probed_like(track.service):
+            self._tracks[name] = Track(service, now.boot)
+        else:
+            old, track.service = track.service, service
+            return (old.voters, old.is_pinned) != (service.voters, service.is_pinned)
+        return True
+
+    def _redefine(self, names: dict[str, None]) -> None:
+        """Forget what was derived from these services, and compare their votes again."""
+        self._others.reload(self._settings, names)
+        self._redefined |= names
+        self._proposed += tuple(names)
+        self._expiries = [one for one in self._expiries if one[1] not in names]
+        self._unchecked = sorted(one for one in self._unchecked if one[1] not in names)
+        for name in names:
+            self._pending.discard(name)
+            for table in (self._notable, self._exceptions, self._touched):
+                table.pop(name, None)
+            if track := self._tracks.get(name):
+                self._expiries.append((track.fresh_until_boot, name))
+                self._notable[name] = self._touched[name] = None
+            else:
+                self._unproven.discard(name)
+        heapq.heapify(self._expiries)
 
     def probes(self, service: str) -> bool:
         """Whether this peer probes the service at present."""
@@ -259,19 +299,29 @@ class Vantage:
             return None
         if (row.session, row.report_seq) != self._row_mark:  # our previous report was applied
             self._row_mark, self._reported_boot = (row.session, row.report_seq), now.boot
-        self._follow(state)
+            if row.config_hash == config_hash:  # no report with an earlier hash can be applied any more
+                self._redefined = {}
+        self._touch(self._others.follow(state, now))
+        if self._has_findings is not (state.gate >= FINDINGS_SINCE):
+            self._has_findings = not self._has_findings
+            self._touched |= self._notable
         votes = self._touched_votes(now)
-        default = self._desired_default(state, now)
-        is_full = row.report_seq == 0 or row.config_hash != config_hash or row.default is not default
+        is_reloaded = row.config_hash != config_hash
+        keeps_votes = not is_reloaded or (may_keep_votes(state, row) and self._fit(self._redefined, now))
+        default = self._desired_default(state, now, keeps_votes=keeps_votes)
+        is_full = row.report_seq == 0 or not keeps_votes or row.default is not default
         is_full |= self._health.trouble.is_stalled and bool(row.votes)
         self._compare(votes, {} if is_full else row.votes, default, state, now)
-        changes = self._changes(now, is_full=is_full)
+        if is_full:
+            changes = self._changes(now, self._exceptions if default is Opinion.UP else {})
+        else:
+            changes = self._changes(now, self._redefined if is_reloaded else {})
         unhealthy = (self._health.lasting_reason(now) or self.foreign_data or self.slow_disk)[:REASON_MAX]
         # A membership change waits for every peer's confirmation, and blocks the next change.
         is_due = now.boot - self._reported_boot >= _DUE_AFTER_S or row.members_gen != state.members_gen
         # Only a ledger with revisions has a command version that knows the field.
         number = revision if revision and state.revisions else msgspec.UNSET
-        is_due |= number != row.revision
+        is_due |= number != row.revision or is_reloaded
         if not (is_full or changes or unhealthy != row.unhealthy_reason or blocked != row.paths or is_due):
             return None
         return Report(
@@ -314,7 +364,7 @@ class Vantage:
 
         Each vote triggers one probe, at most SUSPECTS_PER_S per second, unless our own result comes first.
         """
-        self._follow(state)
+        self._touch(self._others.follow(state, now))
         return tuple(self._others.suspects.due(now.boot)) if self._others.suspects else ()
 
     def changed_elsewhere(self) -> dict[str, bool]:
@@ -334,8 +384,8 @@ class Vantage:
             if name in self._tracks:
                 self._unproven.put(name)
 
-    def _follow(self, state: State) -> None:
-        self._touched.update((name, None) for name in self._others.follow(state) if name in self._tracks)
+    def _touch(self, names: Iterable[str]) -> None:
+        self._touched.update((name, None) for name in names if name in self._tracks)
 
     def _touch_due(self, now: Instant) -> None:
         """Touch the services whose vote changes with time."""
@@ -375,36 +425,47 @@ class Vantage:
                 self._notable.pop(name, None)
         return votes
 
-    def _desired_default(self, state: State, now: Instant) -> Opinion:
+    def _desired_default(self, state: State, now: Instant, *, keeps_votes: bool) -> Opinion:
         """The opinion on every service that our row does not list."""
         row, config_hash = state.row(self._settings.me), self._settings.reported_hash(state.gate)
-        is_in_force = state.config.hash in ("", config_hash)
+        is_in_force = state.config.hash in ("", config_hash) or is_switching(state, now)
         own = len(self._tracks) - len(self._settings.substitutions)
         if self._health.trouble.is_stalled or len(self._pending) * 2 > own or not is_in_force:
             return Opinion.UNKNOWN
-        if row.default is Opinion.UP and row.config_hash == config_hash:
+        if row.default is Opinion.UP and keeps_votes:
             return Opinion.UP
         # A full row must fit one entry; until then everything not named is unknown, which is always safe.
-        votes = ((name, self._vote(self._tracks[name], now)) for name in self._exceptions)
-        fits = len(self._exceptions) <= VOTES_MAX and len(votes_that_fit(votes)) == len(self._exceptions)
-        return Opinion.UP if fits else Opinion.UNKNOWN
+        return Opinion.UP if self._fit(self._exceptions, now) else Opinion.UNKNOWN
+
+    def _fit(self, names: Collection[str], now: Instant) -> bool:
+        """Whether one report has room for the `_essential` votes on all these services."""
+        return len(names) <= VOTES_MAX and len(votes_that_fit(self._essential(names, now))) == len(names)
+
+    def _essential(self, names: Iterable[str], now: Instant) -> Iterator[tuple[str, Vote | None]]:
+        """The exceptions among these services with their votes, and the others with None.
+
+        That is true under either default. Explicit up votes can follow in the next report.
+        """
+        for name in names:
+            yield (
+                name,
+                self._listable(self._vote(self._tracks[name], now)) if name in self._exceptions else None,
+            )
 
     def _compare(
         self, votes: dict[str, Vote], listed: Mapping[str, Vote], default: Opinion, state: State, now: Instant
     ) -> None:
         """Compare what has changed on either side: `votes` are ours, and `listed` those of our row."""
         names = dict.fromkeys((*self._proposed, *votes, *changed(self._listed, listed)))
-        has_findings = state.gate >= FINDINGS_SINCE
         if default is not self._default:
             names |= dict.fromkeys(self._tracks)
-        elif has_findings is not self._has_findings:
-            names |= self._notable
         same = ("", self._settings.reported_hash(state.gate))
         differ = any(row.config_hash not in same for row in state.peers.values())
+        differ = differ and (self._configs_differ or not is_switching(state, now))
         if differ is not self._configs_differ:
             self._configs_differ = differ
             names |= dict.fromkeys(service.name for service in self._settings.pinned)
-        self._listed, self._default, self._has_findings = listed, default, has_findings
+        self._listed, self._default = listed, default
         for name in names:
             desired = self._desired(name, now, votes.get(name))
             is_explicit = name in self._settings.substitutions or self._may_be_placed_otherwise(name)
@@ -415,13 +476,14 @@ class Vantage:
         """Whether a peer with another configuration cannot know that our default covers the service."""
         return self._configs_differ and name in self._tracks and self._tracks[name].service.is_pinned
 
-    def _changes(self, now: Instant, *, is_full: bool) -> dict[str, Vote | None]:
-        """The votes of the next report. None withdraws one."""
+    def _changes(self, now: Instant, first: Collection[str]) -> dict[str, Vote | None]:
+        """The votes of the next report, which must include those on `first`. None withdraws one."""
         if self._health.trouble.is_stalled:  # no results are arriving, so the good ones are stale too
             return {}
-        first = self._exceptions if is_full and self._default is Opinion.UP else {}
-        names = chain(first, (name for name in self._unreported.take(now.boot) if name not in first))
-        changes = votes_that_fit((name, self._desired(name, now)) for name in names)
+        rest = (
+            (name, self._desired(name, now)) for name in self._unreported.take(now.boot) if name not in first
+        )
+        changes = votes_that_fit(chain(self._essential(first, now), rest))
         self._proposed = tuple(changes)
         return changes
 
@@ -439,7 +501,9 @@ class Vantage:
             return track.steady_answer() if name in self._compared else None
         if self._default is Opinion.UNKNOWN and name in self._pending:
             return None
-        vote = vote or self._vote(track, now)
+        return self._listable(vote or self._vote(track, now))
+
+    def _listable(self, vote: Vote) -> Vote:
         return vote if self._has_findings else replace(vote, finding=msgspec.UNSET)
 
     def _vote(self, track: Track, now: Instant) -> Vote:

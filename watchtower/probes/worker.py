@@ -96,7 +96,8 @@ class Worker:
         self._results: list[Result] = []
         self._unanswered: list[str] = []
         self._up: set[str] = set()
-        self._config_hash = ""
+        self._services: dict[str, Service] = {}
+        self._reloads = 0
         self._flush = asyncio.Event()
         self._stopping = asyncio.Event()
         self._dropped_total = 0
@@ -131,25 +132,26 @@ class Worker:
                 self._start(settings, first, links)
             case Links(up):
                 self._links = frozenset(up)
-            case Reload(settings) if self._scheduler is not None:
-                self._reset(settings)
-                self._scheduler.reload(settings)
+            case Reload() if self._scheduler is not None:
+                self._reload(request, self._scheduler)
             case ProbeNow(names, in_s) if self._scheduler is not None:
                 self._up.difference_update(names)  # the peer waits for these results
                 self._scheduler.probe_now(names, in_s)
 
-    def _reset(self, settings: Settings) -> None:
-        """Discard the results of the previous configuration, if it was another."""
-        if settings.config_hash == self._config_hash:
-            return
-        self._config_hash = settings.config_hash
-        self._results.clear()
-        self._unanswered.clear()
-        self._up.clear()
+    def _reload(self, request: Reload, scheduler: Scheduler) -> None:
+        """Apply the changes, and discard the results that they make obsolete."""
+        self._reloads = request.number
+        obsolete = set(request.obsolete)
+        kept = {name: one for name, one in self._services.items() if name not in obsolete}
+        self._services = kept | request.settings.services
+        self._results = [one for one in self._results if one.service not in obsolete]
+        self._unanswered = [name for name in self._unanswered if name not in obsolete]
+        self._up -= obsolete
+        scheduler.reload(msgspec.structs.replace(request.settings, services=self._services))
 
     def _start(self, settings: Settings, first: tuple[str, ...], links: tuple[str, ...]) -> None:
         self._links = frozenset(links)
-        self._reset(settings)
+        self._services = settings.services
         prober = self._new_prober(
             self._clock, settings.me, lambda peer: peer in self._links, settings.storage_path
         )
@@ -211,7 +213,7 @@ class Worker:
         self._measure(now_boot)
         batch = Batch(
             sent_boot=now_boot,
-            config_hash=self._config_hash,
+            reloads=self._reloads,
             results=tuple(self._results),
             unanswered=tuple(self._unanswered),
             stats=scheduler.stats,
@@ -277,9 +279,14 @@ class Start(Struct, frozen=True, tag="start"):
 
 
 class Reload(Struct, frozen=True, tag="reload"):
-    """Apply new settings."""
+    """Apply new settings, which have only the new and the changed services.
+
+    The `obsolete` services are gone or probed otherwise. `number` counts the reloads of one process.
+    """
 
     settings: Settings
+    obsolete: tuple[str, ...]
+    number: int
 
 
 class ProbeNow(Struct, frozen=True, tag="probe now"):
@@ -317,8 +324,8 @@ class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
     """The results since the previous batch, and the worker's statistics."""
 
     sent_boot: float
-    config_hash: str = ""
-    """The configuration that produced the results."""
+    reloads: int = 0
+    """The number of the latest Reload that the worker has applied."""
     results: tuple[Result, ...] = ()
     unanswered: tuple[str, ...] = ()
     stats: ProbeStats
@@ -341,6 +348,9 @@ def share_of(settings: Settings, services: dict[str, Service], probe: ProbeSetti
         services=services,
         probe=probe,
         insertions=(),
+        paused_services={},
+        parts={},
+        cautions=(),
     )
 
 

@@ -9,6 +9,7 @@ import http.server
 import os
 import re
 import resource
+import select
 import signal
 import socket
 import socketserver
@@ -21,9 +22,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.core.builders import service, settings
+from msgspec.structs import replace
+from support.cluster.processes import wait_for
+from support.core.builders import HASH, service, settings
 from support.probes.probing import condition
-from support.probes.vantage import UNKNOWN, UP
+from support.probes.vantage import DOWN, UNKNOWN, UP
 
 from watchtower.clock import SystemClock
 from watchtower.core.model import Instant, Result, ResultKind
@@ -350,6 +353,36 @@ async def test_a_reload_reaches_the_worker(web: Web) -> None:
         await rig.until_seen("new", "both")
         assert {one.service for one in rig.results} == {"new", "both"}
         assert rig.pids == pids
+
+
+@on_a_loop
+@pytest.mark.parametrize("config_hash", [HASH, "other"])
+async def test_a_reload_discards_only_the_results_of_changed_services(config_hash: str) -> None:
+    """A lost result would take its recheck with it. New values of variables leave the hash as it is."""
+    with socket.create_server(("127.0.0.1", 0)) as listening, socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        up, down = (TcpTarget(host="127.0.0.1", port=one.getsockname()[1]) for one in (listening, refusing))
+        kept, old, new = (
+            service(*one, interval_s=86_400.0) for one in (("kept", up), ("moved", up), ("moved", down))
+        )
+        async with Rig(kept, old).running() as rig:
+            await rig.until_seen("kept", "moved")
+            rig.workers.probe_now(("kept", "moved"))
+            await asyncio.sleep(0)  # noqa: TID251 - the request is sent in the next turn
+            # This loop stands still until both results are in the pipe.
+            pipe = rig.workers._supervisors[0]._process.pipe._socket
+
+            def are_sent() -> bool:
+                waiting = pipe.recv(2**16, socket.MSG_PEEK) if select.select([pipe], [], [], 0)[0] else b""
+                return b"kept" in waiting and b"moved" in waiting
+
+            wait_for(are_sent, 60, "both results")
+            rig.workers.reload(replace(rig.settings(kept, new), config_hash=config_hash))
+            await rig.until_seen("kept", "moved")
+    assert [(one.service, one.opinion) for one in rig.results] == [
+        ("kept", UP),
+        ("moved", DOWN),
+    ]
 
 
 @on_a_loop

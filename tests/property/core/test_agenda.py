@@ -35,12 +35,16 @@ from watchtower.core.model import (
 )
 from watchtower.core.records.oncall import Rotation, Swap
 from watchtower.core.records.prometheus import Alert
+from watchtower.core.records.revisions import base_of
+from watchtower.core.rules.priority import SHARE
 from watchtower.core.schema.hours import Hours
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.routes import Inhibition, Route
 from watchtower.core.settings import Alerting, EscalationStep, Flap, Settings, Window
 from watchtower.core.targets import HeartbeatTarget
+from watchtower.core.verdicts.other_configs import after_reload
 from watchtower.core.view import View, listen
+from watchtower.probes.kinds.tcp import TcpTarget
 
 PROBED = ("db", "api", "shop", "blog", "wiki", "mail")
 MINUTE = int(WALL % 86_400 // 60)
@@ -115,6 +119,7 @@ class Walk:
             self.acknowledge,
             self.swap,
             self.fault,
+            self.revise,
         )
         for _ in range(steps):
             passed_s = random.choice((0.25, 0.25, 1.0, 3.0, 7.0))
@@ -148,11 +153,11 @@ class Walk:
             return
         if not self.book.state.row(peer).boot_id:
             self.book.join(peer)
-        row, file = (
-            self.book.state.row(peer),
-            "other" if peer in self.other_file else self.settings.config_hash,
-        )
-        self.book.report(peer, row.votes | votes, at_wall=self.now.wall, config_hash=file)
+        row, number = self.book.state.row(peer), base_of(self.book.state.revisions)
+        file = "other" if peer in self.other_file else self.settings.config_hash
+        if row.config_hash and row.revision != number and self.random.random() < 0.6:  # it switches later
+            file, number = row.config_hash, row.revision or 0
+        self.book.report(peer, row.votes | votes, at_wall=self.now.wall, config_hash=file, revision=number)
 
     def vote(self) -> None:
         """Some peers change their votes on some services."""
@@ -207,6 +212,28 @@ class Walk:
         if random.random() < 0.3:
             self.settings = configuration(random)
 
+    def revise(self) -> None:
+        """A revision changes one service, and may add or remove another."""
+        random, old = self.random, self.settings
+        change = random.choice(
+            (
+                {"severity": random.choice(list(Severity))},
+                {"target": TcpTarget(host="192.0.2.1", port=random.randrange(1, 9))},
+                {"needs": (Need(names=("job",)),) * random.randrange(2)},
+                {"alert": random.choice((None, (), ("ladder",)))},
+                {"interval_s": random.choice((5.0, 120.0))},
+                {"voters": tuple(sorted(random.sample(PEERS, 2))), "is_pinned": True},
+            )
+        )
+        name = random.choice([one for one in PROBED if one in old.services])
+        services = old.services | {name: replace(old.services[name], **change)}
+        if random.random() < 0.3 and not services.pop("wiki", None):
+            services["wiki"] = service("wiki")
+        self.book.revise(self.now.wall)
+        self.settings = replace(old, services=services, config_hash=f"r{base_of(self.book.state.revisions)}")
+        view = replace(self.view, kinds_before={name: one.kind for name, one in old.services.items()})
+        self.view = after_reload(view, self.book.state, old, self.settings, self.now)
+
     def send(self) -> None:
         """The next message of each channel may be claimed or settled."""
         book, random = self.book, self.random
@@ -247,6 +274,6 @@ def test_an_agenda_that_is_behind_forgets_nothing(seed: int, monkeypatch: pytest
     walk = Walk(seed)
     for _ in range(5):
         walk.run(50)
-        for _ in range(80):
+        for _ in range(SHARE**2 + 20):  # the least severe of three gets one turn in SHARE**2
             walk.decide(loss=0.0)
         assert decide(walk.book.state, walk.settings, walk.view, walk.now) == ()

@@ -27,6 +27,7 @@ from watchtower.core.model import (
     State,
     Vote,
 )
+from watchtower.core.records.revisions import Revision, RevisionStage, base_of
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     PEER_PREFIX,
@@ -176,6 +177,15 @@ class Book:
         fields.setdefault("at_wall", WALL)
         seq = self.state.row(peer).report_seq
         self.must(peer, c.Report(seq=seq, votes=dict(votes or {}), **fields))
+
+    def revise(self, at_wall: float) -> None:
+        """The next revision is applied."""
+        number = base_of(self.state.revisions) + 1
+        about = {"id": f"r{number}", "text_hash": "text", "by": "ops", "peer": "a", "summary": ""}
+        applied = Revision(
+            number=number, at_wall=at_wall, stage=RevisionStage.APPLIED, decided_wall=at_wall, **about
+        )
+        self.state = replace(self.state, revisions=(applied,))
 
     def lease(self, peer: str) -> None:
         """`peer` takes the lease."""

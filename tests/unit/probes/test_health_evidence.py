@@ -244,3 +244,14 @@ def test_the_names_that_a_check_looks_up(hosts: str, sample: set[str]) -> None:
     named = (service(f"s{n}", HttpTarget(url=f"http://{host}/")) for n, host in enumerate(hosts.split()))
     lookups.reload(watching(*named))
     assert set(lookups.begin_check()) == sample
+
+
+def test_a_fault_outlasts_new_names_but_not_the_removal_of_one() -> None:
+    lookups = Lookups()
+    old, new = (service(name, HttpTarget(url=f"http://{name}.example/")) for name in ("old", "new"))
+    lookups.reload(watching(old))
+    lookups.fault = SLOW
+    lookups.reload(watching(old, new))
+    assert lookups.fault == SLOW
+    lookups.reload(watching(new))
+    assert (lookups.fault, set(lookups.begin_check())) == ("", {"new.example", CONTROL})

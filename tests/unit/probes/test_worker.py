@@ -101,7 +101,7 @@ def test_a_worker_gets_only_the_secrets_of_its_probes() -> None:
         cluster=replace(whole.cluster, secrets=(Secret("hunter2"),)),
     )
     share = share_of(whole, {"mine": whole.services["mine"]}, ProbeSettings(workers=0))
-    sent = frame(Reload(share))
+    sent = frame(Reload(share, (), 1))
     assert b"for-looking" in sent
     assert b"hunter2" not in sent
     assert b"of-another" not in sent

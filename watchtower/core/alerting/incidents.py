@@ -327,11 +327,15 @@ def _channels_without_recovery(context: Context, incident: Incident) -> tuple[st
 def orphans(context: Context) -> Iterator[Command]:
     """Close incidents of services that were removed, paused or changed to another kind of probe."""
     for incident in open_incidents(context):
-        if incident.service not in context.view.held_verdicts:
-            is_paused = incident.service in context.settings.paused
-            yield _close(context, incident, PAUSED if is_paused else GONE)
-        elif why := _kind_change(context, incident):
+        if why := orphan_reason(context, incident):
             yield _close(context, incident, why)
+
+
+def orphan_reason(context: Context, incident: Incident) -> str:
+    """Why the configuration ends this open incident, or ""."""
+    if incident.service in context.view.held_verdicts:
+        return _kind_change(context, incident)
+    return PAUSED if incident.service in context.settings.paused else GONE
 
 
 def _kind_change(context: Context, incident: Incident) -> str:

@@ -46,7 +46,8 @@ class Sources:
     """An index of the `firing` subjects that can inhibit. The alerter updates it from pass to pass."""
 
     def __init__(self, settings: Settings, firing: Mapping[str, Facts | None]) -> None:
-        self._settings = settings
+        self.settings = settings
+        """Others with the same inhibitions may replace them, before an `update` of the changed services."""
         self._sources, self._targets = _Subjects(), _Subjects()
         self._first: dict[_Place, str] = {}
         self.update(firing, {})
@@ -91,8 +92,8 @@ class Sources:
                 yield from product([number], [_values(rule, facts)], on_both_sides, limited)
 
     def _rules_for(self, subject: str) -> Iterator[tuple[int, Inhibition]]:
-        for number, rule in enumerate(self._settings.inhibitions):
-            if self._settings.is_monitored(subject, with_services=rule.probes):
+        for number, rule in enumerate(self.settings.inhibitions):
+            if self.settings.is_monitored(subject, with_services=rule.probes):
                 yield number, rule
 
 

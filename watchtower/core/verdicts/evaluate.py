@@ -40,6 +40,7 @@ from watchtower.core.probing.health import notified_finding
 from watchtower.core.records.revisions import base_of, is_behind
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import outage_verdicts
+from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import other_configs, quorum, route53, unknown
@@ -89,7 +90,8 @@ class Voters(Struct, frozen=True):
     """The `eligible` peers, `others` that only run another config, and unfinished job `runs` by service.
 
     `missing` are the peers that a service with named peers does not wait for. `unknown_config` are those
-    whose configuration this process has never run. `drained` are the `drained_peers`.
+    whose configuration this process has never run. `drained` are the `drained_peers`. `switching` are
+    eligible although a revision has just made their configuration another, except for the `revised` services.
     """
 
     eligible: tuple[str, ...]
@@ -98,9 +100,15 @@ class Voters(Struct, frozen=True):
     missing: tuple[str, ...]
     unknown_config: tuple[str, ...]
     drained: dict[str, quorum.Ineligible | None]
+    switching: tuple[str, ...]
+    revised: frozenset[str]
 
     def of(self, service: Service, state: State) -> Voters:
-        """These voters, with the drained ones if the service has no others."""
+        """The voters of one service. They include the drained ones if it has no others."""
+        if self.switching and service.name in self.revised:
+            in_force = tuple(peer for peer in self.eligible if peer not in self.switching)
+            strict = replace(self, eligible=in_force, others=(*self.others, *self.switching), switching=())
+            return strict.of(service, state)
         if not self.drained or not needs_drained(state, service, self.missing):
             return self
         eligible = (peer for peer, why in self.drained.items() if why is None)
@@ -125,13 +133,18 @@ def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[
 def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Voters:
     """The inputs that the statuses of all services share."""
     names, drained = settings.cluster.peer_names, drained_peers(state, view, now)
+    unknown_config = other_configs.with_unknown_config(state, settings, view)
+    others = tuple(name for name in names if quorum.runs_another_file(state, name, view, now))
+    switching = others if others and not unknown_config and is_switching(state, now) else ()
     return Voters(
-        tuple(name for name in names if quorum.ineligible(state, name, view, now) is None),
-        tuple(name for name in names if quorum.runs_another_file(state, name, view, now)),
+        tuple(name for name in names if name in switching or not quorum.ineligible(state, name, view, now)),
+        () if switching else others,
         unfinished_runs(state.heartbeats),
         missing_peers(state, view, now) if settings.pinned or drained else (),
-        other_configs.with_unknown_config(state, settings, view),
+        unknown_config,
         drained,
+        switching,
+        frozenset(other_configs.differing(view) if switching else ()),
     )
 
 

@@ -38,6 +38,8 @@ class Observer:
         self._state = State()
         self._settings: Settings | None = None
         self._shared: tuple[object, ...] = ()
+        self._configs: tuple[object, ...] = ()
+        self._differing: list[str] = []
         self._passed_boot = 0.0
         self._deadlines = Deadlines()
         self._own: list[str] = []
@@ -49,12 +51,14 @@ class Observer:
         # If this pass fails, the next one evaluates everything.
         known, self._settings = self._settings, None
         due, voters = self._deadlines.advance(now), evaluate.voters_of(state, settings, view, now)
-        rows = [(name, row.default, row.boot_id, row.config_hash) for name, row in state.peers.items()]
+        rows = [(name, row.default, row.boot_id) for name, row in state.peers.items()]
+        configs = (state.config, [row.config_hash for row in state.peers.values()], voters.switching)
         shared = (
             voters.eligible,
             voters.others,
             voters.missing,
-            state.config,
+            voters.unknown_config,
+            configs if voters.unknown_config or voters.others else (),
             voters.drained,
             state.members,
             state.replaced,
@@ -63,7 +67,12 @@ class Observer:
             self._deadlines.setbacks,
         )
         alerts, held = state.alerts or {}, dict[str, HeldVerdict]()
-        if settings is known and shared == self._shared:
+        if known is not None and shared == self._shared:
+            if settings is not known or configs != self._configs:
+                due += changed(known.services, settings.services)
+                # Only these statuses depend on which of the known configurations a peer runs.
+                due += other_configs.differing(view) + self._differing
+                due += [service.name for service in settings.pinned if voters.missing]
             names, held = dict.fromkeys((*due, *self._changed(state))), dict(view.held_verdicts)
         else:
             names = dict.fromkeys((*settings.services, *alerts))
@@ -79,7 +88,9 @@ class Observer:
             self._deadlines.set(name, lasts_s(state, name, now.wall))
         own = evaluate.of_monitoring(held, state, settings, view, now)
         held.update(own)
-        self._state, self._settings, self._shared = state, settings, shared
+        if settings is not known:
+            self._differing = other_configs.differing(view)
+        self._state, self._settings, self._shared, self._configs = state, settings, shared, configs
         self._own, self._passed_boot = list(own), now.boot
         return held
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core.changes import written
 from watchtower.core.formatting import joined
 from watchtower.core.model import Instant, Level, Opinion, ResultKind, State, Verdict, Vote
 from watchtower.core.rules import placement
@@ -79,8 +80,8 @@ def _is_void(name: str, view: View) -> bool:
 def _changes(before: Settings, after: Settings) -> dict[str, tuple[str, ...]]:
     """For each service that is new, changed or placed otherwise, the peers that probed the same before."""
     found: dict[str, tuple[str, ...]] = {}
-    for name, new in after.services.items():
-        old = before.services.get(name)
+    for name in written(before.services, after.services):
+        old, new = before.services.get(name), after.services[name]
         if old and isinstance(old.target, HeartbeatTarget) and isinstance(new.target, HeartbeatTarget):
             continue
         if old is None or _QUESTION(old) != _QUESTION(new):
@@ -95,6 +96,11 @@ def _combined(
 ) -> dict[str, tuple[str, ...]]:
     """The result of two successive `_changes`."""
     return first | {name: voters and first.get(name, voters) for name, voters in second.items()}
+
+
+def differing(view: View) -> list[str]:
+    """The services that were probed otherwise under one of the configurations that peers may still run."""
+    return [name for changes in view.earlier_voters.values() for name in changes]
 
 
 def with_unknown_config(state: State, settings: Settings, view: View) -> tuple[str, ...]:
