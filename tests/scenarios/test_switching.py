@@ -21,6 +21,7 @@ from watchtower.core.verdicts import evaluate, other_configs
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.versions import KEPT_VOTES_SINCE
 from watchtower.core.view import View, listen
+from watchtower.probes import votes
 from watchtower.probes.kinds.tcp import TcpTarget
 from watchtower.probes.unreported import VOTES_MAX
 from watchtower.probes.votes import Vantage
@@ -170,9 +171,13 @@ def test_the_row_is_replaced_beside_older_peers_and_after_a_large_change(gate: i
     assert {peers.book.state.row(me).vote(name).opinion for me in PEERS for name in names} == {UNKNOWN}
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_no_vote_is_about_another_target_however_reports_and_reloads_overlap(seed: int) -> None:
+@pytest.mark.parametrize("comparisons", [votes.COMPARISONS_MAX, 3])
+@pytest.mark.parametrize("seed", range(10))
+def test_no_vote_is_about_another_target_however_reports_and_reloads_overlap(
+    seed: int, comparisons: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Port 0 is always up and port 1 always down. Reports are lost or late, and old hashes return."""
+    monkeypatch.setattr(votes, "COMPARISONS_MAX", comparisons)
     random, watch = Random(seed), Watch(alone=True)  # noqa: S311 - repeated by its seed
     book, vantage = watch.book, watch.vantage
     book.state = replace(book.state, gate=COMMAND_VERSION)

@@ -19,7 +19,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from itertools import chain
+from itertools import chain, islice
 from typing import Final
 
 import msgspec
@@ -49,6 +49,9 @@ _UNCHECKED: Final = "not reachable, but this peer has yet to check its own netwo
 
 COMPARED_MAX: Final = 200
 """DNS services whose answers are reported. Each explicit vote costs time in every evaluation."""
+
+COMPARISONS_MAX: Final = 5_000
+"""Votes compared with the row for one report. The rest follow with the next ones, after newer changes."""
 
 _DUE_AFTER_S: Final = REPORT_EVERY_S - 0.25
 """An idle peer checks once a second whether a report is due, and its previous report was applied just
@@ -96,6 +99,7 @@ class Vantage:
         self._configs_differ = False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
+        self._uncompared: dict[str, None] = {}
         # Services on which the row may have a vote from another configuration.
         self._redefined: dict[str, None] = {}
         self._compared: dict[str, None] = {}
@@ -321,7 +325,7 @@ class Vantage:
         is_due = now.boot - self._reported_boot >= _DUE_AFTER_S or row.members_gen != state.members_gen
         # Only a ledger with revisions has a command version that knows the field.
         number = revision if revision and state.revisions else msgspec.UNSET
-        is_due |= number != row.revision or is_reloaded
+        is_due |= number != row.revision or is_reloaded or bool(self._uncompared)
         if not (is_full or changes or unhealthy != row.unhealthy_reason or blocked != row.paths or is_due):
             return None
         return Report(
@@ -466,7 +470,9 @@ class Vantage:
             self._configs_differ = differ
             names |= dict.fromkeys(service.name for service in self._settings.pinned)
         self._listed, self._default = listed, default
-        for name in names:
+        names |= self._uncompared
+        self._uncompared = dict.fromkeys(islice(names, COMPARISONS_MAX, None))
+        for name in islice(names, COMPARISONS_MAX):
             desired = self._desired(name, now, votes.get(name))
             is_explicit = name in self._settings.substitutions or self._may_be_placed_otherwise(name)
             unlisted = Opinion.UNKNOWN if is_explicit else default
