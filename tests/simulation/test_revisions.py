@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from simulation import outcome, plans
-from simulation.replay import Replay, votes_on
+from simulation.replay import Replay
 from simulation.world import World
 
 from watchtower.core import commands as c
@@ -37,15 +37,18 @@ def test_a_revision_under_faults(faults: str, stages: str) -> None:
 
 @pytest.mark.slow
 def test_a_service_keeps_its_votes_across_the_switch() -> None:
-    """After every entry from the proposal on, a majority's votes on it count."""
+    """From the proposal on, every peer votes on it without reporting it, under one alerter."""
     history = World(plans.parse(f"{HEAD}lasts 25\n15 revise a\n20 release b")).run()
-    state, switches = State(), 0
+    state, switches, epochs = State(), 0, set()
     for _, applied in sorted(history.log.items()):
         state, answer = apply(state, applied.entry)
         if state.revisions and applied.at < history.healed_at:
             switches += answer.ok and isinstance(applied.entry.command, c.Activate)
-            assert votes_on(state, "web", [*state.members])[Opinion.UP] >= 2, applied
-    assert switches == 2
+            epochs.add(state.lease.epoch)
+            assert all(
+                row.default is Opinion.UP and "web" not in row.votes for row in state.peers.values()
+            ), applied
+    assert (switches, len(epochs)) == (2, 1)
 
 
 @pytest.mark.slow
