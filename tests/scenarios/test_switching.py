@@ -15,6 +15,7 @@ from watchtower.core import commands as c
 from watchtower.core import decide
 from watchtower.core.agenda import Agenda
 from watchtower.core.model import COMMAND_VERSION, Level, Opinion, ResultKind
+from watchtower.core.records.revisions import base_of
 from watchtower.core.rules.switching import LEASE_KEPT_S, SWITCH_S
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate, other_configs
@@ -61,7 +62,9 @@ class Peers:
         """Apply a revision, which no peer runs yet."""
         kept = {name: one for name, one in self.settings.services.items() if name != removed}
         self.new = replace(
-            self.settings, services=kept | {one.name: one for one in changed}, config_hash="new"
+            self.settings,
+            services=kept | {one.name: one for one in changed},
+            config_hash=f"r{base_of(self.book.state.revisions) + 1}",
         )
         self.book.revise(instant(self.boot).wall)
         for names in (self.reported, self.judged, self.decided):
@@ -70,7 +73,7 @@ class Peers:
     def switch(self, peers: Iterable[str]) -> None:
         """These peers run the revision, half a second apart."""
         for me in peers:
-            now, self.running[me] = instant(self.boot), 1
+            now, self.running[me] = instant(self.boot), base_of(self.book.state.revisions)
             self.vantages[me].reload(replace(self.new, me=me), now)
             if me == "a":
                 self.view = other_configs.after_reload(
@@ -120,7 +123,7 @@ def test_only_the_changed_services_are_reported_judged_and_decided(is_pinned: bo
     assert [peers.view.held_verdicts[one].level for one in ("up0", "added")] == 2 * [Level.UNKNOWN]
     peers.see(("up0", "added"), UP)
     peers.run(SWITCH_S + 1)
-    assert peers.book.state.config.hash == "new"
+    assert peers.book.state.config.hash == "r1"
     assert not peers.book.state.service("down0").open
     assert peers.reported == peers.decided == {"up0", "added", "down0"}
     assert peers.judged == {"up0", "added"}
@@ -155,10 +158,17 @@ def test_a_peer_that_does_not_follow_lists_its_votes_like_any_with_another_file(
     peers = Peers()
     peers.revise(at_port("added", 1))
     peers.switch("ab")
-    assert peers.book.state.row("c").default is UP
+    seen = evaluate.evidence(
+        peers.settings.services["up1"], peers.book.state, peers.view, instant(peers.boot)
+    )
+    assert [one.opinion for one in seen] == [UP, UP, UP]
     peers.run(SWITCH_S)
     row = peers.book.state.row("c")
     assert (row.default, set(row.votes)) == (UNKNOWN, {*HEALTHY, *FAILING})
+    assert peers.view.held_verdicts["up1"].verdict.reason == "2 of 3 peers see it up"
+    peers.revise(at_port("added", 2))
+    peers.switch("ab")
+    assert peers.reported == {"added"}
     assert peers.view.held_verdicts["up1"].verdict.reason == "2 of 3 peers see it up"
 
 

@@ -288,7 +288,7 @@ def lease_refusal(
         return "its clock is off"
     context = Context(state, settings, view, now)
     is_holder = state.lease.holder == view.me and not state.lease.released
-    if not _can_decide(context) and not (is_holder and is_switching(state, now, LEASE_KEPT_S)):
+    if not _can_decide(context) and not (is_holder and is_switching(state, view.me, now, LEASE_KEPT_S)):
         return "its config is not in force"
     others = {
         name: state.row(name)

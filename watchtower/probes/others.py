@@ -69,7 +69,7 @@ class Others:
             peer: row.default
             for peer, row in rows.items()
             if row.boot_id and not row.leaving_until_wall
-            if row.config_hash == config_hash or (row.config_hash and is_switching(state, now))
+            if row.config_hash == config_hash or (row.config_hash and is_switching(state, peer, now))
         }
         if defaults != self._defaults:
             names += [name for name, track in self._tracks.items() if track.opinion is Opinion.DOWN]

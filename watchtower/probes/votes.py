@@ -144,7 +144,7 @@ class Vantage:
         """Forget what was derived from these services, and compare their votes again."""
         self._others.reload(self._settings, names)
         self._redefined |= names
-        self._proposed += tuple(names)
+        self._uncompared |= names
         self._expiries = [one for one in self._expiries if one[1] not in names]
         self._unchecked = sorted(one for one in self._unchecked if one[1] not in names)
         for name in names:
@@ -432,7 +432,8 @@ class Vantage:
     def _desired_default(self, state: State, now: Instant, *, keeps_votes: bool) -> Opinion:
         """The opinion on every service that our row does not list."""
         row, config_hash = state.row(self._settings.me), self._settings.reported_hash(state.gate)
-        is_in_force = state.config.hash in ("", config_hash) or is_switching(state, now)
+        is_in_force = state.config.hash in ("", config_hash)
+        is_in_force |= row.default is Opinion.UP and is_switching(state, self._settings.me, now)
         own = len(self._tracks) - len(self._settings.substitutions)
         if self._health.trouble.is_stalled or len(self._pending) * 2 > own or not is_in_force:
             return Opinion.UNKNOWN
@@ -464,8 +465,9 @@ class Vantage:
         if default is not self._default:
             names |= dict.fromkeys(self._tracks)
         same = ("", self._settings.reported_hash(state.gate))
-        differ = any(row.config_hash not in same for row in state.peers.values())
-        differ = differ and (self._configs_differ or not is_switching(state, now))
+        differing = (peer for peer, row in state.peers.items() if row.config_hash not in same)
+        is_settled = self._configs_differ or not is_switching(state, self._settings.me, now)
+        differ = any(is_settled or not is_switching(state, peer, now) for peer in differing)
         if differ is not self._configs_differ:
             self._configs_differ = differ
             names |= dict.fromkeys(service.name for service in self._settings.pinned)

@@ -185,7 +185,7 @@ class Book:
         applied = Revision(
             number=number, at_wall=at_wall, stage=RevisionStage.APPLIED, decided_wall=at_wall, **about
         )
-        self.state = replace(self.state, revisions=(applied,))
+        self.state = replace(self.state, revisions=(*(self.state.revisions or ()), applied))
 
     def lease(self, peer: str) -> None:
         """`peer` takes the lease."""

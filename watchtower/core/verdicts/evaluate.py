@@ -135,10 +135,12 @@ def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Vot
     names, drained = settings.cluster.peer_names, drained_peers(state, view, now)
     unknown_config = other_configs.with_unknown_config(state, settings, view)
     others = tuple(name for name in names if quorum.runs_another_file(state, name, view, now))
-    switching = others if others and not unknown_config and is_switching(state, now) else ()
+    switching = tuple(
+        name for name in others if name not in unknown_config and is_switching(state, name, now)
+    )
     return Voters(
         tuple(name for name in names if name in switching or not quorum.ineligible(state, name, view, now)),
-        () if switching else others,
+        tuple(name for name in others if name not in switching),
         unfinished_runs(state.heartbeats),
         missing_peers(state, view, now) if settings.pinned or drained else (),
         unknown_config,

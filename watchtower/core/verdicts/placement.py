@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from watchtower.core.formatting import joined
 from watchtower.core.model import Incident, Instant, Level, Opinion, State, Verdict, Vote, distrusts_probes
 from watchtower.core.rules import placement
+from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import PEER_PREFIX, Service
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import View, is_clock_off
@@ -70,6 +71,11 @@ def ineligible_for(
     why = quorum.ineligible(state, peer, view, now)
     if why is quorum.Ineligible.LEAVING and needs_drained(state, service, missing_peers(state, view, now)):
         return drained_peers(state, view, now).get(peer, why)
+    if why and quorum.runs_another_file(state, peer, view, now) and is_switching(state, peer, now):
+        earlier = view.earlier_voters
+        has_switched = state.row(peer).config_hash in earlier or state.config.hash in earlier
+        if has_switched and not any(service.name in changes for changes in earlier.values()):
+            return None
     return why
 
 
