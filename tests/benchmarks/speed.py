@@ -16,7 +16,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from benchmarks import idle_peers, large_file, probe_costs, storm
+from benchmarks import idle_peers, large_file, probe_costs, sites, storm
 from benchmarks.figures import machine
 from benchmarks.table import BASELINE, CURRENT, Build, Row, Run
 
@@ -31,6 +31,7 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     # Idle peers.
     "idle": idle_peers.rows,
     # Probes.
+    "sites": sites.rows,
     "probes": probe_costs.rows,
 }
 
