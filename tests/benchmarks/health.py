@@ -6,6 +6,7 @@ import argparse
 import subprocess
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 
 from benchmarks.figures import machine
@@ -31,7 +32,7 @@ def main(arguments: list[str]) -> int:
         for work, keys in KEYS.items():
             urls = (targets.url("http", number).replace("/s", "/health/s") for number in range(SERVICES))
             lines = [f"s{n}: {{{keys}url: '{url}', interval: {INTERVAL_S:g}s}}" for n, url in enumerate(urls)]
-            cpu_ms, _ = costs(run, targets, "http", lines, intervals=8)
+            cpu_ms, _ = costs(run, partial(targets.count, "http"), lines, intervals=8)
             rows.append(Row(f"CPU per probe, {work}", "ms", *cpu_ms, times=1.05))
     head = f"| work | {BASELINE} | now | target | |\n|---|---|---|---|---|"
     sys.stdout.write("\n".join([head, *map(str, rows), "", machine(), ""]))

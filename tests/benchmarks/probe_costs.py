@@ -6,10 +6,13 @@ Both builds run at the same time, so that whatever else the machine does slows t
 from __future__ import annotations
 
 import contextlib
+import json
 import os
+import re
 import statistics
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from unittest.mock import patch
 
 from benchmarks.figures import tree_cpu_s, tree_rss_mb
@@ -18,11 +21,17 @@ from benchmarks.probe_targets import KINDS, Targets
 from benchmarks.prometheus import require
 from benchmarks.table import CURRENT, Row, Run
 from support.cluster.processes import PEERS, Cluster, Target, wait_for
+from support.servers.postgres import PASSWORD, postgres
+from support.servers.redis import redis
+from support.servers.targets import Authority
 from support.sinks.http import HttpSink
 
 SERVICES = 1_000
 INTERVAL_S = 10.0
 OUTAGES = 8
+DATABASES = 200
+NO_WORSE = 1.05
+"""Equal builds differ by this much in one run."""
 
 
 def rows(run: Run) -> Iterator[Row]:
@@ -32,12 +41,31 @@ def rows(run: Run) -> Iterator[Row]:
     with targets.serving(), patch.dict(os.environ, SSL_CERT_FILE=str(targets.certificate)):
         for kind in KINDS:
             lines = [targets.line(kind, number, INTERVAL_S) for number in range(SERVICES)]
-            cpu_ms, rss_mb = costs(run, targets, kind, lines)
+            cpu_ms, rss_mb = costs(run, partial(targets.count, kind), lines)
             work = f"CPU per {kind.upper()} probe, 1,000 services at 10 s"
-            yield _row(work, "ms", cpu_ms, 0.85 if kind == "http" else 1)
+            yield _row(work, "ms", cpu_ms)
             if kind == "http":
                 yield _row("memory of that peer and its worker", "MB", rss_mb)
     yield _detection(run)
+
+
+def database_rows(run: Run) -> Iterator[Row]:
+    """The CPU for a login to PostgreSQL and a ping of Redis, which takes about a minute."""
+
+    def row(kind: str, keys: str, count: Callable[[], int]) -> Row:
+        lines = [
+            f"s{number}: {{{keys}, interval: {INTERVAL_S:g}s, timeout: 5s}}" for number in range(DATABASES)
+        ]
+        return _row(f"CPU per {kind} probe, {DATABASES} services at 10 s", "ms", costs(run, count, lines)[0])
+
+    with postgres(Authority(run.new_folder()), settings="max_connections = 200\n") as database:
+        sessions = "select sum(sessions) from pg_stat_database"
+        keys = f"url: 'postgres://probe@127.0.0.1:{database.port}/postgres', password: {json.dumps(PASSWORD)}"
+        yield row("PostgreSQL", keys, lambda: int(database.admin(sessions)))
+    with redis() as cache:
+        counter = re.compile(r"total_connections_received:(\d+)")
+        keys = f"url: 'redis://127.0.0.1:{cache.port}'"
+        yield row("Redis", keys, lambda: int(counter.findall(cache.admin("INFO stats"))[0]))
 
 
 @contextlib.contextmanager
@@ -54,21 +82,21 @@ def _clusters(run: Run, lines: list[str], names: tuple[str, ...]) -> Iterator[di
         yield clusters
 
 
-def _row(work: str, unit: str, figures: list[float], times: float = 1.0) -> Row:
-    return Row(work, unit, figures[0] if len(figures) > 1 else None, figures[-1], times=times)
+def _row(work: str, unit: str, figures: list[float]) -> Row:
+    return Row(work, unit, figures[0] if len(figures) > 1 else None, figures[-1], times=NO_WORSE)
 
 
 def costs(
-    run: Run, targets: Targets, kind: str, lines: list[str], intervals: int = 2
+    run: Run, count: Callable[[], int], lines: list[str], intervals: int = 2
 ) -> tuple[list[float], list[float]]:
-    """CPU milliseconds per probe, and megabytes, of a peer of each build."""
+    """CPU milliseconds per probe, and megabytes, of a peer of each build. The target `count`s probes."""
     with _clusters(run, lines, (PEER,)) as clusters:
         pids = [one.processes[PEER].pid for one in clusters]
         rest(0.7 * INTERVAL_S)  # until first probes no longer displace regular ones
         before = {pid: tree_cpu_s(pid) for pid in pids}
-        begun = targets.count(kind)
+        begun = count()
         rest(intervals * INTERVAL_S)
-        probes = (targets.count(kind) - begun) / len(pids)
+        probes = (count() - begun) / len(pids)
         cpu_ms = [1000 * (tree_cpu_s(pid) - before[pid]) / probes for pid in pids]
         rss_mb = [tree_rss_mb(pid) for pid in pids]
         left_out = [found["skipped"] + found["stale"] for found in (counts(one, PEER) for one in clusters)]

@@ -14,11 +14,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from benchmarks.probe_targets import address
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
-
-from benchmarks.probe_targets import address
 from support.cluster.processes import wait_for
 
 SITES = 300
@@ -100,7 +99,9 @@ def serving(folder: Path) -> Iterator[Sites]:
     with contextlib.ExitStack() as stack:
         for program, *options in (("unbound", "-d"), ("nginx", "-e", "stderr")):
             command = [program, *options, "-c", f"{folder}/{program}.conf"]
-            stack.callback(stack.enter_context(subprocess.Popen(command)).kill)
+            # Linux shares the CPU between sessions, and each probe worker has one too.
+            server = stack.enter_context(subprocess.Popen(command, start_new_session=True))
+            stack.callback(server.kill)
         wait_for(_is_serving, 10, "Unbound and nginx")
         yield Sites(folder)
 

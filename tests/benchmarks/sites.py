@@ -23,6 +23,7 @@ from support.sinks.http import HttpSink
 
 INTERVAL_S = 10
 SAMPLE_S = 3 * INTERVAL_S
+_UNSHARE = ("unshare", "--map-root-user", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
 _OTHERS = {
     "small": "without the worker",
     "prometheus": "Prometheus and blackbox_exporter",
@@ -38,7 +39,7 @@ class _Client(NamedTuple):
 def rows(run: Run) -> Iterator[Row]:
     """Measure the rows in a process with its own network and mounts, which takes about two minutes."""
     require("nginx", "unbound", PROMETHEUS, BLACKBOX)
-    command = ["unshare", "--map-root-user", "--net", "--mount", sys.executable, "-m", __name__]
+    command = [*_UNSHARE, sys.executable, "-m", __name__]
     output = subprocess.check_output(command, input=pickle.dumps(run), env=CURRENT.environ)
     yield from pickle.loads(output)  # noqa: S301 - from our own child
 
@@ -117,7 +118,7 @@ def _prometheus(run: Run, hosts: list[str], keyword: str) -> Iterator[_Client]:
 @contextlib.contextmanager
 def _libcurl(hosts: list[str], keyword: str) -> Iterator[_Client]:
     command = [sys.executable, "-m", "benchmarks.bare_libcurl", str(INTERVAL_S), str(BUNDLE), keyword, *hosts]
-    with subprocess.Popen(command) as process:
+    with subprocess.Popen(command, start_new_session=True) as process:
         try:
             yield _Client([process.pid], lambda: process.poll() is None)
         finally:

@@ -33,6 +33,7 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     # Probes.
     "sites": sites.rows,
     "probes": probe_costs.rows,
+    "databases": probe_costs.database_rows,
 }
 
 

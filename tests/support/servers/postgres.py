@@ -105,7 +105,7 @@ def pgbouncer(server: Postgres) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def postgres(authority: Authority, programs: Path | None = None) -> Iterator[Postgres]:
+def postgres(authority: Authority, programs: Path | None = None, settings: str = "") -> Iterator[Postgres]:
     """A primary with the roles and the table of this file; its certificate is good for localhost."""
     programs = programs or debian_programs()
     with folder_of(USER) as folder:
@@ -116,7 +116,7 @@ def postgres(authority: Authority, programs: Path | None = None) -> Iterator[Pos
         own(Path(shutil.copy(authority.ca_file, data / "authority.pem")), USER)
         files = {"ssl_cert_file": "server.pem", "ssl_key_file": "server.pem", "ssl_ca_file": "authority.pem"}
         tls = "ssl = on\n" + "".join(f"{key} = '{name}'\n" for key, name in files.items())
-        with _running(programs, folder, tls) as server:
+        with _running(programs, folder, tls + settings) as server:
             server.admin(_SETUP)
             yield server
 
