@@ -66,8 +66,13 @@ def switch_threads_often() -> None:
 
 
 def trim_heap() -> None:
-    """Collect all garbage, and return freed heap memory to the system, which glibc otherwise retains."""
+    """Collect all garbage, and release its memory."""
     gc.collect()
+    release_free_memory()
+
+
+def release_free_memory() -> None:
+    """Return freed heap memory to the system, which glibc otherwise retains."""
     with suppress(AttributeError, OSError):
         ctypes.CDLL(None).malloc_trim(0)
 

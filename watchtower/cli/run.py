@@ -24,6 +24,7 @@ from watchtower.cli.options import config_option, is_typed, peer_option
 from watchtower.core.addresses import parse_listen
 from watchtower.core.formatting import clean, redact
 from watchtower.core.keys import InvalidValue
+from watchtower.peer.libraries import load_libraries
 from watchtower.process import end_with, switch_threads_often
 
 MESSAGE_MAX: Final = 2_000
@@ -97,6 +98,7 @@ def run(
         options = ["--log-level", log_level, "--log-format", log_format, *["--no-history"] * no_history]
         if (peers := LocalPeers(config_path, options, is_logfmt=log_format == "logfmt")).count > 1:
             raise click.exceptions.Exit(asyncio.run(peers.run()))
+    load_libraries()
     from watchtower.app import run_peer  # noqa: PLC0415 - slow, and `check` imports this module
 
     raise_open_files_limit()

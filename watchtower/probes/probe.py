@@ -26,6 +26,7 @@ from watchtower.core.formatting import clean, endpoint_text
 from watchtower.core.model import Basis, Opinion, ResultKind
 from watchtower.core.probing.conditions import Condition, Outcome, Unmet, describe, evaluate, may_take_long
 from watchtower.core.probing.excerpts import SECRET_MIN
+from watchtower.core.settings import Service
 from watchtower.core.status import Clock
 from watchtower.outbound.threads import Jobs
 
@@ -114,6 +115,8 @@ class ProbeRun:
         self.expect, self.warn = expect, warn
         self.conditions = expect + warn
         """The service's conditions, so that a probe can stop reading once they are decided."""
+        self.service: Service | None = None
+        """None in an auxiliary run."""
         self.secrets: tuple[str, ...] = ()
         """What to mask in the result, longest first."""
         self.begun = clock.now()
@@ -140,6 +143,10 @@ class ProbeRun:
         """The host being resolved and connected to is a proxy."""
         self.redirect_note = ""
         """`after a redirect to https://...` once a redirect was followed."""
+        self.has_cached_certificate = False
+        """A certificate was verified but not read, because it was in the cache."""
+        self.has_missed_certificate = False
+        """That connection went to another address than the one whose certificate was in the cache."""
         self.ssl_object: ssl.SSLObject | None = None
         self.alpn: tuple[str, ...] = ("http/1.1",)
         """Protocols that the next handshake offers. Strict mail servers reject clients that offer HTTP."""

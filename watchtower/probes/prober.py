@@ -114,7 +114,7 @@ class Prober:
 async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot: float) -> Result:
     """Run `probe` on the target of `service`, and return by `deadline_boot`."""
     run = ProbeRun(tools.clock, deadline_boot, service.expect, service.warn)
-    run.secrets = secrets_of(service.target)
+    run.service, run.secrets = service, secrets_of(service.target)
     token = CURRENT.set(run)
     try:
         async with asyncio.timeout(run.budget_s):
@@ -131,7 +131,7 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
         tools.resources.note_shortage(run.local_error, tools.clock.now().boot)
     if run.conditions and reachability.is_tested(service):
         observed = with_reachability(service, observed, run)
-    result = _result(service, observed, run)
+    result = tools.certificates.checked(_result(service, observed, run), run)
     if result.opinion is Opinion.UP or not (run.is_lookup_unanswered or run.lookup_s >= SLOW_LOOKUP_S):
         return result
     other = _without_lookup(service, observed, run, result)

@@ -20,6 +20,7 @@ from watchtower.core.status import Clock
 from watchtower.core.targets import Target, Trusting
 from watchtower.outbound.threads import Jobs
 from watchtower.probes.failures import LocalError
+from watchtower.probes.net.certificate_cache import CertificateCache
 from watchtower.probes.net.certificates import NO_PEMS, PEMS_KEPT_S, Pems, Roots, Trust, roots, trust
 from watchtower.probes.net.connection import NEXT_ADDRESS_AFTER_S, Resolver, dial
 from watchtower.probes.net.curl import Engine
@@ -62,6 +63,7 @@ class Tools:
         self._unverified = trust(verify=False)
         self._contexts: dict[tuple[bool, Pems], tuple[Trust, float]] = {}
         self._file_checks = Jobs("files", _try_reading)
+        self.certificates = CertificateCache()
         self.pinger = Pinger(clock)
         self.tokens = Tokens(clock)
         self.without_edns: set[tuple[str, int]] = set()

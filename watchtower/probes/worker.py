@@ -34,7 +34,7 @@ from watchtower.core.targets import Target
 from watchtower.probes import kinds
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.subprocesses import can_find_orphans
-from watchtower.process import end_with
+from watchtower.process import end_with, release_free_memory
 from watchtower.supervision import TaskSupervisor
 
 if TYPE_CHECKING:
@@ -237,6 +237,7 @@ class Worker:
             if now_boot < self._measure_boot:
                 return
             self._measure_boot = now_boot + MEASURE_EVERY_S
+            release_free_memory()  # a burst of handshakes leaves megabytes behind
             self._rss_bytes = _rss_bytes()
             self._open_files = sum(1 for _ in Path("/dev/fd").iterdir())
         except OSError as error:

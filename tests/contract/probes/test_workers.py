@@ -428,11 +428,13 @@ async def test_starting_and_stopping_at_any_moment_leaves_nothing(web: Web) -> N
 
 def test_a_worker_imports_only_what_probing_needs() -> None:
     """No web server, configuration loader, notification or Raft code."""
-    program = "import sys, watchtower.probes.worker, watchtower.probes.prober; print(*sys.modules)"
+    program = "import sys, watchtower.probes.kinds.http.probe; from watchtower.probes import prober, worker"
+    program += "; print(*sys.modules)"
     run = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, text=True)
     loaded = set(run.stdout.split())
     unwanted = {
         *("aiohttp", "apprise", "jinja2", "rich", "click", "pysyncobj", "prometheus_client"),
+        *("cryptography", "re2"),
         *("ruamel", "sqlite3", "watchtower.config", "watchtower.cluster", "watchtower.notify"),
         *(
             "watchtower.history",

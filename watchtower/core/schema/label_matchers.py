@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache, partial
 from typing import Any, Final
 
-import re2
 from msgspec import UNSET
 
 from watchtower.core.formatting import is_line
@@ -165,8 +164,15 @@ def _compiled(regex: str) -> Any:
     return _large(regex) if isinstance(small, str) else small
 
 
+def load_re2() -> Any:
+    """The library of regular expressions. A peer loads it at its start."""
+    import re2  # noqa: PLC0415 - three megabytes, which a probe worker never needs
+
+    return re2
+
+
 def _options(memory_bytes: int) -> Any:
-    options = re2.Options()
+    options = load_re2().Options()
     options.log_errors, options.never_capture, options.max_mem = False, True, memory_bytes
     return options
 
@@ -176,6 +182,7 @@ def _anchored(regex: str) -> bytes:
 
 
 def _compile(memory_bytes: int, regex: str) -> Any:
+    re2 = load_re2()
     try:
         return re2.compile(_anchored(regex), _options(memory_bytes))
     except re2.error as error:
@@ -193,6 +200,7 @@ def sieve(regexes: tuple[str, ...]) -> Callable[[str], Iterable[str]]:
 
     If they are too large to be combined, it returns all of them.
     """
+    re2 = load_re2()
     together = re2.Set.SearchSet(_options(_LARGE_BYTES))
     try:
         for regex in (*regexes, "(?s).*"):

@@ -1,30 +1,28 @@
 """X.509 certificates: TLS contexts, parsing, chain expiry, and explanations of verification failures.
 
-OpenSSL verifies; `cryptography` only parses. Contexts should be shared, because creating one loads all system
+OpenSSL verifies; x509.py only parses. Contexts should be shared, because creating one loads all system
 roots and takes tens of milliseconds.
 """
 
 from __future__ import annotations
 
+import base64
 import os
 import re
 import ssl
 import time
-import warnings
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from cryptography.x509.oid import NameOID, PublicKeyAlgorithmOID
 from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean, listed, span, utc
 from watchtower.core.targets import Trusting
+from watchtower.probes.net import x509
 from watchtower.probes.probe import CURRENT
 
 _DAY_S: Final = 86_400
@@ -49,7 +47,7 @@ LEGACY_CIPHERS: Final = "ALL:@SECLEVEL=0"
 """libcurl gets the same cipher lists, so that all kinds of probes accept the same servers."""
 _LEGACY_SERVER_CONNECT: Final = 0x4
 """SSL_OP_LEGACY_SERVER_CONNECT, which has a name from Python 3.12 on."""
-_CACHE_SIZE: Final = 1_024
+_CACHE_SIZE: Final = 2_048
 _CACHED_BYTES_MAX: Final = 8_192
 
 _BUNDLES: Final = (
@@ -62,9 +60,7 @@ _BUNDLES: Final = (
 PEMS_KEPT_S: Final = 600.0
 """How long PEM files are cached. libcurl uses the same time for HTTP."""
 _FILES_MAX: Final = 2_000
-_PEM: Final = re.compile(
-    rb"-----BEGIN (?:TRUSTED )?CERTIFICATE-----.+?-----END (?:TRUSTED )?CERTIFICATE-----", re.DOTALL
-)
+_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 
 
 class Certificate(Struct, frozen=True, kw_only=True):
@@ -227,8 +223,13 @@ def peer_certificate(ssl_object: ssl.SSLObject | None) -> Certificate | None:
     """
     unverified = getattr(getattr(ssl_object, "_sslobj", None), "get_unverified_chain", None)
     sent = (unverified() if unverified is not None else None) or ()
+    return read_chain([one.public_bytes(_DER) for one in sent[: CHAIN_MAX + 1]])
+
+
+def read_chain(sent: Iterable[bytes]) -> Certificate | None:
+    """The first DER certificate with the others above it; None if there is none, or one is malformed."""
     try:
-        chain = [read(one.public_bytes(_DER)) for one in sent[: CHAIN_MAX + 1]]
+        chain = [read(der) for der in sent]
     except ValueError:
         return None
     return replace(chain[0], above=tuple(chain[1:])) if chain else None
@@ -240,79 +241,33 @@ def read(der: bytes) -> Certificate:
 
 
 def _parse(der: bytes) -> Certificate:
-    return from_x509(x509.load_der_x509_certificate(der))
+    fields = x509.fields_of(der)
+    names = fields.common_names if fields.alternative_names is None else fields.alternative_names
+    return Certificate(
+        names=tuple(clean(name, 80) for name in names),
+        no_san=fields.alternative_names is None,
+        issuer=clean(fields.issuer),
+        begins_wall=fields.begins_wall,
+        expires_wall=fields.expires_wall,
+        subject=clean(fields.subject, _SUBJECT_MAX),
+        key=fields.key,
+        signature=fields.signature,
+        name=fields.subject.casefold(),
+        signer=fields.issuer.casefold(),
+        key_id=fields.key_id,
+        signer_key_id=fields.signer_key_id,
+    )
 
 
 # A server sends the same certificate for nearly every probe.
 _parse_cached: Final = lru_cache(_CACHE_SIZE)(_parse)
 
 
-def from_x509(parsed: x509.Certificate) -> Certificate:
-    """Convert a certificate of `cryptography`. Raises ValueError if it is malformed."""
-    try:
-        return _convert(parsed)
-    except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType, x509.InvalidVersion) as error:
-        raise ValueError(str(error)) from error
-
-
-def _convert(parsed: x509.Certificate) -> Certificate:
-    alternatives = _alternatives(parsed)
-    common = parsed.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    names = [str(entry.value) for entry in common] if alternatives is None else alternatives
-    return Certificate(
-        names=tuple(clean(name, 80) for name in names),
-        no_san=alternatives is None,
-        issuer=clean(parsed.issuer.rfc4514_string()),
-        begins_wall=parsed.not_valid_before_utc.timestamp(),
-        expires_wall=parsed.not_valid_after_utc.timestamp(),
-        subject=clean(parsed.subject.rfc4514_string(), _SUBJECT_MAX),
-        key=_key(parsed),
-        signature=_signature(parsed),
-        name=parsed.subject.rfc4514_string().casefold(),
-        signer=parsed.issuer.rfc4514_string().casefold(),
-        key_id=_key_id(parsed, x509.SubjectKeyIdentifier, "digest"),
-        signer_key_id=_key_id(parsed, x509.AuthorityKeyIdentifier, "key_identifier"),
-    )
-
-
-def _key_id(parsed: x509.Certificate, extension: type[Any], field: str) -> bytes:
-    try:
-        found = parsed.extensions.get_extension_for_class(extension).value
-    except x509.ExtensionNotFound:
-        return b""
-    return getattr(found, field) or b""
-
-
-def _key(parsed: x509.Certificate) -> str:
-    if parsed.public_key_algorithm_oid == PublicKeyAlgorithmOID.DSA:
-        return "DSA"  # cryptography warns when it reads such a key, and will stop reading them
-    try:
-        key = parsed.public_key()
-    except (ValueError, UnsupportedAlgorithm):
-        return "of an unknown kind"
-    match key:
-        case rsa.RSAPublicKey():
-            return f"RSA {key.key_size} bits"
-        case ec.EllipticCurvePublicKey():
-            return f"EC {key.curve.name}"
-        case _:
-            return type(key).__name__.removesuffix("PublicKey")
-
-
-def _signature(parsed: x509.Certificate) -> str:
-    try:
-        algorithm = parsed.signature_hash_algorithm
-    except UnsupportedAlgorithm:
-        return "of an unknown kind"
-    return algorithm.name if algorithm else "without a separate hash"
-
-
-def _alternatives(parsed: x509.Certificate) -> list[str] | None:
-    try:
-        extension = parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return None
-    return [str(entry.value) for entry in extension if isinstance(entry, (x509.DNSName, x509.IPAddress))]
+def ders_in(pem: bytes) -> Iterable[bytes]:
+    """The certificates in a PEM text, as DER. Damaged ones are left out."""
+    for encoded in _PEM.findall(pem):
+        with suppress(ValueError):
+            yield base64.b64decode(encoded)
 
 
 # ---- Chain expiry
@@ -348,10 +303,8 @@ def _stamp(path: str, _period: float) -> tuple[int, int]:
 @lru_cache(64)
 def _load_authorities(path: str, *_stamped: int) -> Authorities:
     found: dict[str, tuple[Certificate, ...]] = {}
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # some old roots have invalid serial numbers
-        for one in _read_pems(Path(path)):
-            found[one.name] = (*found.get(one.name, ()), one)
+    for one in _read_pems(Path(path)):
+        found[one.name] = (*found.get(one.name, ()), one)
     return found
 
 
@@ -361,11 +314,9 @@ def _read_pems(path: Path) -> Iterable[Certificate]:
             content = file.read_bytes()
         except OSError:
             continue
-        for pem in _PEM.findall(content):
-            try:
-                yield from_x509(x509.load_pem_x509_certificate(pem))
-            except ValueError:
-                continue
+        for der in ders_in(content):
+            with suppress(ValueError):
+                yield _parse(der)
 
 
 def _trust_path(leaf: Certificate, known: Authorities) -> tuple[Certificate, ...]:

@@ -26,6 +26,8 @@ _BOMS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
+_NOT_LITERAL: Final = re.compile(r"[\ufffd\ufeff\ud800-\udfff]")
+"""The characters that decoding UTF-8 adds, removes or never yields."""
 _META_BYTES: Final = 1_024
 """How far into an HTML page its charset is searched for."""
 
@@ -62,6 +64,18 @@ class Decoder:
             self._decoder.reset()
             return f"{text}€{self.decode(pending[1:])}"
         return text
+
+    def contains(self, raw: bytes, keyword: str) -> bool | None:
+        """Whether the text of the whole body contains `keyword`; None if only decoding can tell.
+
+        In UTF-8 no character is part of another, and an invalid byte never takes a valid character with it.
+        Without a declared charset the text is UTF-8 or windows-1252, which agree only on ASCII.
+        """
+        if self._codec in ("utf-8", "utf-8-sig"):
+            is_literal = not _NOT_LITERAL.search(keyword)
+        else:
+            is_literal = self._codec in ("", "cp1252") and keyword.isascii()
+        return keyword.encode() in raw if is_literal else None
 
     def _with_extensions(self, piece: bytes) -> str:
         before = self._decoder.getstate()

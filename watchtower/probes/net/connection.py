@@ -140,8 +140,10 @@ class Connection:
 
     async def beginning_of(self, count: int) -> bytes:
         """Read `count` bytes, and return up to ANSWER_BYTES_MAX of them."""
+        if count <= ANSWER_BYTES_MAX:
+            return await self.exactly(count)
         self.check_room(count)
-        kept = await self.exactly(min(count, ANSWER_BYTES_MAX))
+        kept = await self.exactly(ANSWER_BYTES_MAX)
         for at in range(len(kept), count, _CHUNK_BYTES):
             await self.exactly(min(count - at, _CHUNK_BYTES))
         return kept
@@ -405,14 +407,22 @@ class Resolver:
 
 async def _result_if_started(future: Future[list[AddressInfo]]) -> list[AddressInfo]:
     """Wait for the result of a lookup. Raises TimeoutError if it gets no thread in time."""
-    awaited = asyncio.wrap_future(future)
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[None] = loop.create_future()
+
+    def wake(_future: object) -> None:
+        with contextlib.suppress(RuntimeError):  # a lookup that hangs may outlast the event loop
+            loop.call_soon_threadsafe(_wake, woken)
+
+    future.add_done_callback(wake)
+    timer = loop.call_later(THREAD_WAIT_S, future.cancel)  # this has no effect once it has a thread
     try:
-        await asyncio.wait([awaited], timeout=THREAD_WAIT_S)
-        if future.cancel():
-            raise TimeoutError
-        return await awaited
+        await woken
     finally:
-        awaited.cancel()
+        timer.cancel()
+    if future.cancelled():
+        raise TimeoutError
+    return future.result()
 
 
 def _getaddrinfo(host: str, port: int, family: int, flags: int = 0) -> list[AddressInfo]:

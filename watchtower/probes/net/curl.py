@@ -14,17 +14,14 @@ import select
 import selectors
 import socket
 from collections.abc import Callable, Iterable
-from functools import lru_cache
 from typing import Any, Final, Protocol
 
 import pycurl
-from cryptography import x509
 from msgspec import Struct
-from msgspec.structs import replace
 
 from watchtower.core.probing.conditions import Condition
 from watchtower.probes.net.body import BODY_BYTES_MAX, Body, BodyReader
-from watchtower.probes.net.certificates import CHAIN_MAX, Certificate, from_x509
+from watchtower.probes.net.certificates import CHAIN_MAX, Certificate, ders_in, read_chain
 
 HEAD_BYTES_MAX: Final = 300 * 1_024
 """All header lines of one response, including 1xx responses and trailers. libcurl takes no more."""
@@ -45,9 +42,6 @@ SLOW_AFTER_S: Final = 0.25
 ENOUGH: Final = -1
 """The result code of a transfer stopped by `Engine.end`; not a code of libcurl."""
 Option = tuple[int, Any]
-
-_CACHE_SIZE: Final = 2_048
-_CACHED_BYTES_MAX: Final = 16_384
 
 
 class Easy(pycurl.Curl):
@@ -454,16 +448,5 @@ def _decode_line(line: bytes, read_as: str) -> str:
 def sent_certificate(easy: Easy) -> Certificate | None:
     """The server's certificate with its chain; None if it is missing or malformed."""
     sent = easy.getinfo_raw(pycurl.INFO_CERTINFO)[: CHAIN_MAX + 1]
-    pems = tuple(value for fields in sent for name, value in fields if name == b"Cert")
-    return _parse_cached(pems) if sum(map(len, pems)) <= _CACHED_BYTES_MAX else _parse(pems)
-
-
-def _parse(pems: tuple[bytes, ...]) -> Certificate | None:
-    try:
-        read = [from_x509(x509.load_pem_x509_certificate(pem)) for pem in pems]
-    except ValueError:
-        return None
-    return replace(read[0], above=tuple(read[1:])) if read else None
-
-
-_parse_cached: Final = lru_cache(_CACHE_SIZE)(_parse)
+    pem = b"".join(value for fields in sent for name, value in fields if name == b"Cert")
+    return read_chain(ders_in(pem))

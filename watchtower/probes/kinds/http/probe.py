@@ -31,6 +31,7 @@ from watchtower.probes.failures import (
 from watchtower.probes.kinds.http import SERVER_ERRORS, HttpTarget, health
 from watchtower.probes.net import tls
 from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX, Body
+from watchtower.probes.net.certificate_cache import usable_for_s
 from watchtower.probes.net.certificates import (
     BY_DATE,
     UNSPECIFIED,
@@ -40,7 +41,7 @@ from watchtower.probes.net.certificates import (
     verification_failure,
     with_weakest,
 )
-from watchtower.probes.net.charsets import text_of
+from watchtower.probes.net.charsets import Decoder
 from watchtower.probes.net.connection import Resolver
 from watchtower.probes.net.curl import ENOUGH, SLOW_AFTER_S, Easy, Headers, sent_certificate
 from watchtower.probes.net.http import (
@@ -200,8 +201,8 @@ async def fetch(
         if _needs_body(run):
             easy.response.body_max, easy.response.conditions = EVALUATED_BYTES_MAX, run.conditions
         try:
-            is_whole = await _transfer(request, easy, tools, run)
-            shown = _with_earliest(_certificate(request, easy, tools), shown)
+            is_whole, certificate = await _exchange(request, easy, tools, run)
+            shown = _with_earliest(certificate, shown)
             status = easy.getinfo(pycurl.RESPONSE_CODE)
             is_redirect = target.follow_redirects and status in REDIRECTS
             location = easy.response.headers().location() if is_redirect else ""
@@ -218,6 +219,30 @@ async def fetch(
         run.redirect_note = f"after {count} to {clean(last, _HOP_MAX)}"
     run.redirect_note = ""
     raise ProtocolError(f"more than {target.follow_redirects} redirects, the last one to {last}")
+
+
+async def _exchange(
+    request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun
+) -> tuple[bool, Certificate | None]:
+    """Perform one request. Returns whether the response was read to its end, and the server's certificate."""
+    target, address = request.target, await _resolve(request, easy, tools, run)
+    if not request.is_tls:
+        return await _transfer(request, easy, tools, run), None
+    if target.connection == "reuse" and run.service is not None:
+        easy.setopt(pycurl.MAXLIFETIME_CONN, max(1, int(usable_for_s(run.service))))
+    server = target, request.host, request.port, address
+    cached = tools.certificates.get(server, run)
+    easy.setopt(pycurl.OPT_CERTINFO, int(cached is None))
+    is_whole = await _transfer(request, easy, tools, run)
+    if cached is not None:
+        run.has_cached_certificate = True
+        run.has_missed_certificate |= run.ip != address
+        return is_whole, cached
+    certificate = _certificate(request, easy, tools)
+    # A proxy hides the server's address, and a reused connection has the certificate of an older handshake.
+    if certificate and run.ip == address and target.proxy is None and target.connection == "fresh":
+        tools.certificates.put(server, certificate, run)
+    return is_whole, certificate
 
 
 def _certificate(request: HttpRequest, easy: Easy, tools: Tools) -> Certificate | None:
@@ -255,8 +280,8 @@ async def _authorized(request: HttpRequest, tools: Tools, run: ProbeRun) -> Http
     return request.as_bearer(await tools.tokens.token(oauth2, run, ask))
 
 
-async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun) -> bool:
-    """Perform one request. Returns whether the response was read to its end. Raises FAILURES."""
+async def _resolve(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun) -> str:
+    """Give libcurl the addresses to connect to, and return the first. Raises FAILURES."""
     host, port = request.endpoint
     found = [host]
     run.new_connection()
@@ -267,6 +292,11 @@ async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRu
         listed = ",".join(f"[{one}]" if ":" in one else one for one in found)
         easy.setopt(pycurl.RESOLVE, [f"+{host}:{port}:{listed}"])
     run.note_address(found[0], port)
+    return found[0]
+
+
+async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun) -> bool:
+    """Run a resolved request. Returns whether the response was read to its end. Raises FAILURES."""
     began_boot = run.enter("connect")
     # Let libcurl time out first, because it then reports the phases.
     easy.setopt(pycurl.TIMEOUT_MS, max(1, int(run.left_s(began_boot) * 1000) - EARLY_MS))
@@ -531,6 +561,7 @@ async def _fetch_certificate(error: VerificationError, tools: Tools, budget_s: f
     try:
         with auxiliary_run(tools.clock, budget_s) as auxiliary:
             async with asyncio.timeout(budget_s):
+                await _resolve(error.request, easy, tools, auxiliary)
                 await _transfer(error.request, easy, tools, auxiliary)
     except VerificationError as again:
         error.seen = again.seen
@@ -552,9 +583,7 @@ def _facts(answer: HttpResponse, run: ProbeRun, now_wall: float) -> dict[str, An
     fields = {clause.field for line in run.conditions for clause in line.clauses}
     has_json = any(field.startswith("json") for field in fields)
     if has_json or "body" in fields:
-        text = text_of(answer.body.raw, answer.headers.get("content-type"))
-        facts |= {"body": text, "body.cut": answer.body.cut, "body.searched": answer.body.searched}
-        facts |= _json(text, answer.body.cut) if has_json else {}
+        facts |= _body_facts(answer, run, has_json=has_json)
     request = answer.request
     facts["redirects"] = len(request.hops)
     if "url" in fields:
@@ -569,6 +598,24 @@ def _facts(answer: HttpResponse, run: ProbeRun, now_wall: float) -> dict[str, An
     if answer.certificate is not None:
         facts |= answer.certificate.facts(now_wall)
     return facts
+
+
+def _body_facts(answer: HttpResponse, run: ProbeRun, *, has_json: bool) -> dict[str, Any]:
+    """The facts of the body. It is decoded only if a condition or a failure needs its text."""
+    body = answer.body
+    decoder = Decoder(body.raw, answer.headers.get("content-type"))
+    if not has_json and not body.cut:
+        wanted = {
+            one: not one.negated for line in run.conditions for one in line.clauses if one.field == "body"
+        }
+        if all(
+            one.op == "contains" and decoder.contains(body.raw, str(one.value)) is is_wanted
+            for one, is_wanted in wanted.items()
+        ):
+            return {"body": "", "body.searched": wanted}
+    text = decoder.decode(body.raw)
+    facts = {"body": text, "body.cut": body.cut, "body.searched": body.searched}
+    return facts | _json(text, body.cut) if has_json else facts
 
 
 def _json(text: str, cut: str) -> dict[str, Any]:

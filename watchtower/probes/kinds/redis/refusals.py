@@ -13,7 +13,6 @@ from typing import Final
 
 from watchtower.core.formatting import plural
 from watchtower.probes.failures import RefusalError
-from watchtower.probes.kinds.redis.replication import parse_info
 from watchtower.probes.kinds.redis.resp import integer, run_command
 from watchtower.probes.kinds.writes import ASK_AGAIN_S, STALLED_S
 from watchtower.probes.net.connection import Connection
@@ -22,6 +21,11 @@ from watchtower.probes.probe import ProbeRun
 _EMPTY_WRITE: Final = ("LPUSHX", "watchtower:nothing", "")
 _GOOD_REPLICAS: Final = "min_slaves_good_slaves"
 """INFO has this field only while the server requires replicas."""
+_FIELDS: Final = re.compile(
+    rf"\n(role|run_id|{_GOOD_REPLICAS}|errorstat_NOREPLICAS|rdb_\w+|aof_last_write_status"
+    r"|used_memory|maxmemory\w*|mem_not_counted_for_evict|db[0-9]+):([^\r\n]*)"
+)
+"""The lines of INFO that this module reads. Splitting all two hundred would add a tenth to each probe."""
 _EXPIRING_KEYS: Final = re.compile(r"keys=[0-9]+,expires=[1-9]")
 _NEARLY_FULL: Final = 0.9
 _HANGS: Final = "HANGS"
@@ -38,7 +42,8 @@ class WriteRefusals:
 
     async def why_blocked(self, connection: Connection, run: ProbeRun, *, is_named_primary: bool) -> str:
         """Why writes are refused, or "". Raises FAILURES."""
-        info = parse_info((await run_command(connection, "INFO")).value or "")
+        reply = await run_command(connection, "INFO")
+        info = dict(_FIELDS.findall(f"\n{reply.value}"))
         if info.get("role") == "slave" and is_named_primary:
             return "not accepting writes: the primary that Sentinel names is a replica"
         if info.get("role") != "master" or not (causes := _possible_causes(info)):

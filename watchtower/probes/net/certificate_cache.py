@@ -1,0 +1,86 @@
+"""The certificates that healthy HTTPS services have shown recently.
+
+Every handshake verifies its chain. But libcurl hands a chain over only by printing all its fields as text,
+which is a tenth of the cost of a probe, so the expiry date and the issuer are not read every time.
+
+A cached certificate never decides a result. It is shown only if the service has no condition on it, has
+been up ever since it was read from the same address, and will be probed again before it is AGE_MAX_S old.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from watchtower.core.model import Opinion, Result
+from watchtower.core.settings import SERVICES_MAX, Service
+from watchtower.core.targets import Target
+from watchtower.probes.net.certificates import Certificate
+from watchtower.probes.probe import ProbeRun
+
+AGE_MAX_S: Final = 270.0
+"""Five minutes, less a margin for a probe that starts late."""
+SERVERS_MAX: Final = 16
+"""The limit for one service, over all its redirects and addresses."""
+
+Server = tuple[Target, str, int, str]
+"""The target, and the host, port and address of one of its requests."""
+
+
+class CertificateCache:
+    """The certificate of each server of each service, with the boot time at which it was read."""
+
+    def __init__(self) -> None:
+        self._services: dict[str, dict[Server, tuple[float, Certificate]]] = {}
+
+    def get(self, server: Server, run: ProbeRun) -> Certificate | None:
+        """The certificate that this probe may show without reading it, if any."""
+        service = run.service
+        if service is None or (entry := self._services.get(service.name, {}).get(server)) is None:
+            return None
+        read_boot, certificate = entry
+        is_recent = run.begun.boot - read_boot < usable_for_s(service)
+        is_valid = run.begun.wall + AGE_MAX_S < certificate.ends_wall
+        is_tested = any(one.field.startswith("cert.") for line in run.conditions for one in line.clauses)
+        return certificate if is_recent and is_valid and not is_tested else None
+
+    def put(self, server: Server, certificate: Certificate, run: ProbeRun) -> None:
+        """Keep a certificate that this probe has read."""
+        if run.service is not None:
+            servers = self._services.setdefault(run.service.name, {})
+            servers[server] = run.begun.boot, _brief(certificate)
+            _limit(servers, SERVERS_MAX)
+            _limit(self._services, SERVICES_MAX)
+
+    def checked(self, result: Result, run: ProbeRun) -> Result:
+        """The result, without a cached certificate that is now in doubt. The next probe then reads it."""
+        if result.opinion is Opinion.UP and not run.has_missed_certificate:
+            return result
+        self._services.pop(result.service, None)
+        if not run.has_cached_certificate or "status" not in result.facts:  # no response: read by a diagnosis
+            return result
+        facts = {name: fact for name, fact in result.facts.items() if not name.startswith("cert.")}
+        return replace(result, facts=facts)
+
+
+def usable_for_s(service: Service) -> float:
+    """For how long probes may rely on an earlier handshake, so that the next one still ends in time."""
+    return AGE_MAX_S - service.interval_s - service.timeout_s
+
+
+def _brief(certificate: Certificate) -> Certificate:
+    """Only what a successful probe shows. A server may send hundreds of names."""
+    return Certificate(
+        names=(),
+        subject=certificate.label,
+        issuer=certificate.issuer,
+        begins_wall=certificate.begins_wall,
+        expires_wall=certificate.expires_wall,
+        weakest=certificate.weakest and _brief(certificate.weakest),
+    )
+
+
+def _limit(entries: dict[Any, Any], count: int) -> None:
+    if len(entries) > count:
+        del entries[next(iter(entries))]
