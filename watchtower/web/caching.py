@@ -12,7 +12,7 @@ from isal import isal_zlib
 
 from watchtower.core.settings import Settings
 
-LARGE: Final = 10_000
+LARGE: Final = 3_000
 REUSE_S: Final = 0.7
 """Statuses are computed every 0.25 s, so those in a reused response are less than a second old."""
 REUSE_FROM_BYTES: Final = 131_072
@@ -23,7 +23,7 @@ _Doc = TypeVar("_Doc")
 
 
 def is_large(settings: Settings) -> bool:
-    """Whether building an answer about all services from nothing could block the loop for a second."""
+    """Whether building an answer about all services from nothing could block the loop for 0.2 s."""
     return len(settings.services) - len(settings.cluster.peers) > LARGE
 
 

@@ -20,13 +20,16 @@ from msgspec.structs import asdict, replace
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.delivery import Waiting
 from watchtower.core.dependencies.causes import Causes
+from watchtower.core.dependencies.dependency_map import map_of
+from watchtower.core.dependencies.risk import has_map
 from watchtower.core.formatting import duration, listed, plural, utc
 from watchtower.core.history import archive
 from watchtower.core.model import Level, MuteReason
 from watchtower.core.records.prometheus import is_posted
+from watchtower.core.rules.filters import Filters
 from watchtower.core.rules.urgency import FAILING, Problem, by_urgency, symptom
 from watchtower.core.schema.graph import Graph
-from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Settings
+from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, SERVICES_MAX, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.quorum import NO_QUORUM
@@ -45,7 +48,7 @@ from watchtower.web.routes import JSON, large_response, route
 REBUILD_S: Final = 0.25
 STALE_S: Final = 1.0
 LARGE_REBUILD_S: Final = 2.0
-"""Replaces REBUILD_S if the configuration `is_large`."""
+"""Replaces REBUILD_S for the largest configuration, and in proportion for any that `is_large`."""
 SHOWN_MAX: Final = 5
 _STATUS: Final = Listing[ServiceDoc](
     statuses=service_statuses(lambda one: one.name, lambda one: one.verdict),
@@ -213,18 +216,20 @@ class StatusCache:
         """Build a large status without blocking the loop, for the `refresh` or `body` that follows."""
         async with self._preparing:
             snap = self._snapshot()
-            if is_large(snap.settings) and not self._is_prepared(snap, LARGE_REBUILD_S):
+            rebuild_s = max(REBUILD_S, LARGE_REBUILD_S * len(snap.settings.services) / SERVICES_MAX)
+            if is_large(snap.settings) and not self._is_prepared(snap, rebuild_s):
                 # The thread gets copies, because it may outlive this request.
                 lists = copy(self._services), copy(self._incidents)
                 self._use(await asyncio.to_thread(status_doc, snap, *lists), snap)
                 (self._services, self._incidents), self._prepared_boot = lists, self._snapshot().now.boot
 
     async def prepare_for_page(self) -> None:
-        """Like `prepare`, and sort the problems too, which takes long if thousands of services fail."""
+        """Like `prepare`, and also what else pages derive from all services."""
         await self.prepare()
         async with self._preparing:
-            if self._is_prepared(self._snapshot(), LARGE_REBUILD_S):
-                await asyncio.to_thread(lambda: self.doc.problems)
+            snap = self._snapshot()
+            if self._is_prepared(snap, LARGE_REBUILD_S):
+                await asyncio.to_thread(_fill_caches, self.doc, snap.settings)
 
     def _is_prepared(self, snap: Snapshot, within_s: float) -> bool:
         return 0 <= snap.now.boot - self._prepared_boot < within_s and snap.settings is self._inputs[0]
@@ -263,6 +268,13 @@ class StatusCache:
         parts = (msgspec.json.encode(freshness(snap))[:-1] + b",", self._encoded[1:])
         self._body = PolledBody(parts, self._built_boot)
         return self._body
+
+
+def _fill_caches(doc: StatusDoc, settings: Settings) -> None:
+    _ = doc.problems
+    settings.cached(Filters)
+    if has_map(settings):
+        map_of(settings)
 
 
 def status_doc(
