@@ -14,15 +14,17 @@ import statistics
 import sys
 import tempfile
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from benchmarks.figures import Meter, machine, tree_rss_mb
 from benchmarks.probe_sides import rest
 from benchmarks.storm import BODY_BYTES_MAX, PORTS, Listeners
-from simulation.capacity import INTERVAL_S, MEASURED_MIN, PEERS, LargeWorld, large_settings
-from support.cluster.processes import Cluster, running, wait_for
+from benchmarks.table import CURRENT, Build
+from simulation.capacity import INTERVAL_S, MEASURED_MIN, PEERS, LargeWorld
+from support.cluster.processes import Cluster, wait_for
+from support.estate import Estate
 from support.ports import free_ports
 from support.sinks.http import HttpSink
 
@@ -37,12 +39,15 @@ ANSWER_S = 60.0
 class RealPeers:
     """A running cluster whose TCP services can fail at once. `notified` counts by kind and service."""
 
-    def __init__(self, cluster: Cluster, sink: HttpSink, listeners: Listeners, ports: list[int]) -> None:
+    def __init__(
+        self, cluster: Cluster, estate: Estate, sink: HttpSink, listeners: Listeners, ports: list[int]
+    ) -> None:
+        self.estate = estate
         self.cluster = cluster
         self.fail = lambda: listeners.refuse(ports)
         self.recover = lambda: listeners.accept(ports)
-        self.notified: dict[str, Counter[str]] = {"firing": Counter(), "resolved": Counter()}
-        self._sink = sink
+        self.notified: dict[str, Counter[str]] = defaultdict(Counter, firing=Counter(), resolved=Counter())
+        self.sink = sink
         self._messages = 0
 
     def count_up(self) -> int:
@@ -55,48 +60,74 @@ class RealPeers:
         pids = {peer: process.pid for peer, process in self.cluster.processes.items()}
         term, meter, rss_mb = self._term(), Meter(pids), dict.fromkeys(pids, 0.0)
         while meter.took_s < for_s and not until():
-            rest(1.0)
-            self.cluster.check_alive()
-            self._read_messages()
+            self.wait_a_second()
             rss_mb = {peer: max(rss_mb[peer], tree_rss_mb(pid)) for peer, pid in pids.items()}
         cells = f"{meter.took_s:.0f}", _spread(meter.percent().values(), 1), _spread(rss_mb.values())
         return *cells, f"{meter.others_percent():.0f}", str(self._term() - term)
+
+    def wait_a_second(self) -> None:
+        """Wait, and count what has arrived meanwhile."""
+        rest(1.0)
+        self.cluster.check_alive()
+        self._read_messages()
+
+    def has_sent(self, kind: str, names: set[str]) -> bool:
+        """Whether a notification of this kind has arrived about each of the services."""
+        return self.notified[kind].keys() >= names
 
     def _term(self) -> int:
         return int(self.cluster.get("a", "/api/v1/cluster", timeout_s=ANSWER_S)["term"])
 
     def _read_messages(self) -> None:
-        for message in self._sink.received[self._messages :]:
+        for message in self.sink.received[self._messages :]:
             self._messages += 1
             body = message.json
             for one in body["members"] or [{**(body["incident"] or {}), "kind": body["kind"]}]:
                 if one.get("service", "").startswith("service"):
-                    self.notified.setdefault(one["kind"], Counter())[one["service"]] += 1
+                    self.notified[one["kind"]][one["service"]] += 1
 
 
 MEASURED = ("s", "CPU of a peer, %", "highest RSS, MB", "other load, %", "elections")
 
 
+def numbered(services: int) -> list[str]:
+    """The names of so many services."""
+    return [f"service{number:05}" for number in range(services)]
+
+
 @contextlib.contextmanager
-def real_peers(peers: int, probing: str, services: int, interval_s: int, profile: str) -> Iterator[RealPeers]:
+def real_peers(
+    folder: Path,
+    estate: Estate,
+    interval_s: int,
+    *,
+    peers: int = 3,
+    probing: str = "3",
+    profile: str = "lan",
+    build: Build = CURRENT,
+    program: list[str] | None = None,
+) -> Iterator[RealPeers]:
     """Start a cluster with `confirm.peers: probing`, and wait until all services are up."""
-    ports = free_ports(PORTS)
+    ports, services = free_ports(PORTS), len(estate.names)
     with (
-        tempfile.TemporaryDirectory() as folder,
         HttpSink(body_bytes_max=BODY_BYTES_MAX) as sink,
         contextlib.closing(Listeners()) as listeners,
     ):
         listeners.accept(ports)
         cluster = Cluster(
-            Path(folder),
-            services="\n".join(f"service{n:05}: tcp://127.0.0.1:{ports[n % PORTS]}" for n in range(services)),
+            folder,
+            services="\n".join(
+                estate.line(n, f"tcp://127.0.0.1:{ports[n % PORTS]}") for n in range(services)
+            ),
             notify=f"hook: json://127.0.0.1:{sink.port}/",
-            extra=f"defaults: {{interval: {interval_s}s, confirm: {{peers: {probing}}}}}",
+            extra=f"defaults: {{interval: {interval_s}s, confirm: {{peers: {probing}}}}}\n"
+            + estate.routes("hook"),
             cluster_extra=f"profile: {profile}",
             names=PEERS[:peers],
         )
-        with running(cluster, timeout_s=LIMIT_S):
-            real = RealPeers(cluster, sink, listeners, ports)
+        cluster.program = program or cluster.program
+        with build.running(cluster, timeout_s=LIMIT_S):
+            real = RealPeers(cluster, estate, sink, listeners, ports)
             wait_for(lambda: real.count_up() == services, LIMIT_S, "all services are up", every_s=3.0)
             rest(SETTLE_S)
             yield real
@@ -107,7 +138,17 @@ def by_peers(options: argparse.Namespace) -> Iterator[str]:
     size = options.services or 3_000
     _begin(f"Real processes: {size:,} TCP services, every {INTERVAL_S} s", "peers", "probed by", *MEASURED)
     for peers, probing in ((3, "all"), (5, "3"), (5, "all"), (9, "3"), (9, "all")):  # of three, 3 are all
-        with real_peers(peers, probing, size, INTERVAL_S, options.profile) as real:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            real_peers(
+                Path(folder),
+                Estate(numbered(size)),
+                INTERVAL_S,
+                peers=peers,
+                probing=probing,
+                profile=options.profile,
+            ) as real,
+        ):
             _row(peers, probing, *real.measure(options.seconds))
             if any(real.notified.values()):
                 yield f"{peers} peers have sent a false alert"
@@ -118,7 +159,12 @@ def large(options: argparse.Namespace) -> Iterator[str]:
     size, interval_s = options.services or SERVICES_MAX, options.interval
     title = f"Real processes: {size:,} TCP services, every {interval_s} s by 3 of {options.peers} peers"
     _begin(f"{title}, profile {options.profile}", "phase", *MEASURED)
-    with real_peers(options.peers, "3", size, interval_s, options.profile) as real:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        real_peers(
+            Path(folder), Estate(numbered(size)), interval_s, peers=options.peers, profile=options.profile
+        ) as real,
+    ):
         notified = real.notified
         _row("all are up", *real.measure(options.seconds))
         real.fail()
@@ -141,7 +187,7 @@ def simulated(options: argparse.Namespace) -> Iterator[str]:
         *("phase", "virtual s", "CPU of a peer, %", "longest turn of the loop, s", "of Raft, s"),
         *("ledger, MB", "elections", "new alerters"),
     )
-    world = LargeWorld(large_settings(size), options.measured)
+    world = LargeWorld(size, options.measured, are_related=options.related)
     for one in world.run():
         times = f"{one.took_s:.0f}", _spread(one.cpu_percent), f"{one.loop_s:.2f}", f"{one.raft_s:.2f}"
         _row(one.name, *times, round(one.ledger_bytes / 1e6), one.elections, one.takeovers)
@@ -180,6 +226,9 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--interval", type=int, default=60, help="of `large`, in seconds")
     parser.add_argument(
         "--measured", type=int, choices=range(MEASURED_MIN, 10), default=MEASURED_MIN, help="of `simulated`"
+    )
+    parser.add_argument(
+        "--related", action="store_true", help="`simulated` with dependencies, groups and reminders"
     )
     parser.add_argument("--profile", choices=("lan", "wan"), default="lan", help="of real peers")
     options = parser.parse_args(arguments)

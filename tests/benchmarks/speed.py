@@ -16,7 +16,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from benchmarks import idle_peers, large_file, probe_costs, sites, storm
+from benchmarks import idle_peers, large_file, outage, probe_costs, sites, storm
 from benchmarks.figures import machine
 from benchmarks.table import BASELINE, CURRENT, Build, Row, Run
 
@@ -26,6 +26,8 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     "storm3": storm.three_peers,
     "change": storm.change,
     "alerts": storm.posted_alerts,
+    "outage": outage.plain,
+    "outage-related": outage.related,
     # Large files.
     "large-file": large_file.rows,
     # Idle peers.
@@ -43,6 +45,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
     parser.add_argument("--no-baseline", action="store_true", help=f"do not measure {BASELINE}")
     parser.add_argument("--services", type=int, default=10_000, help="the size of storms and large files")
+    parser.add_argument("--outage", type=int, default=25_000, help="the number of services in an outage")
     parser.add_argument("--interval", type=int, default=30, help="seconds between the probes of a storm")
     parser.add_argument("--severity", choices=("warning", "critical"), default="warning", help="of a storm")
     parser.add_argument("--keep", action="store_true", help="keep the data and the logs, below --folder")

@@ -35,14 +35,28 @@ from simulation.process import Host, Process, Surroundings
 from simulation.raft import Running, SimRaft
 from simulation.targets import Targets
 from simulation.world import BOOT_S, LogWatch, SeededRandom
+from support.estate import Estate
 from support.raft.sim_disk import SimDisk
 
 from watchtower.cluster.raft import adapter
 from watchtower.config.loader import load
 from watchtower.core.agenda import Agenda
-from watchtower.core.commands import Answer, Entry
+from watchtower.core.commands import AcknowledgeDigest, Answer, Command, Entry, SetSilence
 from watchtower.core.ledger import state_machine
-from watchtower.core.model import EVIDENCE_TEXT_MAX, Level, NoticeKind, Opinion, Result, State
+from watchtower.core.model import (
+    EVIDENCE_TEXT_MAX,
+    HOUR_S,
+    Acknowledgement,
+    Level,
+    Matcher,
+    MuteReason,
+    NoticeKind,
+    Opinion,
+    Result,
+    Silence,
+    SilenceKind,
+    State,
+)
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import ProbeStats, Trouble
@@ -64,6 +78,7 @@ INTERVAL_S: Final = 30
 MEASURED_MIN: Final = 2
 """The alerter, and the peer that takes over from it."""
 PHASE_S_MAX: Final = 600.0
+ACKS_PER_S: Final = 10
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,7 +95,7 @@ class Phase:
     takeovers: int
 
 
-def large_settings(services: int) -> Settings:
+def _settings(estate: Estate) -> Settings:
     """Nine peers, of which three probe each service."""
     lines = [
         f"cluster:\n  name: {configuration.CLUSTER}\n  secret: {_digest('secret')}\n  peers:",
@@ -89,8 +104,9 @@ def large_settings(services: int) -> Settings:
         *(f"  {name}: {url}" for name, url in CHANNELS.items()),
         f"defaults:\n  interval: {INTERVAL_S}s\n  alert: [{', '.join(CHANNELS)}]",
         "  confirm: {peers: 3}",
+        estate.routes(*CHANNELS),
         "services:",
-        *(f"  s{_digest(str(number))[:62]}: tcp://host{number}.test:80" for number in range(services)),
+        *("  " + estate.line(number, f"tcp://host{number}.test:80") for number in range(len(estate.names))),
     ]
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "watchtower.yaml")
@@ -205,8 +221,9 @@ class LargeWorld:
     seed = 0
     peers = PEERS
 
-    def __init__(self, settings: Settings, measured: int = MEASURED_MIN) -> None:
-        self.settings = settings
+    def __init__(self, services: int, measured: int = MEASURED_MIN, *, are_related: bool = False) -> None:
+        self.estate = Estate([f"s{_digest(str(number))[:62]}" for number in range(services)], are_related)
+        self.settings = settings = _settings(self.estate)
         self.measured = PEERS[:measured]
         self._applied: dict[int, tuple[State, Answer]] = {}
         self.plan = Plan(seed=self.seed, peers=len(PEERS), faults=())
@@ -227,7 +244,6 @@ class LargeWorld:
         }
         self.notified: Counter[tuple[str, str, str]] = Counter()
         self.unhealthy: set[str] = set()
-        self._counts: Counter[tuple[str, str]] = Counter()
         self._open_pages: set[str] = set()
 
     def run(self) -> Iterator[Phase]:
@@ -238,12 +254,17 @@ class LargeWorld:
             yield self._phase("all are up", lambda: self.time.now >= until)
             self._become("refuses")
             yield self._phase("all fail, until each is alerted", lambda: self._is_sent(NoticeKind.FIRING))
+            if self.estate.are_related:
+                yield self._phase("until each is reminded of", self._are_all_reminded)
             lost = next(one for one in self._living if one.is_alerter())
             lost.crash("is killed")
             yield self._phase("the alerter dies, until others stand in", lambda: self._is_replaced(lost.name))
             lost.host.disk = _AppendingDisk()
             _LargeProcess(lost.host, self)
             yield self._phase("it returns with an empty disk", self._has_all_votes)
+            if self.estate.are_related:
+                yield self._phase("all are acknowledged", self._acknowledge_some)
+                yield self._phase("all are silenced", self._silence_all)
             self._become("well")
             yield self._phase(
                 "all recover, until each is notified", lambda: self._is_sent(NoticeKind.RESOLVED)
@@ -251,9 +272,12 @@ class LargeWorld:
 
     def problems(self) -> list[str]:
         """Empty if each service was alerted once and has recovered once, and no peer had trouble."""
-        wanted = {(channel, name, kind.value) for channel, kind in EXPECTED for name in self.targets.names}
+        wanted = {(channel, name, kind.value) for channel, kind in EXPECTED for name in self.estate.alerted}
         closing = {key for key in self.notified if (key[0], key[2]) == ("pager", NoticeKind.RESOLVED)}
-        keys = wanted | (self.notified.keys() - closing)
+        reminders = {
+            key for key in self.notified if key[2] == NoticeKind.REMINDER and self.estate.are_related
+        }
+        keys = wanted | (self.notified.keys() - closing - reminders)
         wrong = [key for key in keys if self.notified[key] != (key in wanted)]
         return [
             *(f"{' '.join(key)}: {self.notified[key]} times (one of {len(wrong)})" for key in wrong[:5]),
@@ -309,7 +333,6 @@ class LargeWorld:
         for receipt in history.receipts:
             about = [(name, kind) for name, kind in receipt.about if name and "/" not in name]
             self.notified.update((receipt.channel, *one) for one in about)
-            self._counts.update((receipt.channel, kind) for _, kind in about)
         for page in (one for one in history.deliveries if one.key):
             (self._open_pages.discard if page.closes else self._open_pages.add)(page.key)
         records: tuple[list[Any], ...] = (
@@ -337,8 +360,49 @@ class LargeWorld:
         )
 
     def _is_sent(self, kind: NoticeKind) -> bool:
-        least = min(self._counts[key] for key in EXPECTED if key[1] is kind)
-        return least >= len(self.targets.names) and not self._state.queued()
+        names = self.estate.alerted
+        keys = ((channel, name, kind.value) for channel, one in EXPECTED if one is kind for name in names)
+        waiting = (*self._state.queued(), *self._state.held())
+        return all(key in self.notified for key in keys) and all(one.kind is not kind for one in waiting)
+
+    def _are_all_reminded(self) -> bool:
+        return all(
+            ("chat", name, NoticeKind.REMINDER.value) in self.notified for name in self.estate.reminded
+        )
+
+    def _acknowledge_some(self) -> bool:
+        """Acknowledge a few digests. True if none was left."""
+        state, peer = self._state, self._living[-1]
+        alerts = (one for one in state.notifications.values() if one.kind is NoticeKind.FIRING and one.digest)
+        digests = {
+            one.digest for one in alerts if one.channel == "chat" and not state.incidents[one.incident].ack
+        }
+        ack = Acknowledgement(by="Jane", note="", at_wall=peer.peer.snapshot().now.wall)
+        for digest in sorted(digests)[:ACKS_PER_S]:
+            self._submit(AcknowledgeDigest(id=digest, ack=ack))
+        return not digests
+
+    def _silence_all(self) -> bool:
+        """Set a silence, unless there is one. True once it has muted every service."""
+        state, now_wall = self._state, self._living[-1].peer.snapshot().now.wall
+        if not state.silences:
+            silence = Silence(
+                id="all",
+                kind=SilenceKind.SILENCE,
+                matchers=(Matcher(label="service", patterns=("s*",)),),
+                author="Jane",
+                reason="",
+                starts_wall=now_wall,
+                ends_wall=now_wall + HOUR_S,
+                created_wall=now_wall,
+            )
+            self._submit(SetSilence(silence=silence))
+        incidents = map(state.open_incident, self.estate.names)
+        return all(one and one.muted and one.muted.why is MuteReason.SILENCED for one in incidents)
+
+    def _submit(self, command: Command) -> None:
+        process = self._living[-1]
+        process.loop.create_task(process.peer._parts.cluster.submit(command))
 
     def _is_replaced(self, peer: str) -> bool:
         return not self._state.row(peer).boot_id and self._has_all_votes()
