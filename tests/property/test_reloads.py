@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from watchtower.config import loader, services
-from watchtower.config.document import TreeCache
+from watchtower.config.folding import FoldingParser
 from watchtower.config.loader import Loader
 from watchtower.core.settings import sharing_services
 from watchtower.errors import ConfigError
@@ -60,7 +60,7 @@ def test_nothing_goes_stale(steps):
     now = {key: values[0] for key, values in CHOICES.items()} | {"local": ENTRIES[2], "included": ENTRIES[1]}
     with tempfile.TemporaryDirectory() as folder:
         path, environ = Path(folder, "main.yaml"), {}
-        used = Loader(path, peer=None, environ=environ, parse=TreeCache().parse)
+        used = Loader(path, peer=None, environ=environ, parser=FoldingParser())
         for (key, value), has_revision in steps:
             now[key] = value
             head = f"{'#' * 1000}\n{now['rest']}\nservices:\n"
@@ -97,10 +97,10 @@ def test_unchanged_texts_are_not_read_again_but_their_variables_are(tmp_path):
     """This also holds if the local file allows a program by running it."""
     text = "services: {a: {exec: [/bin/true]}, b: 'tcp://db:${PORT}', c: 'tcp://db:1'}"
     (path := tmp_path / "main.yaml").write_text(text)
-    environ, parse = {"PORT": "1"}, Mock(wraps=TreeCache().parse)
-    used = Loader(path, peer=None, environ=environ, parse=parse)
+    environ, parser = {"PORT": "1"}, Mock(wraps=FoldingParser())
+    used = Loader(path, peer=None, environ=environ, parser=parser)
     assert used.load(text) == used.load(text)
-    assert parse.call_count == 2
+    assert parser.folded.call_count == 2
     environ["PORT"] = "2"
     assert used.load(text)[0].services["b"].target.port == 2
 

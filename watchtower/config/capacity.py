@@ -53,8 +53,7 @@ def _excess(settings: Settings) -> InvalidValue | None:
             f"and the limit is {VOTES_MAX:,}",
             f"set `defaults: {{confirm: {{peers: {USUAL_PEERS}}}}}`, or {_DIVIDE}",
         )
-    index = matching.Index(route.match for route in settings.routes)
-    count = sum(_notifications(one, settings, index) * _weight(one) for one in services) // USUAL_PEERS
+    count = sum(_weighted_notifications(settings)) // USUAL_PEERS
     if count > NOTIFICATIONS_MAX:
         return InvalidValue(
             f"{outage} {count:,} notifications (services times their channels), "
@@ -63,6 +62,21 @@ def _excess(settings: Settings) -> InvalidValue | None:
             f"notify fewer channels, or {_DIVIDE}",
         )
     return None
+
+
+def _weighted_notifications(settings: Settings) -> Iterator[int]:
+    """A number for each service. Services that routing cannot tell apart are routed once."""
+    index = matching.Index(route.match for route in settings.routes)
+    matchers = dict.fromkeys(one for route in settings.routes for one in route.match)
+    by_name = matching.Index((one,) for one in matchers if one.label == "service")
+    labels = {one.label for one in matchers}
+    counts: dict[object, int] = {}
+    for one in settings.watched:
+        named = tuple(by_name.fitting({"service": one.name})) if "service" in labels else ()
+        key = named, one.alert, one.severity, one.group, *(pair for pair in one.labels if pair[0] in labels)
+        if key not in counts:
+            counts[key] = _notifications(one, settings, index)
+        yield counts[key] * _weight(one)
 
 
 def _weight(service: Service) -> int:

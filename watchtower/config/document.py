@@ -51,6 +51,9 @@ _TOO_DEEP: Final = ("nested too deeply, or too many aliases", "write it out, or 
 _PLAIN_TAG: Final = "tag:yaml.org,2002:"
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
+canonical: Final = json.JSONEncoder(sort_keys=True, ensure_ascii=True, separators=(",", ":")).encode
+"""Content as the JSON that is hashed."""
+
 
 class Problem(Struct, frozen=True, kw_only=True):
     """An error with its position. `line` and `column` count from 1; `file` is 0 for the main file."""
@@ -104,6 +107,16 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     value: Tree
 
 
+class Folded(Struct, frozen=True, gc=False):
+    """A service that is known from an earlier text: its `content` as written, and that `encoded` for hashes.
+
+    Its Table has entries only for the keys with `${}`. Many trees share the content, so never modify it.
+    """
+
+    content: dict[str, Any]
+    encoded: str
+
+
 class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
     """A mapping. Invalid entries are kept in `refused` and `refused_keys`, so that they can be masked."""
 
@@ -112,11 +125,13 @@ class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
     flow: bool = False
     refused: tuple[Tree, ...] = ()
     refused_keys: tuple[Span, ...] = ()
+    folded: Folded | None = None
+    """Only `FoldingParser.folded` sets it."""
 
 
 Tree = Scalar | Sequence | Table
 Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
-"""The function `parse`, or the method of a TreeCache."""
+"""The function `parse`, or a method of a TreeCache or a FoldingParser."""
 _PACKED_BYTES_MAX: Final = 20 * 2**20
 _PACKED_TEXT_MIN: Final = 1_000
 _PACKED_CHARACTERS_MAX: Final = 2**24
@@ -124,10 +139,11 @@ _PACKED_CHARACTERS_MAX: Final = 2**24
 
 def parse(text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
     """The tree of `text` and its YAML errors. An empty file is an empty mapping."""
-    return _read(text, file)[:2]
+    return read(text, file)[:2]
 
 
-def _read(text: str, file: int) -> tuple[Tree | None, list[Problem], int]:
+def read(text: str, file: int) -> tuple[Tree | None, list[Problem], int]:
+    """Like `parse`; also returns how many characters aliases add to the tree."""
     try:
         return syntax.read(text, lambda events: _Reader(events, file).document())
     except _TooLarge as error:
@@ -163,7 +179,7 @@ class TreeCache:
             packed = self._packed.get(key)
         if packed is not None:
             return msgpack.decode(isal_zlib.decompress(packed), type=Tree), []
-        tree, problems, aliased_characters = _read(text, file)
+        tree, problems, aliased_characters = read(text, file)
         # Packing writes aliases out, so a short text could fill the memory.
         if not problems and len(text) >= _PACKED_TEXT_MIN and aliased_characters <= _PACKED_CHARACTERS_MAX:
             packed = isal_zlib.compress(msgpack.encode(tree), 1)
@@ -244,7 +260,7 @@ def fingerprint(content: Mapping[str, Any], *, without: Iterable[KeyPath] = ()) 
         first = " ".join(notify)  # their channels are skipped, so a later one can be the default
     for path in without:
         content = _without(content, path)
-    return hashlib.sha256(_canonical([content, first])).hexdigest()[:16]
+    return hashlib.sha256(_hashed([content, first])).hexdigest()[:16]
 
 
 def section_hashes(
@@ -254,7 +270,7 @@ def section_hashes(
     for path in without:
         content = _without(content, path)
     return {
-        str(key): hmac.new(secret.encode(), _canonical([key, value]), "sha256").hexdigest()[:8]
+        str(key): hmac.new(secret.encode(), _hashed([key, value]), "sha256").hexdigest()[:8]
         for key, value in content.items()
     }
 
@@ -262,18 +278,51 @@ def section_hashes(
 def as_content(tree: Tree, *, expanded: bool = False, empty: str | None = None) -> Any:
     """The tree as dicts, lists, text and `empty`. The text is as written, unless `expanded`."""
     if isinstance(tree, Table):
-        return {
+        if tree.folded and not (expanded and tree.entries):
+            return tree.folded.content
+        content = {
             name: as_content(entry.value, expanded=expanded, empty=empty)
             for name, entry in tree.entries.items()
         }
+        return tree.folded.content | content if tree.folded else content
     if isinstance(tree, Sequence):
         return [as_content(item, expanded=expanded, empty=empty) for item in tree.items]
     text = tree.text if expanded else tree.written
     return empty if text is None else text
 
 
-def _canonical(content: Any) -> bytes:
-    return json.dumps(content, sort_keys=True, ensure_ascii=True, separators=(",", ":")).encode()
+class _Encoded(Struct, frozen=True):
+    text: str
+
+
+def content_to_hash(tree: Table) -> dict[str, Any]:
+    """The content for `fingerprint` and `section_hashes`, with the services encoded once for all hashes."""
+
+    def encoded(service: Tree) -> str:
+        folded = service.folded if isinstance(service, Table) else None
+        return folded.encoded if folded else canonical(as_content(service))
+
+    def section(key: str, value: Tree) -> Any:
+        if key != "services" or not isinstance(value, Table):
+            return as_content(value)
+        pairs = (f"{canonical(name)}:{encoded(value.entries[name].value)}" for name in sorted(value.entries))
+        return _Encoded("{" + ",".join(pairs) + "}")
+
+    return {key: section(key, entry.value) for key, entry in tree.entries.items()}
+
+
+def _hashed(items: list[Any]) -> bytes:
+    """The `canonical` form of a list whose items, or their values, may be encoded already."""
+
+    def encoded(value: Any) -> str:
+        return value.text if isinstance(value, _Encoded) else canonical(value)
+
+    def item(one: Any) -> str:
+        if not isinstance(one, dict):
+            return encoded(one)
+        return "{" + ",".join(f"{canonical(key)}:{encoded(one[key])}" for key in sorted(one)) + "}"
+
+    return f"[{','.join(map(item, items))}]".encode()
 
 
 def _without(content: Any, path: KeyPath) -> Any:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,24 +21,23 @@ from watchtower.config.capacity import capacity_faults
 from watchtower.config.chaos import build_experiment, with_variables
 from watchtower.config.conditions import parse_condition
 from watchtower.config.document import (
-    Parse,
     Problem,
     Scalar,
     Sequence,
     Table,
     Tree,
-    as_content,
+    content_to_hash,
     find,
     fingerprint,
-    parse,
     path_text,
     section_hashes,
 )
+from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import InvalidConfig, mask_url, mask_value
 from watchtower.config.placement import affects_placement, unknown_names
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
-from watchtower.config.services import ServiceReader, ServiceType, build_service, digest
+from watchtower.config.services import ServiceBuilder, ServiceReader, ServiceType, build_service, digest
 from watchtower.config.sources import Expansion, Faults, Source, Sources, is_local
 from watchtower.config.statuspage import read_logo
 from watchtower.config.values import read_service_name
@@ -81,13 +80,22 @@ def load(
 
 
 class _Valid(Struct, frozen=True):
-    """The result that depends only on the texts and the values of their `${}`. `inputs` is their hash."""
+    """The result that depends only on the texts and the values of their `${}`, which are its `inputs`."""
 
-    inputs: bytes
+    inputs: object
     settings: Settings
     uses: tuple[Use, ...]
-    outlines: dict[bytes, Table]
+    outlines: dict[tuple[str, int], Table]
     """The trees by text and number of their file, without the services that are the same on every host."""
+
+
+class _Checked(Struct, frozen=True):
+    """The outcome of a validation, without `settings` if it failed. `paths` have a problem or a warning."""
+
+    settings: Settings | None
+    uses: tuple[Use, ...]
+    problems: list[Problem]
+    paths: list[KeyPath]
 
 
 class Loader:
@@ -104,7 +112,7 @@ class Loader:
         peer: str | None,
         environ: Mapping[str, str],
         is_peer: bool = True,
-        parse: Parse = parse,
+        parser: FoldingParser | None = None,
         invalid_services_max: int = INVALID_SERVICES_MAX,
         inspect: Callable[[Settings], Iterable[Fault]] = lambda _: (),
     ) -> None:
@@ -115,7 +123,10 @@ class Loader:
         self._peer = peer or (environ.get(PEER_VARIABLE) if is_peer else None)
         self._environ = environ
         self._is_peer = is_peer
-        self._parse = parse
+        self._parser = parser
+        self._unfolded: frozenset[str] = frozenset()
+        """The services that had a warning or an error last time, and are likely to have it again."""
+        self._builder = ServiceBuilder()
         self._invalid_max = invalid_services_max
         self._services = ServiceReader()
         self._last: _Valid | None = None
@@ -148,7 +159,7 @@ class Loader:
             self._path,
             self._environ,
             revision,
-            lambda text, file: (valid.outlines.get(digest([text, file])), []),
+            lambda text, file: (valid.outlines.get((text, file)), []),
         )
         if sources.tree is None or sources.problems:
             return None
@@ -160,21 +171,34 @@ class Loader:
     def _read(
         self, revision: str | None, running: Mapping[str, str] | None, *, is_in_force: bool
     ) -> tuple[_Valid, Sources]:
-        sources = Sources(self._path, self._environ, revision, self._parse)
-        tree, expansion, allowance = expand(sources, self._environ, running)
-        inputs, valid = _inputs(sources, expansion), self._last
-        if (
-            valid is None
-            or valid.inputs != inputs
-            or sources.problems
-            or expansion.problems
-            or self._forbidden(valid.uses, allowance)
-        ):
-            settings, used = self._validate(sources, tree, expansion, allowance, is_in_force=is_in_force)
-            paths = [*(at for at, _ in expansion.values), *(use.at for use in used)]
-            valid = _Valid(inputs, settings, used, _outlines(sources.files, paths))
-            self._last = None if settings.errors else valid
+        # A folded service has no positions, so the text is read again if one of them has to be pointed at.
+        unfolded, is_for_report = self._unfolded, False
+        while True:
+            sources = self._sources(revision, unfolded, with_aliases=is_for_report)
+            tree, expansion, allowance = expand(sources, self._environ, running)
+            inputs, last = _inputs(sources, expansion), self._last
+            is_same = last and last.inputs == inputs and not (sources.problems or expansion.problems)
+            if last and is_same and not self._forbidden(last.uses, allowance):
+                return last, sources
+            checked = self._validate(sources, tree, expansion, allowance, is_in_force=is_in_force)
+            named = frozenset(str(at[1]) for at in checked.paths if at[1:] and at[0] == "services")
+            if self._parser is None or (named <= unfolded and (checked.settings or is_for_report)):
+                break
+            unfolded, is_for_report = unfolded | named, checked.settings is None
+        if checked.settings is None:
+            raise InvalidConfig(sources.files, checked.problems)
+        paths = [*(at for at, _ in expansion.values), *(use.at for use in checked.uses)]
+        valid = _Valid(inputs, checked.settings, checked.uses, _outlines(sources.files, paths))
+        self._last, self._unfolded = None if checked.settings.errors else valid, named
         return valid, sources
+
+    def _sources(self, revision: str | None, unfolded: frozenset[str], *, with_aliases: bool) -> Sources:
+        read = partial(Sources, self._path, self._environ, revision)
+        if self._parser is None:
+            return read()
+        sources = read(partial(self._parser.folded, unfolded=unfolded, with_aliases=with_aliases))
+        # The report of a service that two files define needs both positions.
+        return read(self._parser.whole) if sources.problems and sources.files[1:] else sources
 
     def _validate(
         self,
@@ -184,7 +208,7 @@ class Loader:
         allowance: Allowance | None,
         *,
         is_in_force: bool,
-    ) -> tuple[Settings, tuple[Use, ...]]:
+    ) -> _Checked:
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
         tolerated.check_placeholders(sources, tree, content, faults)
@@ -212,15 +236,17 @@ class Loader:
             return faults.tolerated.issuperset(problems())
 
         if values is None or forbidden or not is_runnable():
-            raise InvalidConfig(sources.files, problems())
-        settings = _settings(values, me, sources, tree, expansion, faults=faults)
+            return _Checked(None, used, problems(), [*faults.paths, *expansion.failed])
+        settings = _settings(values, me, sources, tree, expansion, faults=faults, builder=self._builder)
         lacking = {at[:2] for at in faults.paths}  # a URL with a placeholder cannot be validated
         for fault in (*capacity_faults(settings), *self._inspect(settings)):
             if fault.path not in lacking:
                 faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
         if problems() and not (is_in_force and is_runnable()):
-            raise InvalidConfig(sources.files, problems())
-        return _with_errors(settings, sources, problems()), used
+            return _Checked(None, used, problems(), faults.paths)
+        warnings = _warnings(content, settings, expansion)
+        settings = _with_errors(replace(settings, cautions=_cautions(sources, warnings)), sources, problems())
+        return _Checked(settings, used, problems(), [*faults.paths, *(at for at, _ in warnings)])
 
     def _check_revision(
         self, sources: Sources, tree: Table, expansion: Expansion, faults: Faults
@@ -247,12 +273,12 @@ class Loader:
         return tuple(uses(self._services.read(content, remember=False), self._path.parent))
 
 
-def _inputs(sources: Sources, expansion: Expansion) -> bytes:
+def _inputs(sources: Sources, expansion: Expansion) -> object:
     troubles = [one.trouble for one in expansion.files.values()]
-    return digest([[(file.name, file.text) for file in sources.files], expansion.values, troubles])
+    return [(file.name, file.text) for file in sources.files], digest([expansion.values, troubles])
 
 
-def _outlines(files: list[Source], paths: list[KeyPath]) -> dict[bytes, Table]:
+def _outlines(files: list[Source], paths: list[KeyPath]) -> dict[tuple[str, int], Table]:
     """The trees with only the services at `paths`; none if those are too many to keep."""
     names = {at[1] for at in paths if at[0] == "services"}
     outlines = {}
@@ -262,7 +288,7 @@ def _outlines(files: list[Source], paths: list[KeyPath]) -> dict[bytes, Table]:
             if (section := entries.get("services")) and isinstance(section.value, Table):
                 kept = {name: one for name, one in section.value.entries.items() if name in names}
                 entries["services"] = replace(section, value=replace(section.value, entries=kept))
-            outlines[digest([file.text, number])] = replace(file.tree, entries=entries)
+            outlines[file.text, number] = replace(file.tree, entries=entries)
     return outlines
 
 
@@ -283,11 +309,18 @@ def expand(
 
 
 def _settings(
-    values: Keys, me: str, sources: Sources, tree: Table, expansion: Expansion, *, faults: Faults
+    values: Keys,
+    me: str,
+    sources: Sources,
+    tree: Table,
+    expansion: Expansion,
+    *,
+    faults: Faults,
+    builder: ServiceBuilder,
 ) -> Settings:
     """Build the Settings. An experiment that conflicts with them is left out, and reported in `faults`."""
-    written, invalid = as_content(tree), list[Fault]()
-    settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS))
+    written, invalid = content_to_hash(tree), list[Fault]()
+    settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS), builder)
     placing = sorted((path_text(at), value) for at, value in expansion.values if affects_placement(at))
     if placing and (settings.spread or settings.pinned):
         # Hosts on which these variables differ would count the votes of peers that do not probe.
@@ -302,30 +335,34 @@ def _settings(
     secret = settings.cluster.secrets[0].reveal() if settings.cluster.secrets else ""
     insertions = (*expansion.files.values(), *_secret_variables(tree, expansion))
     with_references = {at[1] for at, _ in expansion.values if at[0] == "services"}
-    warnings = [
-        *_ineffective_conditions(tree, settings),
-        *((at, f"{written} is empty") for at, written in expansion.empty),
-        *(
-            (("chaos", name), f"every run is refused: {refusal.text}")
-            for name, experiment in chaos.items()
-            for refusal in refusals_by_file(experiment, settings)
-        ),
-    ]
     return replace(
         settings,
         http=tolerated.without_placeholders(settings.http),
         chaos=chaos,
         services=settings.services
         | {
-            service.name: _hide_variables(service, tree)
-            for service in settings.watched
-            if service.name in with_references
+            name: _hide_variables(one, tree)
+            for name, one in settings.services.items()
+            if name in with_references
         },
         file_hash=fingerprint(written),
         section_hashes=section_hashes(written, secret, without=HOST_KEYS) if secret else {},
-        cautions=_cautions(sources, warnings),
         insertions=tuple(sorted(insertions, key=lambda one: one.key)),
     )
+
+
+def _warnings(
+    content: Mapping[str, Any], settings: Settings, expansion: Expansion
+) -> list[tuple[KeyPath, str]]:
+    return [
+        *_ineffective_conditions(content, settings),
+        *((at, f"{written} is empty") for at, written in expansion.empty),
+        *(
+            (("chaos", name), f"every run is refused: {refusal.text}")
+            for name, experiment in settings.chaos.items()
+            for refusal in refusals_by_file(experiment, settings)
+        ),
+    ]
 
 
 def _secret_variables(tree: Table, expansion: Expansion) -> Iterator[Insertion]:
@@ -437,7 +474,7 @@ def _unexpanded(conditions: tuple[Condition, ...], tree: Tree, path: KeyPath) ->
     )
 
 
-def _ineffective_conditions(tree: Tree, settings: Settings) -> Iterator[tuple[KeyPath, str]]:
+def _ineffective_conditions(content: Mapping[str, Any], settings: Settings) -> Iterator[tuple[KeyPath, str]]:
     """Conditions whose text value is probably a mistake. They only warn, since 0.1.0 accepted them."""
     strict_error = cache(_strict_error)
     for service in settings.watched:
@@ -445,9 +482,14 @@ def _ineffective_conditions(tree: Tree, settings: Settings) -> Iterator[tuple[Ke
             for index, condition in enumerate(conditions):
                 if not any(isinstance(one.value, (str, tuple)) for one in condition.clauses):
                     continue
-                node = find(tree, path := ("services", service.name, key, index))
-                if isinstance(node, Scalar) and (error := strict_error(node.text or "", service.kind)):
-                    yield path, f"this condition is probably a mistake: {error}"
+                written = content["services"][service.name][key]
+                if error := strict_error(
+                    written if isinstance(written, str) else written[index], service.kind
+                ):
+                    yield (
+                        ("services", service.name, key, index),
+                        f"this condition is probably a mistake: {error}",
+                    )
 
 
 def _strict_error(text: str, kind: str) -> str:

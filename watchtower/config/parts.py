@@ -43,6 +43,9 @@ def build_parts(services: Mapping[str, Keys], components: Mapping[str, Keys]) ->
     entries = {**services, **components}
     parts = {}
     for name, entry in entries.items():
+        if name in services and PART_FIELDS.isdisjoint(entry):
+            parts[name] = Part(name=name, is_service=True)
+            continue
         part = Part(
             name=name, **{field: entry[field] for field in entry.keys() & PART_FIELDS - {"needed_by"}}
         )

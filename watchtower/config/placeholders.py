@@ -60,9 +60,9 @@ def masked_values(tree: Table, part: Tree) -> dict[Scalar, str]:
     return {one.scalar: one.value for one in _masked(tree, {scalar for _, scalar in scalars(part)})}
 
 
-def placeholders_in(masked: str) -> list[tuple[KeyPath, Scalar]]:
+def placeholders_in(masked: str, parse: Parse = parse) -> list[tuple[KeyPath, Scalar]]:
     """Where a text has placeholders, apart from local keys. Raises ConfigError."""
-    found = scalars(parsed(masked)) if PLACEHOLDER.search(masked) else ()
+    found = scalars(parsed(masked, parse)) if PLACEHOLDER.search(masked) else ()
     return [
         (path, one) for path, one in found if PLACEHOLDER.search(one.written or "") and not is_local(path)
     ]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cache
 from typing import Any, Final, TypeVar
 
 from watchtower.config.matchers import with_names_as_mapping
@@ -67,8 +68,9 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_parts(content, faults)
     _check_watchdog(content, faults)
     _check_former_names(content, faults)
-    _check_status_pages(content, faults)
-    _check_public_channels(content, faults)
+    if "status_pages" in content:
+        _check_status_pages(content, faults)
+        _check_public_channels(content, faults)
 
 
 def check_peers(content: Mapping[str, Any], faults: Faults) -> None:
@@ -77,11 +79,18 @@ def check_peers(content: Mapping[str, Any], faults: Faults) -> None:
     _check_witnesses(_mapping(content, "cluster", "peers"), faults)
 
 
+def _having(content: Mapping[str, Any], section: str, *keys: str) -> list[tuple[str, Mapping[str, Any]]]:
+    """The entries that have one of the `keys`. Most checks concern few of thousands of services."""
+    entries = _mapping(content, section).items()
+    return [(name, one) for name, one in entries if isinstance(one, dict) and not one.keys().isdisjoint(keys)]
+
+
 def _parts(content: Mapping[str, Any]) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
-    """The section, name and entry of every service and component."""
-    for section in ("services", "components"):
-        for name, entry in _mapping(content, section).items():
-            yield section, name, _mapping(entry)
+    """The section, name and entry of every service that names another part, and of every component."""
+    for name, entry in _having(content, "services", "needs", "needed_by", "failover_needs"):
+        yield "services", name, entry
+    for name, entry in _mapping(content, "components").items():
+        yield "components", name, _mapping(entry)
 
 
 def _check_parts(content: Mapping[str, Any], faults: Faults) -> None:
@@ -111,7 +120,7 @@ def needing(content: Mapping[str, Any], needed: str) -> list[str]:
 
 def _check_needs(content: Mapping[str, Any], faults: Faults) -> None:
     """Every dependency is another service or component, and there are no cycles."""
-    known = {name: section for section, name, _ in _parts(content)}
+    known = {**_mapping(content, "services"), **_mapping(content, "components")}
     missing = "there is no such service" + " or component" * ("components" in content)
     graph: dict[str, dict[str, KeyPath]] = {}
     for section, name, entry in _parts(content):
@@ -320,9 +329,8 @@ def _check_receivers(
 def _alerts(content: Mapping[str, Any]) -> Iterator[tuple[KeyPath, object]]:
     if "alert" in _mapping(content, "defaults"):
         yield ("defaults", "alert"), content["defaults"]["alert"]
-    for name, service in _mapping(content, "services").items():
-        if "alert" in _mapping(service):
-            yield ("services", name, "alert"), service["alert"]
+    for name, service in _having(content, "services", "alert"):
+        yield ("services", name, "alert"), service["alert"]
 
 
 def _check_labels(content: Mapping[str, Any], faults: Faults) -> None:
@@ -495,12 +503,13 @@ def _check_timeouts(content: Mapping[str, Any], faults: Faults) -> None:
     default_s = _read(defaults.get("interval"), parse_duration) or DEFAULT_INTERVAL_S
     paths: list[KeyPath] = [
         ("defaults",),
-        *(("services", name) for name in _mapping(content, "services")),
+        *(("services", name) for name, _ in _having(content, "services", "timeout")),
     ]
+    seconds = cache(parse_duration)
     for path in paths:
         one = _mapping(content, *path)
-        interval_s = _read(one.get("interval"), parse_duration) or default_s
-        timeout_s = _read(one.get("timeout"), parse_duration) or 0.0
+        interval_s = _read(one.get("interval"), seconds) or default_s
+        timeout_s = _read(one.get("timeout"), seconds) or 0.0
         if timeout_s > interval_s:
             what = f"the timeout is longer than the interval of {duration_text(interval_s)}"
             faults.at((*path, "timeout"), InvalidValue(what, "shorten it, or lengthen `interval:`"))
@@ -547,15 +556,11 @@ def _check_ping_key(content: Mapping[str, Any], faults: Faults) -> None:
     """Heartbeats need the ping key, without which every ping is refused."""
     if "ping_key" in _mapping(content, "http"):
         return
-    services = _mapping(content, "services")
-    for name in services:
-        if "heartbeat" in _mapping(services, name):
-            what = "heartbeats need `http.ping_key` for their URL, and it is not set"
-            faults.at(
-                ("services", name, "heartbeat"),
-                InvalidValue(what, "add `ping_key: ${PING_KEY}` under `http:`"),
-            )
-            return
+    for name, _ in _having(content, "services", "heartbeat")[:1]:
+        what = "heartbeats need `http.ping_key` for their URL, and it is not set"
+        faults.at(
+            ("services", name, "heartbeat"), InvalidValue(what, "add `ping_key: ${PING_KEY}` under `http:`")
+        )
 
 
 def _check_watchdog(content: Mapping[str, Any], faults: Faults) -> None:
@@ -574,8 +579,8 @@ def _check_watchdog(content: Mapping[str, Any], faults: Faults) -> None:
 def _check_former_names(content: Mapping[str, Any], faults: Faults) -> None:
     """The history of a name belongs to one service."""
     services, heirs = _mapping(content, "services"), dict[str, str]()
-    for name, entry in services.items():
-        for here, former in _one_or_more(_mapping(entry).get("formerly"), ("services", name, "formerly")):
+    for name, entry in _having(content, "services", "formerly"):
+        for here, former in _one_or_more(entry["formerly"], ("services", name, "formerly")):
             if former in services:
                 fix = "name one that is no longer under `services:`"
                 faults.at(here, InvalidValue("a service still has this name", fix))

@@ -29,7 +29,7 @@ def scalars(tree: Tree, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Scalar]]:
 
 def comments(text: str) -> list[str]:
     """The comments of a text, and whatever looks like one within a value."""
-    return [one.rstrip() for one in re.findall(r"(?<!\S)#.*", text)]
+    return [one.rstrip() for one in re.findall(r"#(?<!\S#).*", text)]
 
 
 class Rewriter:

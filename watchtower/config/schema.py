@@ -13,14 +13,13 @@ from msgspec.structs import replace
 
 from watchtower.config.allow import ALLOW
 from watchtower.config.chaos import CHAOS, PERIOD
-from watchtower.config.document import Scalar, Sequence, Table, Tree
+from watchtower.config.document import Scalar, Sequence, Table, Tree, as_content
 from watchtower.config.matchers import Match, matchers_of
 from watchtower.config.mentions import MENTION, SLACK_ID, direct_recipient
 from watchtower.config.oncall import ROTATIONS
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
-from watchtower.config.placement import placed
 from watchtower.config.providers import always_rings, plugin_scheme
-from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
+from watchtower.config.services import DEFAULTS, ServiceBuilder, ServiceType, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
 from watchtower.config.urls import as_provider, as_webhook, parse_channel_url, with_credentials
 from watchtower.config.values import (
@@ -454,6 +453,8 @@ def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
 def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
     """The tree as dicts, lists and text. A key without a value is an error, usually in the indentation."""
     if isinstance(tree, Table):
+        if tree.folded:
+            return as_content(tree, expanded=True)
         return {key: _content(entry.value, (*path, key), faults) for key, entry in tree.entries.items()}
     if isinstance(tree, Sequence):
         return [_content(item, (*path, index), faults) for index, item in enumerate(tree.items)]
@@ -464,7 +465,9 @@ def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
     return tree.text or ""
 
 
-def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
+def build_settings(
+    values: Keys, me: str, config_hash: str, builder: ServiceBuilder | None = None
+) -> Settings:
     """The Settings for the `values` of a valid FILE. Fills in what one section takes from another."""
     fields = dict(values)
     del fields["chaos"]  # experiments are built from the finished Settings
@@ -477,15 +480,8 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
     parts = build_parts(enabled, components)
     needs = alerting_needs(parts, components)
     unpaused = alerting_needs(build_parts(values["services"], components), components) if paused else {}
-    services = {
-        name: replace(
-            values["dns"].applied_to(
-                placed(build_service(name, entry, defaults, cluster.voter_names), entry, defaults, cluster)
-            ),
-            needs=needs[name],
-        )
-        for name, entry in enabled.items()
-    }
+    built = (builder or ServiceBuilder()).build(values["services"], needs, defaults, cluster, values["dns"])
+    services = {name: built[name] for name in enabled}
     fields |= {
         "parts": {
             name: part
@@ -503,9 +499,7 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         me=me,
         config_hash=config_hash,
         paused=paused,
-        paused_services={
-            name: build_service(name, values["services"][name], defaults, ()) for name in paused
-        },
+        paused_services={name: built[name] for name in paused},
         unpaused_needs={name: some for name, some in unpaused.items() if some != needs.get(name, ())},
         default_alert=defaults.get("alert"),
         **storage,

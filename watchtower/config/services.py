@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from watchtower.config.conditions import parse_condition
 from watchtower.config.parts import PART_FIELDS, SERVICE_KEYS
-from watchtower.config.placement import PeersType
+from watchtower.config.placement import PeersType, placed
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import (
     SYNONYMS,
@@ -33,7 +33,8 @@ from watchtower.core.keys import (
     Type,
     Value,
 )
-from watchtower.core.settings import Confirm, Recover, Service
+from watchtower.core.schema.parts import Need
+from watchtower.core.settings import ClusterSettings, Confirm, DnsSettings, Recover, Service
 from watchtower.core.targets import HeartbeatTarget, Keys, Target
 from watchtower.core.values import FLAG, any_case
 from watchtower.probes import kinds
@@ -97,6 +98,8 @@ class ServiceReader:
 
     def __init__(self) -> None:
         self._valid: dict[bytes, ValidService] = {}
+        self._digests: dict[str, tuple[object, bytes]] = {}
+        """The last content of each service, with its digest. That of a folded one stays the same object."""
 
     def read(
         self, content: dict[str, Any], *, invalid_max: float = inf, remember: bool = True
@@ -108,11 +111,12 @@ class ServiceReader:
         if not isinstance(content.get("services"), dict):
             return content
         services, valid, invalid = {}, dict[bytes, ValidService](), 0
-        service_type = ServiceType(known={})
+        service_type, digests = ServiceType(known={}), {}
         for name, entry in content["services"].items():
             if invalid >= invalid_max:
                 break
-            key = digest(entry)
+            last = self._digests.get(name)
+            _, key = digests[name] = last if last and last[0] is entry else (entry, digest(entry))
             known = self._valid.get(key)
             if known is None and (values := service_type.read(entry, (), [])):
                 known = ValidService(values)
@@ -122,7 +126,7 @@ class ServiceReader:
             else:
                 services[name] = valid[key] = known
         if remember:
-            self._valid = valid
+            self._valid, self._digests = valid, digests
         return content | {"services": services}
 
 
@@ -323,6 +327,44 @@ def kind_of_url(url: str) -> ProbeKind:
     known = [name for kind in kinds.every() for name in kind.schemes or (kind.name,)]
     meant = next((kind.name for kind in kinds.every() if scheme in kind.mistaken_schemes), scheme)
     raise InvalidValue("unsupported URL scheme", suggestion(meant, known))
+
+
+class ServiceBuilder:
+    """Builds the services of a file, and remembers those of the last one.
+
+    Invariant: a Service depends on nothing but its name and the arguments of `build`.
+    """
+
+    def __init__(self) -> None:
+        self._shared: object = None
+        self._built: dict[str, tuple[Keys, Service]] = {}
+
+    def build(
+        self,
+        entries: Mapping[str, Keys],
+        needs: Mapping[str, tuple[Need, ...]],
+        defaults: Keys,
+        cluster: ClusterSettings,
+        dns: DnsSettings,
+    ) -> dict[str, Service]:
+        """The Service of each entry. `needs` has those that are not paused."""
+
+        def new(name: str, entry: Keys) -> Service:
+            if name not in needs:
+                return build_service(name, entry, defaults, ())
+            service = build_service(name, entry, defaults, cluster.voter_names)
+            return replace(dns.applied_to(placed(service, entry, defaults, cluster)), needs=needs[name])
+
+        known = self._built if self._shared == (defaults, cluster, dns) else {}
+        built = {}
+        for name, entry in entries.items():
+            last = known.get(name)
+            if last and last[0] is entry and last[1].needs == needs.get(name, ()):
+                built[name] = last
+            else:
+                built[name] = entry, new(name, entry)
+        self._shared, self._built = (defaults, cluster, dns), built
+        return {name: service for name, (_, service) in built.items()}
 
 
 def build_service(name: str, values: Keys, defaults: Keys, voters: tuple[str, ...]) -> Service:

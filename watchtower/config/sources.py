@@ -339,6 +339,8 @@ class Expansion:
             value = entry.value
             if isinstance(value, Scalar) and "${" not in (value.written or ""):
                 continue
+            if isinstance(value, Table) and not value.entries:  # as most folded services are
+                continue
             if (new := self.expand(value, (*path, name))) is not value:
                 changed[name] = Entry(entry.key, new)
         return replace(table, entries=table.entries | changed) if changed else table

@@ -6,12 +6,13 @@ without its secrets. Monitoring nothing, or what an old file says, would be wors
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.document import Problem, Table
+from watchtower.config.document import Problem, Table, canonical, find
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
@@ -83,6 +84,12 @@ def without_placeholders(http: HttpSettings) -> HttpSettings:
 
 def uses_of_secrets(tree: Table, expansion: Expansion, secrets: Collection[str]) -> Iterator[KeyPath]:
     """The paths at which a revision uses a cluster secret, through any variable, file or alias."""
+    services = find(tree, ("services",))
+    escaped = re.compile("|".join(re.escape(canonical(secret)[1:-1]) for secret in secrets))
+    for name, entry in services.entries.items() if secrets and isinstance(services, Table) else ():
+        node = entry.value
+        if isinstance(node, Table) and node.folded and escaped.search(node.folded.encoded):
+            yield "services", name  # the loader unfolds it, and asks again
     texts = ((path, scalar.text or "") for path, scalar in scalars(tree))
     for path, text in (*expansion.values, *texts) if secrets else ():
         for secret in secrets:

@@ -48,7 +48,8 @@ def changes(old: str, new: str, parse: Parse = parse, *, is_whole: bool = False)
         was, now = before.get(section) or {}, after.get(section) or {}
         if section in NAMED and isinstance(was, dict) and isinstance(now, dict):
             for name in now | was:
-                found += _of_entry((section, name), was.get(name), now.get(name), is_whole=is_whole)
+                if was.get(name) != now.get(name):
+                    found += _of_entry((section, name), was.get(name), now.get(name), is_whole=is_whole)
             # The order of channels matters: the first is the default one.
             if section == "notify" and was and now and next(iter(was)) != next(iter(now)):
                 detail = f"first channel {next(iter(was))} -> {next(iter(now))}"

@@ -95,7 +95,7 @@ class RevisionChecks:
         # Unlike a file, a revision is not empty by accident: its changes were confirmed.
         if refusal := reload_refusal(replace(self._settings(), services={}), new):
             raise ConfigError(refusal)
-        return sharing_services(self._settings(), new)
+        return await asyncio.to_thread(sharing_services, self._settings(), new)
 
     async def rules(self, current: Current, text: str | None) -> AccessRules:
         """The access rules of a revision that this peer cannot run."""

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
 from watchtower.config.document import path_text
+from watchtower.config.folding import Abridged
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
-from watchtower.config.placeholders import mask, unmask, without_cluster_secret
+from watchtower.config.placeholders import mask, without_cluster_secret
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.formatting import clean, joined, listed, with_more
@@ -71,6 +72,7 @@ from watchtower.revisions.service_edits import (
     dependents,
     edited,
     service_entry,
+    unmasked,
     with_entry,
     with_service,
 )
@@ -110,11 +112,12 @@ class ConfigEditor:
         self._checks = checks
         self._proposer = proposer
         self._send_test = send_test
-        self._parse = texts.parse
+        self._parser = texts.parser
+        self._parse, self._folded = texts.parser.whole, texts.parser.folded
         # A change is planned and then proposed, with the same texts.
         self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
-        self._unmask = lru_cache(maxsize=1)(partial(unmask, parse=self._parse))
-        self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._parse))
+        self._unmask = lru_cache(maxsize=1)(partial(unmasked, parser=self._parser))
+        self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._folded))
 
     async def text(self, revision: Revision | None = None) -> str:
         """The text of a revision; by default the current one."""
@@ -137,7 +140,7 @@ class ConfigEditor:
             warnings.append(
                 f"The text to compare it with is no longer kept. The history says: {revision.summary}"
             )
-        found = await to_thread(changes, old, new, self._parse, is_whole=True)
+        found = await to_thread(changes, old, new, self._folded, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
     async def compare(self, given: str, since: int) -> FileComparison:
@@ -170,7 +173,7 @@ class ConfigEditor:
         changed = await to_thread(self._changes, old, new)
         history = state.revisions if file is not None and changed else ()
         overwritten, unmarked = await overwrites(
-            history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._parse
+            history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._folded
         )
         secrets = {peer: one.secrets for peer, one in answers.items() if one and one.secrets}
         # A new revision makes every peer read its files again, even one that is away or older.
@@ -199,7 +202,7 @@ class ConfigEditor:
             or any(one and (one.grants or one.is_outdated) for one in answers.values())
             or runs_files
             or (new != old and any(one and not one.secrets for one in answers.values()))  # an earlier release
-            or not await to_thread(is_same, old, new, self._parse, with_comments=pulled != base),
+            or not await to_thread(is_same, old, new, self._folded, with_comments=pulled != base),
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
@@ -234,16 +237,16 @@ class ConfigEditor:
         """The keys of every kind of entry in a section."""
         if section != SERVICES:
             return channel_forms() if section == CHANNELS else page_forms()
-        return await to_thread(kind_forms, await self._text(), self._parse)
+        return await to_thread(kind_forms, (await self._other_sections()).text, self._parse)
 
     async def dependents(self, name: str) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
-        return await to_thread(dependents, await self._text(), name, self._parse)
+        return await to_thread(dependents, await self._text(), name, self._folded)
 
     async def with_service(self, name: str, keys: ServiceKeys | None) -> ServiceDraft:
         """The current text with these keys set, or for None without the service."""
         old = await self._text()
-        text = await to_thread(with_service, old, name, keys, self._parse)
+        text = await to_thread(with_service, old, name, keys, self._parser)
         try:
             new = await to_thread(self._unmask, text, old)
         except InvalidConfig:  # the plan and the proposal report where the placeholder is wrong
@@ -264,17 +267,22 @@ class ConfigEditor:
     async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
         """The current text with these keys set, or for None without the status page."""
         edit = partial(with_entry, section=STATUS_PAGES, name=name, keys=keys)
-        return await to_thread(edited, await self._text(), edit, self._parse)
+        part = await self._other_sections()
+        return part.restored(await to_thread(edited, part.text, edit, self._parse))
 
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""
-        return shown_mail_fields(await to_thread(written_url, await self._text(), name, self._parse))
+        return shown_mail_fields(
+            await to_thread(written_url, (await self._other_sections()).text, name, self._parse)
+        )
 
     async def channel_url(self, name: str, changed: Mapping[str, str]) -> str:
         """The URL, not masked, for a pasted `url` or for changed fields of a mail channel."""
         if "url" in changed:
             return await to_thread(pasted_url, changed["url"])
-        return mail_url(await to_thread(written_url, await self._text(), name, self._parse), changed)
+        return mail_url(
+            await to_thread(written_url, (await self._other_sections()).text, name, self._parse), changed
+        )
 
     async def try_channel(self, text: str, name: str) -> ChannelTest:
         """Send a test message from this peer, if it could run `text`."""
@@ -289,7 +297,12 @@ class ConfigEditor:
 
     async def _entry(self, text: str, name: str, section: str = SERVICES) -> ServiceEntry | None:
         secret = editor_secret(self._snapshot().settings)
-        return await to_thread(service_entry, text, name, secret, self._parse, section)
+        part = await to_thread(self._parser.abridged, text, {name}, with_aliases=section != SERVICES)
+        return await to_thread(service_entry, part.text, name, secret, self._parse, section)
+
+    async def _other_sections(self) -> Abridged:
+        """The current text with as few of its services as possible."""
+        return await to_thread(self._parser.abridged, await self._text(), with_aliases=True)
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""

@@ -144,9 +144,11 @@ def rebased(file: Source, folder: Path) -> str:
     """The text of `file`, with each relative `${file:}` starting from `folder`."""
     if file.folder == folder or file.tree is None:
         return file.text
+    if not any(RELATIVE_FILE.search(scalar.written or "") for _, scalar in scalars(file.tree)):
+        return file.text
     prefix = folder_prefix(file.folder, folder)
     rewriter = Rewriter(file.text)
-    for _, scalar in scalars(file.tree):
+    for _, scalar in scalars(parsed(file.text)):  # its own tree may be folded
         value, count = RELATIVE_FILE.subn(lambda match: match[0] + prefix, scalar.written or "")
         if count:
             rewriter.set(scalar, value)

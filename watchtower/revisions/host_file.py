@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.config.access import load_rules
-from watchtower.config.document import TreeCache
+from watchtower.config.folding import FoldingParser
 from watchtower.config.loader import Loader
 from watchtower.config.sources import Source
 from watchtower.core.formatting import clean
@@ -81,13 +81,13 @@ class HostFile:
         will_probe: bool = True,
     ) -> None:
         self.path = path
-        self.parse = TreeCache().parse
+        self.parser = FoldingParser()
         self._environ = environ
         self._keep_history = keep_history
         self._listen = listen
         self._will_probe = will_probe
         self._loader = Loader(
-            path, peer=peer, environ=environ, is_peer=is_peer, parse=self.parse, inspect=_unusable_channels
+            path, peer=peer, environ=environ, is_peer=is_peer, parser=self.parser, inspect=_unusable_channels
         )
         self._loading = threading.Lock()
         self._loaded: dict[str, tuple[Source, ...]] = {}
@@ -149,7 +149,10 @@ class HostFile:
 
     def text(self) -> str:
         """The local file with its includes."""
-        files = read_files(self.path, self._environ, self.parse)
+        try:
+            files = read_files(self.path, self._environ, self.parser.folded)
+        except ConfigError:  # its report needs the positions of all services
+            files = read_files(self.path, self._environ, self.parser.whole)
         return self._flattened(_texts(files))
 
     def text_as_loaded(self, settings: Settings | None = None) -> str:
@@ -158,8 +161,9 @@ class HostFile:
         return self.text() if files is None else self._flattened(files)
 
     def _flatten(self, files: tuple[Source, ...]) -> str:
+        parse = self.parser.folded
         return flatten_files(
-            [replace(one, tree=self.parse(one.text, at)[0]) for at, one in enumerate(files)], self.parse
+            [replace(one, tree=parse(one.text, at)[0]) for at, one in enumerate(files)], parse
         )
 
     def rules(self, current: Current, text: str | None, instead: Settings) -> AccessRules:

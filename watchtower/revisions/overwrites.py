@@ -61,7 +61,7 @@ async def overwrites(
         if replaced is None or (can_skip and count * len(old) > COMPARED_CHARACTERS_MAX):
             continue
         try:
-            found += await to_thread(_overwritten, planned, await read(replaced), step, pulled)
+            found += await to_thread(_overwritten, planned, await read(replaced), step, pulled, parse)
         except ConfigError:  # the text is lost, but an older one may not be
             continue
         step, marked = [], {one.path for one in found}
@@ -118,9 +118,11 @@ def _entry(path: KeyPath) -> str:
     return path_text(path[: 2 if path[0] in NAMED else 1])
 
 
-def _overwritten(planned: _Planned, text: str, step: Sequence[Revision], pulled: int) -> list[Overwrite]:
+def _overwritten(
+    planned: _Planned, text: str, step: Sequence[Revision], pulled: int, parse: Parse
+) -> list[Overwrite]:
     """The entries in which the plan loses something that the revisions of `step` changed in `text`."""
-    content = long_content(text)  # not cached: it would displace the texts that the revision needs
+    content = long_content(text, parse)
     verbs: dict[str, str] = {}
     for path, (current, new) in planned.items():
         if (before := value_at(content, path)) == new:

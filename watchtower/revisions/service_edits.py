@@ -11,6 +11,7 @@ import json
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final
@@ -19,9 +20,12 @@ from yaml import events
 
 from watchtower.config import syntax
 from watchtower.config.document import Parse, Sequence, Table, Tree, as_content, parse
-from watchtower.config.placeholders import mask, masked_values
+from watchtower.config.folding import Abridged, FoldingParser
+from watchtower.config.masking import InvalidConfig
+from watchtower.config.placeholders import PLACEHOLDER, mask, masked_values, placeholders_in, unmask
 from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
+from watchtower.config.sources import normalized
 from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.keys import KeyPath
 from watchtower.core.revisions.editing import SERVICES, ServiceEntry, ServiceKeys
@@ -98,13 +102,36 @@ def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
     return needing(as_content(_tree(text, parse), empty=""), name)
 
 
-def with_service(text: str, name: str, keys: ServiceKeys | None, parse: Parse = parse) -> str:
+def with_service(text: str, name: str, keys: ServiceKeys | None, parser: FoldingParser | None = None) -> str:
     """A valid `text` with a service added or changed, or for None removed. Raises ConfigError."""
-    return edited(text, lambda content: with_entry(content, SERVICES, name, keys), parse)
+    part = parser.abridged(text, {name}) if parser else Abridged(text)
+
+    def edit(content: Content) -> Content:
+        content = with_entry(content, SERVICES, name, keys)
+        if len(content[SERVICES]) + part.fewer > SERVICES_MAX:
+            raise ConfigError(
+                f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first"
+            )
+        return content
+
+    return part.restored(edited(part.text, edit, parser.whole if parser else parse))
+
+
+def unmasked(text: str, original: str, parser: FoldingParser) -> str:
+    """Like `unmask`. A placeholder is usually where its secret was, so the other services are read last."""
+    if not PLACEHOLDER.search(text):
+        return text
+    with suppress(InvalidConfig):
+        part = parser.abridged(normalized(text))  # it keeps every service with a placeholder
+        paths = [path for path, _ in placeholders_in(part.text, parser.whole)]
+        services = {str(path[1]) for path in paths if path[0] == SERVICES and path[1:]}
+        known = parser.abridged(normalized(original), services, with_aliases=bool(paths))
+        return part.restored(unmask(part.text, known.text, parser.whole))
+    return unmask(text, original, parser.whole)
 
 
 def with_entry(content: Content, section: str, name: str, keys: ServiceKeys | None) -> Content:
-    """`content` with an entry of `section` added or changed, or for None removed. Raises ConfigError."""
+    """`content` with an entry of `section` added or changed, or for None removed."""
     entries = dict(content.get(section) or {})
     old = entries.get(name)
     if keys is None:
@@ -112,8 +139,6 @@ def with_entry(content: Content, section: str, name: str, keys: ServiceKeys | No
     else:
         merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key) != ""}
         entries[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
-    if len(entries) > SERVICES_MAX:
-        raise ConfigError(f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first")
     return content | {section: entries}
 
 

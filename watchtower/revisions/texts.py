@@ -56,7 +56,7 @@ class RevisionTexts:
     def __init__(
         self, file: HostFile, settings: Callable[[], Settings], cluster: Cluster, calls: Calls
     ) -> None:
-        self.parse = file.parse
+        self.parser = file.parser
         self._file = file
         self._settings = settings
         self._me = settings().me
@@ -64,6 +64,9 @@ class RevisionTexts:
         self._calls = calls
         self._store = TextStore(settings())
         self._offered: list[tuple[str, bytes]] = []
+        self._exchanged: tuple[str, bytes] | None = None
+        """The last text that was sent or received, by its hash. Each of its parts is a request, and the
+        text of a plan is needed again for its revision."""
 
     async def text(self, revision: Revision | None) -> str:
         """The text of a revision, with its secrets. Raises MissingTextError."""
@@ -109,7 +112,7 @@ class RevisionTexts:
             with suppress(ConfigError):  # the restore says that the text is missing
                 masked = (
                     await asyncio.to_thread(
-                        mask_for_backup, await self.text(revision), revision.id, self.parse
+                        mask_for_backup, await self.text(revision), revision.id, self.parser.whole
                     )
                     if revision
                     else ""
@@ -150,7 +153,7 @@ class RevisionTexts:
                     current = replace(current, local_hash=self._store.keep(loaded))
                 local = self._file.text()
                 edits = self._overridden_edits(current, text, local)
-                if edits and previous and not changes(previous.decode(), local, self.parse):
+                if edits and previous and not changes(previous.decode(), local, self.parser.folded):
                     edits = ()  # the file was pulled just before this revision
                 if not edits:
                     current = replace(current, local_hash=self._store.keep(local.encode()))
@@ -164,8 +167,10 @@ class RevisionTexts:
         before = self._store.read(current.local_hash)
         if before is None or before == local.encode():
             return ()
-        edited = {change.path for change in changes(before.decode(), local, self.parse)}
-        return tuple(change.path for change in changes(text, local, self.parse) if change.path in edited)
+        edited = {change.path for change in changes(before.decode(), local, self.parser.folded)}
+        return tuple(
+            change.path for change in changes(text, local, self.parser.folded) if change.path in edited
+        )
 
     def _unwritable(self, error: OSError) -> ConfigError:
         return ConfigError(f"{self._store.path} cannot be written: {reason(error)}")
@@ -185,7 +190,10 @@ class RevisionTexts:
     async def part(self, request: PartRequest) -> bytes:
         """The reply to another peer; it is empty if this peer does not have the text."""
         raw = await self._read(request.text_hash)
-        return b"" if raw is None else raw[request.offset : request.offset + PART_BYTES]
+        if raw is None:
+            return b""
+        self._exchanged = request.text_hash, raw
+        return raw[request.offset : request.offset + PART_BYTES]
 
     async def fetch(self, text_hash: str, first: str) -> str:
         """The text from this peer, else from `first` or any other member. Raises MissingTextError."""
@@ -227,6 +235,8 @@ class RevisionTexts:
         return False
 
     async def _read(self, text_hash: str) -> bytes | None:
+        if self._exchanged and self._exchanged[0] == text_hash:
+            return self._exchanged[1]
         offered = dict(self._offered).get(text_hash)
         return offered if offered is not None else await asyncio.to_thread(self._store.read, text_hash)
 
@@ -238,4 +248,7 @@ class RevisionTexts:
             raw += part
             if len(part) < PART_BYTES:
                 break
-        return bytes(raw) if hash_of_text(bytes(raw)) == text_hash else None
+        if hash_of_text(text := bytes(raw)) != text_hash:
+            return None
+        self._exchanged = text_hash, text
+        return text

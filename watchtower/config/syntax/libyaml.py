@@ -54,7 +54,8 @@ def _events(text: str) -> Iterator[Any]:
     return iter(yaml.CBaseLoader(text).get_event, None)
 
 
-def _has_odd_characters(text: str) -> bool:
+def has_odd_characters(text: str) -> bool:
+    """Whether the two parsers may count the lines or columns of `text` differently."""
     return any(char in text for char in _ODD_CHARACTERS)
 
 
@@ -65,7 +66,7 @@ class Reading:
         self._text = text
         self._anchors: set[str] = set()
         self._open: list[Any] = []
-        self.may_differ = _has_odd_characters(text)
+        self.may_differ = has_odd_characters(text)
 
     def events(self) -> Iterator[Any]:
         """The events from the start of the stream to its end. Raises RefusedError."""
@@ -184,7 +185,7 @@ def excerpt(text: str) -> Excerpt | None:
     anchors: set[str] = set()
     line = 0
     try:
-        for event in () if _has_odd_characters(text) else _events(text):
+        for event in () if has_odd_characters(text) else _events(text):
             line = event.start_mark.line
             if isinstance(event, NodeEvent):
                 if isinstance(event, AliasEvent) and event.anchor not in anchors:

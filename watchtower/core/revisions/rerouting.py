@@ -155,6 +155,12 @@ def _of_subjects(old: Settings, new: Settings) -> Steps:
     by_name = matching.Index(dict.fromkeys((one,) for one in matchers if one.label == "service"))
     alike: dict[object, list[tuple[str, str]]] = {}
     for names in _kept_subjects(old, new):
+        if (
+            has_same_rules
+            and names[0] == names[1]
+            and old.services.get(names[0]) is new.services.get(names[1])
+        ):
+            continue
         was, now = _routed_by(names[0], old), _routed_by(names[1], new)
         if was != now or names[0] != names[1] or not has_same_rules:
             named = tuple(tuple(by_name.fitting({"service": name})) for name in names)

@@ -1,0 +1,320 @@
+"""Parses only those services of a text that no recent text has had.
+
+A piece is the lines of `services:` from one name to the next. Invariant: where the parser expects the name of
+a service, a piece means the same in every text, provided that the anchors before it are the same.
+
+So each run of known pieces is replaced by one short entry, and the rest is parsed. The result counts only if
+the parser finds a service at the start of each remaining piece, and nowhere else. Any other text, such as
+JSON or one with a syntax error, is parsed as a whole. tests/property/test_folding.py compares the two ways.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import threading
+from collections.abc import Collection, Iterator
+from itertools import groupby
+from secrets import token_hex
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.config import document
+from watchtower.config.document import (
+    Entry,
+    Folded,
+    Problem,
+    Scalar,
+    Sequence,
+    Span,
+    Table,
+    Tree,
+    TreeCache,
+    as_content,
+    canonical,
+)
+from watchtower.config.placeholders import PLACEHOLDER
+from watchtower.config.syntax.libyaml import has_odd_characters
+
+TEXTS_KEPT: Final = 5
+"""The cache holds this many times its largest text. A change needs four: local, joined, old and new."""
+_CHARACTERS_KEPT_MIN: Final = 200_000
+_EXPANDED_CHARACTERS_MAX: Final = 2**24
+_NOWHERE: Final = Span(0, 0, 0, 0)
+_HEADER: Final = re.compile(r"\nservices:(?:[ \t]+#.*|[ \t]*)\n(?:[ \t]*+(?:#.*)?\n)*+(?=( +))")
+_TOP_LEVEL: Final = re.compile(r"\n(?=[^ \t#\n])")
+_ANCHOR: Final = re.compile(r"&(?<![\w}].)\S")
+_ALIAS: Final = re.compile(r"\*(?<![\w}].)\S")
+"""Both also match within some values and comments, which only costs time."""
+_STAND_IN: Final = f"folded-{token_hex(8)}-"
+"""How the name of an entry begins that stands for a run of pieces. No text can have it."""
+_STAND_IN_LINE: Final = re.compile(rf"(?m)^ +{_STAND_IN}(\d+): x$")
+
+_Parsed = tuple[Tree | None, list[Problem]]
+
+
+class _Piece(Struct, frozen=True, weakref=True):
+    """A parsed piece. Without `folded`, it must be parsed in every text. Its sizes include its aliases."""
+
+    name: str
+    text: str
+    folded: Entry | None
+    values: int
+    characters: int
+
+
+class _Frame(Struct, frozen=True):
+    """What stands before and after the pieces of a text, and before each name."""
+
+    head: str
+    indent: str
+    tail: str
+
+    def around(self, texts: list[str]) -> str:
+        return self.head + "\n".join(texts) + self.tail
+
+
+class _Layout(Struct, frozen=True):
+    """A valid text. `linked` are the services that may have an anchor or an alias."""
+
+    frame: _Frame
+    texts: list[str]
+    names: list[str]
+    pieces: list[_Piece]
+    entries: dict[str, Any]
+    unfoldable: frozenset[str]
+    linked: frozenset[str]
+    characters: int
+
+
+class Abridged(Struct, frozen=True):
+    """A `text` in which one short entry stands for each run of services, which makes `fewer` services."""
+
+    text: str
+    runs: list[str] = []
+    fewer: int = 0
+
+    def restored(self, edited: str) -> str:
+        """An edit of `text` with the services that were left out."""
+        return _STAND_IN_LINE.sub(lambda line: self.runs[int(line[1])], edited) if self.runs else edited
+
+
+class FoldingParser:
+    """Remembers the services of recent texts. Any thread may use it. `whole` is like the function `parse`."""
+
+    def __init__(self) -> None:
+        self.whole = TreeCache().parse
+        self._layouts: dict[str, _Layout] = {}
+        self._pieces = WeakValueDictionary[object, _Piece]()
+        self._lock = threading.Lock()
+
+    def folded(
+        self, text: str, file: int = 0, *, unfolded: Collection[str] = (), with_aliases: bool = False
+    ) -> _Parsed:
+        """Like `parse`, but services may be Folded and lack positions, except for the `unfolded` ones.
+
+        The tree is not fit for masking, unless the services `with_aliases` are unfolded too.
+        """
+        layout = self._layout(text, file)
+        if not isinstance(layout, _Layout):
+            return layout or self.whole(text, file)
+        kept = layout.unfoldable.union(unfolded, layout.linked if with_aliases else ())
+        texts = _in_place(layout.frame, layout.texts, [name in kept for name in layout.names])
+        tree: Any = self.whole(layout.frame.around(texts), file)[0]
+        section = tree.entries["services"]
+        entries = layout.entries | {name: one for name, one in section.value.entries.items() if name in kept}
+        section = replace(section, value=replace(section.value, entries=entries))
+        return replace(tree, entries=tree.entries | {"services": section}), []
+
+    def abridged(self, text: str, services: Collection[str] = (), *, with_aliases: bool = False) -> Abridged:
+        """As much of `text` as it takes to mask, edit or add these `services`.
+
+        Other sections need `with_aliases`, since a value is secret if a service uses it at a secret key.
+        """
+        layout = self._layout(text, 0)
+        if not isinstance(layout, _Layout):
+            return Abridged(text)
+        kept = layout.unfoldable.union(services)
+        if with_aliases or not layout.linked.isdisjoint(services):
+            kept |= layout.linked
+        # The comments that an edit leaves behind could become a part of a block text above them.
+        following = zip(layout.names, [*layout.names[1:], ""], strict=True)
+        texts, runs = list[str](), list[str]()
+        for is_kept, run in _runs(
+            layout.texts, [one in kept or below in services for one, below in following]
+        ):
+            texts += run if is_kept else [_stand_in(layout.frame, len(runs))]
+            runs += [] if is_kept else ["\n".join(run)]
+        return Abridged(layout.frame.around(texts), runs, len(layout.texts) - len(texts))
+
+    def _layout(self, text: str, file: int) -> _Layout | _Parsed | None:
+        """For a text that cannot be folded, None, or its tree if it has been parsed to find that out."""
+        with self._lock:
+            layout = self._layouts.pop(text, None) or self._read(text, file)
+            if isinstance(layout, _Layout):
+                self._layouts[text] = layout
+                sizes = [one.characters for one in self._layouts.values()]
+                excess = sum(sizes) - max(TEXTS_KEPT * max(sizes), _CHARACTERS_KEPT_MIN)
+                while excess > 0:
+                    excess -= self._layouts.pop(next(iter(self._layouts))).characters
+            return layout
+
+    def _read(self, text: str, file: int) -> _Layout | _Parsed | None:
+        if (split := _split(text)) is None:
+            return None
+        frame, texts = split
+        keys, linked = _keys(frame, texts, has_anchors=bool(_ANCHOR.search(text)))
+        known = list(map(self._pieces.get, keys))
+        remaining = _in_place(frame, texts, [one is None for one in known])
+        tree, problems, aliased_characters = document.read(frame.around(remaining), file)
+        as_whole = None if any(known) else (tree, problems)
+        if problems or not isinstance(tree, Table) or aliased_characters > _EXPANDED_CHARACTERS_MAX:
+            return as_whole
+        if (services := _services(tree, frame, remaining)) is None:
+            return as_whole
+        new = (one for one in services.items() if not one[0].startswith(_STAND_IN))
+        words: dict[str, str] = {}
+        pieces = [
+            piece or self._learn(key, one, *next(new), words)
+            for piece, key, one in zip(known, keys, texts, strict=True)
+        ]
+        entries = {one.name: one.folded for one in pieces}
+        rest = canonical(
+            {key: as_content(one.value) for key, one in tree.entries.items() if key != "services"}
+        )
+        characters = len(rest) + sum(one.characters for one in pieces)
+        values = _values(rest) + sum(one.values for one in pieces)
+        # The parser has not seen all names and values, so near a limit it must read the whole text.
+        if (
+            not len(pieces) == len(entries) <= document.ENTRIES_MAX
+            or values >= (document.ALIASED_MAX if linked else document.VALUES_MAX)
+            or characters > _EXPANDED_CHARACTERS_MAX
+        ):
+            return as_whole
+        return _Layout(
+            frame=frame,
+            texts=[one.text for one in pieces],
+            names=list(entries),
+            pieces=pieces,
+            entries=entries,
+            unfoldable=frozenset(one.name for one in pieces if one.folded is None),
+            linked=frozenset(pieces[at].name for at in linked),
+            characters=max(characters, len(text)),
+        )
+
+    def _learn(self, key: object, text: str, name: str, entry: Entry, words: dict[str, str]) -> _Piece:
+        try:
+            content, can_fold = _content(entry.value, words), key is not None
+        except _NoValueError:
+            content, can_fold = as_content(entry.value), False
+        encoded = canonical(content)
+        can_fold = can_fold and not PLACEHOLDER.search(encoded)
+        folded = Entry(_NOWHERE, _folded(content, encoded)) if can_fold else None
+        piece = _Piece(name, text, folded, _values(encoded), len(encoded))
+        if folded:
+            self._pieces[key] = piece
+        return piece
+
+
+def _split(text: str) -> tuple[_Frame, list[str]] | None:
+    """The frame, and what look like pieces, without their last line breaks."""
+    header = _HEADER.search("\n" + text)
+    if header is None or has_odd_characters(text):
+        return None
+    start, indent = header.end() - 1, header[1]
+    if "\n%" in "\n" + text[:start]:  # a directive changes the meaning of all that follows
+        return None
+    after = _TOP_LEVEL.search(text, start)
+    end = after.start() if after else len(text)
+    return _Frame(text[:start], indent, text[end:]), re.split(rf"\n(?={indent}[^\s#\]}}])", text[start:end])
+
+
+def _keys(frame: _Frame, texts: list[str], *, has_anchors: bool) -> tuple[list[object], list[int]]:
+    """All that the meaning of each piece depends on, and the positions of those with an anchor or an alias.
+
+    The key is None for a piece that others may refer to, and for the last, after which an edit adds its own.
+    """
+    keys, linked = list[object](texts), []
+    anchors = hashlib.sha256(ascii(frame.head if _ANCHOR.search(frame.head) else "").encode())
+    for at, text in enumerate(texts if has_anchors else ()):
+        if _ANCHOR.search(text):
+            anchors.update(ascii(text).encode())
+            keys[at] = None
+            linked.append(at)
+        elif _ALIAS.search(text):
+            keys[at] = anchors.digest(), text
+            linked.append(at)
+    keys[-1] = None
+    return keys, linked
+
+
+def _runs(texts: list[str], kept: list[bool]) -> Iterator[tuple[bool, list[str]]]:
+    start = 0
+    for is_kept, run in groupby(kept):
+        end = start + len(list(run))
+        yield is_kept, texts[start:end]
+        start = end
+
+
+def _stand_in(frame: _Frame, number: int) -> str:
+    return f"{frame.indent}{_STAND_IN}{number}: x"
+
+
+def _in_place(frame: _Frame, texts: list[str], kept: list[bool]) -> list[str]:
+    """The `kept` pieces, and for each run of the others an entry of as many lines."""
+    found: list[str] = []
+    for is_kept, run in _runs(texts, kept):
+        found += run if is_kept else [_stand_in(frame, len(found)) + "\n" * "\n".join(run).count("\n")]
+    return found
+
+
+def _services(tree: Table, frame: _Frame, texts: list[str]) -> dict[str, Entry] | None:
+    """The services of `tree`, if each of the `texts` is exactly one of them."""
+    section = tree.entries["services"].value if "services" in tree.entries else None
+    if not isinstance(section, Table) or section.flow or len(section.entries) != len(texts):
+        return None
+    line = frame.head.count("\n") + 1
+    for entry, text in zip(section.entries.values(), texts, strict=True):
+        if (entry.key.line, entry.key.column) != (line, len(frame.indent) + 1):
+            return None
+        line += text.count("\n") + 1
+    return section.entries
+
+
+def _values(encoded: str) -> int:
+    """An upper bound of the number of values in JSON."""
+    return 1 + encoded.count(",") + encoded.count("[") + encoded.count("{")
+
+
+class _NoValueError(Exception):
+    """A key has no value, which the readers of a tree treat differently."""
+
+
+def _content(tree: Tree, words: dict[str, str]) -> Any:
+    """Like `as_content`. Equal texts become one object, since services repeat their keys and most values."""
+    if isinstance(tree, Table):
+        return {words.setdefault(key, key): _content(one.value, words) for key, one in tree.entries.items()}
+    if isinstance(tree, Sequence):
+        return [_content(item, words) for item in tree.items]
+    if tree.written is None:
+        raise _NoValueError
+    return words.setdefault(tree.written, tree.written)
+
+
+def _folded(content: Any, encoded: str) -> Tree:
+    if not isinstance(content, dict):
+        return _without_position(content)
+    to_expand = [key for key, one in content.items() if "${" in str(one)] if "${" in encoded else ()
+    entries = {key: Entry(_NOWHERE, _without_position(content[key])) for key in to_expand}
+    return Table(entries, _NOWHERE, folded=Folded(content, encoded))
+
+
+def _without_position(content: Any) -> Tree:
+    if isinstance(content, dict):
+        return Table({key: Entry(_NOWHERE, _without_position(one)) for key, one in content.items()}, _NOWHERE)
+    if isinstance(content, list):
+        return Sequence(tuple(map(_without_position, content)), _NOWHERE)
+    return Scalar(content, content, _NOWHERE)
