@@ -1,4 +1,4 @@
-"""The rows of the `speed` table for a large file: `check`, `status`, `apply`, and a change in the form.
+"""The rows of the `speed` table for a large file: `check`, `status`, `apply`, the form, and `service add`.
 
 Three real peers probe every service over HTTP once a minute. A change counts until all of them run it.
 """
@@ -13,6 +13,9 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import product
 
 from benchmarks.probe_targets import Targets
 from benchmarks.table import CURRENT, Build, Over, Row, Run
@@ -22,6 +25,10 @@ from support.sinks.http import HttpSink
 INTERVAL_S = 60
 APPLY_LIMIT_S = 180.0
 FORM_LIMIT_S = 300.0
+NO_WORSE = {"times": 1.1}
+"""Two runs of the same build differ by up to a tenth."""
+ADDED = 20
+ADDS_LIMIT_S = 300.0
 
 
 def rows(run: Run) -> Iterator[Row]:
@@ -36,14 +43,54 @@ def rows(run: Run) -> Iterator[Row]:
             )
         )
     for key, work, unit, target in (
-        ("check", f"`check`, {size:,} services", "s", {"times": 0.25}),
-        ("apply", f"`apply`, {size:,} services, all changed, three peers", "s", {"times": 0.2}),
-        ("form", "one service changed in the form", "s", {"times": 0.125}),
+        ("check", f"`check`, {size:,} services", "s", NO_WORSE),
+        ("apply", f"`apply`, {size:,} services, all changed, three peers", "s", NO_WORSE),
+        ("form", "one service changed in the form", "s", {"times": 0.333}),
         ("troubles", "elections and unhealthy peers during both", "", {"at_most": 0}),
         ("status", "`status` with that file, no peer running", "s", {"at_most": 0.5}),
         ("answered", "`status` with that file, answered by a peer", "s", {"at_most": 0.5}),
     ):
         yield Row(work, unit, old and old.get(key), new[key], **target)
+
+
+def adds(run: Run) -> Iterator[Row]:
+    """Twenty commands at once, spread over the peers. The baseline is given up once the target has held."""
+    with Targets(run.new_folder()).serving() as targets, HttpSink() as sink:
+        notify = f"hook: json://127.0.0.1:{sink.port}/"
+        for size, times in ((10, 0.25), (run.options.services * 99 // 100, 0.1)):
+            services = "".join(_service(targets, number) for number in range(size))
+            cluster = partial(Cluster, services=services, notify=notify)
+            new = _adds_s(CURRENT, cluster(run.new_folder()), targets, ADDS_LIMIT_S)
+            limit_s = max(60.0, 1.1 * new / times)
+            old = _adds_s(run.baseline, cluster(run.new_folder()), targets, limit_s) if run.baseline else None
+            yield Row(f"twenty `service add` at once, {size:,} services", "s", old, new, times=times)
+
+
+def _adds_s(build: Build, cluster: Cluster, targets: Targets, limit_s: float) -> float:
+    def add(number: int) -> None:
+        port = cluster.http[cluster.names[number % len(cluster.names)]]
+        arguments = ["add", f"added-{number}", targets.url("http", number), f"--url=127.0.0.1:{port}"]
+        done = subprocess.run(
+            [sys.executable, "-m", "watchtower", "service", *arguments],
+            env=build.environ | {"WATCHTOWER_TOKEN": ADMIN_TOKEN},
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=limit_s,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    with build.running(cluster), ThreadPoolExecutor(ADDED) as pool:
+        _wait_until_all_up(cluster)
+        began = time.monotonic()
+        try:
+            list(pool.map(add, range(ADDED)))
+        except subprocess.TimeoutExpired:
+            return Over(limit_s)
+        took_s = time.monotonic() - began
+        for peer, number in product(cluster.names, range(ADDED)):
+            assert cluster.get(peer, f"/api/v1/services/added-{number}", timeout_s=60.0)["name"]
+        return took_s
 
 
 def _service(targets: Targets, number: int) -> str:
@@ -56,19 +103,16 @@ def _service(targets: Targets, number: int) -> str:
 
 def _measure(build: Build, new_cluster: Callable[[], Cluster]) -> dict[str, float]:
     cluster = new_cluster()
-    # The baseline takes many seconds for each command, so one run has to do.
-    times = 5 if build is CURRENT else 1
 
     def median_s(verb: str, code: int | None) -> float:
-        return statistics.median(_command_s(build, cluster, code, verb) for _ in range(times))
+        return statistics.median(_command_s(build, cluster, code, verb) for _ in range(3))
 
     figures = {"check": median_s("check", 0), "status": median_s("status", 3)}
     changed = cluster.folder / "changed.yaml"
     changed.write_text(cluster.file("a").read_text().replace("group: before", "group: after"))
     with build.running(cluster):
         _wait_until_all_up(cluster)
-        if build is CURRENT:
-            figures["answered"] = median_s("status", None)
+        figures["answered"] = median_s("status", None)
         with _troubles(cluster) as in_apply:
             began = time.monotonic()
             with contextlib.suppress(subprocess.TimeoutExpired):

@@ -30,6 +30,7 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     "outage-related": outage.related,
     # Large files.
     "large-file": large_file.rows,
+    "adds": large_file.adds,
     # Idle peers.
     "idle": idle_peers.rows,
     # Probes.

@@ -8,7 +8,7 @@ import signal
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
@@ -63,11 +63,12 @@ def send(
     at: str = "a",
     etag: str | None = None,
     token: str = ADMIN_TOKEN,
+    by: str = "",
 ) -> HTTPConnection:
     """A connection on which a request for one service has been sent."""
     connection = HTTPConnection("127.0.0.1", peers.http[at], timeout=200)
     headers = {"Authorization": f"Bearer {token}"} | ({} if etag is None else {"If-Match": etag})
-    body = None if keys is None else json.dumps({"keys": keys})
+    body = None if keys is None else json.dumps({"keys": keys, "author": by})
     connection.request(method, f"{CONFIG}/services/{name}", body, headers)
     return connection
 
@@ -212,7 +213,7 @@ def test_twenty_commands_at_once_all_succeed(peers: Cluster) -> None:
 
     with ThreadPoolExecutor(20) as pool:
         said = "".join(pool.map(add, range(20)))
-    assert len(set(re.findall(r"\(revision (\d+),", said))) == 20
+    assert len(re.findall(r"\(revision \d+,", said)) == 20
     assert len(re.findall(r"job-\d+:", typed(peers, "config show"))) == 20
 
 
@@ -224,12 +225,79 @@ def test_a_waiting_request_ends_with_its_token_or_its_client(peers: Cluster) -> 
     assert call(peers, "DELETE", "late", token=token)[0] == 200
     with frozen_follower(peers) as (at, _):
         peers.act(at, f"{CONFIG}/revisions", {"text": text})
+        first = send(peers, "PUT", "early", {"heartbeat": "1d"}, at=at)
         revoked = send(peers, "PUT", "late", {"heartbeat": "1d"}, at=at, token=token)
-        with closing(send(peers, "PUT", "late", {"heartbeat": "1d"}, at=at)):
+        with closing(send(peers, "PUT", "left", {"heartbeat": "1d"}, at=at)):
             assert call(peers, "GET", "late", at=at)[0] == 404
-    with closing(revoked):
-        assert revoked.getresponse().status == 401
-    assert call(peers, "DELETE", "late", at=at)[1]["revision"] is None
+    with closing(revoked), closing(first):
+        assert (first.getresponse().status, revoked.getresponse().status) == (201, 401)
+    for name in ("late", "left"):
+        assert call(peers, "DELETE", name, at=at)[1]["revision"] is None
+
+
+def together(peers: Cluster, *requests: tuple[str, str, object]) -> list[tuple[int, Any]]:
+    """The answers to requests that have waited at one peer, in this order. Each has an author of its own."""
+    for peer in peers.names:
+        call(peers, "DELETE", "nothing", at=peer)  # returns after any earlier revision
+    text = peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"]
+    with ExitStack() as stack:
+        with frozen_follower(peers) as awake:
+            at = next(peer for peer in awake if peer != "b")
+            peers.act(at, f"{CONFIG}/revisions", {"text": text})
+            sent = []
+            for number, request in enumerate(requests):
+                sent.append(stack.enter_context(closing(send(peers, *request, at=at, by=f"user{number}"))))
+                call(peers, "GET", "database", at=at)  # by its answer, the peer has read the request
+        answers = [(response.status, json.load(response)) for response in (one.getresponse() for one in sent)]
+    call(peers, "DELETE", "nothing")
+    return answers
+
+
+def test_changes_that_wait_together_share_a_revision_and_keep_their_authors(peers: Cluster) -> None:
+    (peers.folder / "before.yaml").write_text(peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"])
+    adds = (("PUT", f"shared-{number}", {"heartbeat": "1d"}) for number in range(8))
+    *answers, (_, needless) = together(peers, *adds, ("DELETE", "nothing", None))
+    assert needless["revision"] is None
+    revision = latest(peers)
+    history, undo = typed(peers, "config history"), typed(peers, "config rollback --dry-run")
+    plan = typed(peers, "apply before.yaml --dry-run --author newcomer")
+    with urllib.request.urlopen(f"http://127.0.0.1:{peers.http['a']}/config", timeout=60) as response:
+        page = response.read().decode()
+    for number, (status, doc) in enumerate(answers):
+        name, by = f"shared-{number}", f"user{number} (ops)"
+        assert (status, doc["changes"]) == (201, [f"+ services.{name}  {{heartbeat: 1d}}"])
+        assert (doc["revision"]["number"], doc["revision"]["by"]) == (revision, by)
+        assert any(by in line and name in line for line in history.splitlines())
+        assert f"undoes the change of {name} by {by}" in undo
+        assert f"{name}   {{heartbeat: 1d}}\n  ! undoes revision {revision} by {by}\n" in plan
+        assert f"by {by}<" in page
+        assert f"proposed by {by}: + services.{name}" in peers.log("a")
+
+
+def test_a_bad_change_fails_none_of_those_that_wait_with_it(peers: Cluster) -> None:
+    job = {"heartbeat": "1d"}
+    cases = (
+        ("PUT", "good", job, 201, "+ services.good"),
+        ("PUT", "typo", job | {"gracee": "1h"}, 409, "gracee"),
+        ("PUT", "variable", job | {"title": "${TEAM}"}, 409, "b cannot run it"),
+        ("PUT", "child", job | {"needs": "good"}, 201, "+ services.child"),
+        ("PUT", "dry?dry_run=true", job, 200, "+ services.dry"),
+        ("PATCH", "absent", job, 404, "no service absent"),
+        ("PATCH", "good", {"title": "One"}, 200, "(unset) -> One"),
+        ("PATCH", "good", {"title": "Two"}, 200, "One -> Two"),
+        ("DELETE", "good", None, 409, "child needs it"),
+    )
+    answers = together(peers, *(case[:3] for case in cases))
+    for (*_, status, said), (found, doc) in zip(cases, answers, strict=True):
+        assert (found, said in str(doc.get("detail") or doc["changes"])) == (status, True), doc
+    assert answers[0][1]["revision"]["number"] == answers[3][1]["revision"]["number"]
+    assert {call(peers, "GET", name)[0] for name in ("typo", "variable", "dry")} == {404}
+
+
+def test_an_error_that_names_no_change_is_found_by_halves(peers: Cluster) -> None:
+    call(peers, "PUT", "heir", {"heartbeat": "1d", "formerly": "taken"})
+    answers = together(peers, *(("PUT", name, {"heartbeat": "1d"}) for name in ("free", "taken", "vacant")))
+    assert [status for status, _ in answers] == [201, 409, 201]
 
 
 def test_the_command_outlives_the_peer_that_took_it(peers: Cluster) -> None:

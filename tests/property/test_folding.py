@@ -20,7 +20,7 @@ from watchtower.revisions.changes import changes
 from watchtower.revisions.host_file import HostFile
 from watchtower.revisions.service_edits import service_entry, unmasked, with_service
 
-SECRET = "the-secret-of-the-cluster-0123456789abcdef"
+SECRET = "8f3a1c5e7b9d2f4a6c8e0b1d3f5a7c9e"
 CLUSTER = f"cluster: {{name: c, secret: {SECRET}, peers: {{a: {{raft: 'h:1', http: 'http://h:2'}}}}}}\n"
 VALID = (
     " tcp://db:1",
@@ -38,6 +38,7 @@ VALID = (
     " {url: 'tcp://db:1', interval: &every 9s}",
     " {url: 'tcp://db:1', interval: *every}",
     " {url: 'https://shop', headers: {X-Key: *every}}",
+    " {url: 'https://shop', headers: {X-Key: *every}, title: Other}",
     " {dns: example.com}",
 )
 ODD = (
@@ -95,11 +96,13 @@ def outcome(work, *arguments, **options):
 @given(START, st.lists(st.tuples(STEP, st.booleans(), st.booleans()), min_size=4, max_size=8))
 def test_a_load_gives_the_same_settings_hashes_warnings_and_errors(now, steps):
     with tempfile.TemporaryDirectory() as folder:
-        path, environ = Path(folder, "main.yaml"), {}
+        path, environ = Path(folder, "main.yaml"), {"WORD": "one"}
         local_keys = "\nallow: {files: .}\ninclude: more.yaml\n"
         path.write_text(written(now) + local_keys)
         path.with_name("more.yaml").write_text("services:\n  included: tcp://db:1\n  more: tcp://db:1\n")
         used = Loader(path, peer=None, environ=environ, parser=FoldingParser())
+        path.with_name("word").write_text("one")
+        assert used.load()[0].services["last"]
         for (key, value), is_revision, is_in_force in steps:
             changed = now | {key: value}
             path.with_name("word").write_text(changed.get("file", "one"))
@@ -142,6 +145,17 @@ def test_an_edit_gives_the_same_text_and_shows_the_same(now, name, keys, copied)
         found = outcome(lambda edit: unmasked(with_service(old, name, edit, parser), old, parser), edit)
         assert found == outcome(lambda edit: unmask(with_service(old, name, edit), old), edit)
         assert outcome(changes, old, found, parser.folded) == outcome(changes, old, found)
+
+
+def test_a_value_stays_hidden_that_only_other_services_use_as_a_secret(tmp_path):
+    public, secret = "{url: 'https://shop', title: *word}", "{url: 'https://shop', headers: {X: *word}}"
+    entries = "".join(f"  s{at}: {one}\n" for at, one in enumerate((public, public, secret, secret, public)))
+    (path := tmp_path / "w.yaml").write_text(f"defaults: {{interval: &word hunter2}}\nservices:\n{entries}")
+    file = HostFile(path=path, peer=None, environ={})
+    assert "defaults.interval" in (report := outcome(file.load, None))
+    assert "hunter2" not in report + str(
+        service_entry(file.parser.abridged(file.text(), {"s1"}).text, "s1", "")
+    )
 
 
 def test_known_services_within_a_quoted_value_are_text():

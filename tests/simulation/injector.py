@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from msgspec import UNSET
 from simulation import configuration
 from simulation.channels import SimChannel
 from simulation.history import Spell
@@ -35,7 +36,7 @@ from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind, Stage
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.oncall import Swap
-from watchtower.core.records.revisions import base_of
+from watchtower.core.records.revisions import Share, base_of
 from watchtower.core.records.statuspage import Impact, Post, PostStatus
 from watchtower.core.schema import label_matchers
 from watchtower.core.versions import ORIGINAL_LABELS_SINCE
@@ -589,6 +590,7 @@ class Injector:
             by="ops",
             summary="",
             at_wall=process.host.clock.now().wall,
+            shares=(Share("ann", "a", ""), Share("bob", "b", "")) if fault.much else UNSET,
         )
         if refusal := proposal_refusal(process.state, command):
             return refusal

@@ -181,7 +181,9 @@ def history(*, client: Client, limit: int, as_json: bool) -> None:
         title = (
             f"Revision {doc['in_force']} is in force" if doc["in_force"] else "The local files are in force"
         )
-        rows = [_row(one, doc["in_force"]) for one in revisions]
+        rows = [
+            _row(one | share, doc["in_force"]) for one in revisions for share in one.get("shares") or [{}]
+        ]
         print_table(clean(title), ("revision", "status", "when", "by", "changes"), rows)
         click.echo("\n`watchtower config diff NUMBER` shows all changes of a revision.")
 

@@ -104,7 +104,7 @@ _change_options = combine(
 def service() -> None:
     """Add, change, pause or remove one service.
 
-    Each change is a revision on all peers, and needs an admin token. Repeating a command changes nothing.
+    A change comes into force on all peers, and needs an admin token. Repeating a command changes nothing.
     """
 
 
@@ -285,7 +285,8 @@ def _change(
         doc = _send(
             peers, f"{SERVICES}/{name}", body, method=method, headers=headers, wait_s=options["wait_s"]
         )
-        doc["revision"] = doc["revision"] and await_outcome(peers, doc["revision"])
+        if own := doc["revision"]:  # others may share it, and only this answer is about the caller's part
+            doc["revision"] = await_outcome(peers, own) | {"by": own["by"], "summary": own["summary"]}
     if as_json:
         print_json(doc)
     print_changes(doc["changes"], err=as_json)

@@ -37,6 +37,7 @@ from watchtower.config.document import (
     canonical,
 )
 from watchtower.config.placeholders import PLACEHOLDER
+from watchtower.config.rewriting import scalars
 from watchtower.config.syntax.libyaml import has_odd_characters
 
 TEXTS_KEPT: Final = 5
@@ -44,10 +45,10 @@ TEXTS_KEPT: Final = 5
 _CHARACTERS_KEPT_MIN: Final = 200_000
 _EXPANDED_CHARACTERS_MAX: Final = 2**24
 _NOWHERE: Final = Span(0, 0, 0, 0)
-_HEADER: Final = re.compile(r"\nservices:(?:[ \t]+#.*|[ \t]*)\n(?:[ \t]*+(?:#.*)?\n)*+(?=( +))")
+_HEADER: Final = re.compile(r"\nservices:(?:[ \t]+#.*|[ \t]*)\n(?:[ \t]*(?:#.*)?\n){0,999}(?=( +)[^\s#])")
 _TOP_LEVEL: Final = re.compile(r"\n(?=[^ \t#\n])")
 _ANCHOR: Final = re.compile(r"&(?<![\w}].)\S")
-_ALIAS: Final = re.compile(r"\*(?<![\w}].)\S")
+_ALIAS: Final = re.compile(r"\*(?<![\w}].)[^\s,\[\]{}]+")
 """Both also match within some values and comments, which only costs time."""
 _STAND_IN: Final = f"folded-{token_hex(8)}-"
 """How the name of an entry begins that stands for a run of pieces. No text can have it."""
@@ -64,6 +65,8 @@ class _Piece(Struct, frozen=True, weakref=True):
     folded: Entry | None
     values: int
     characters: int
+    aliases: object
+    """This is equal for pieces that have the same aliases at the same keys, and None without any."""
 
 
 class _Frame(Struct, frozen=True):
@@ -78,15 +81,17 @@ class _Frame(Struct, frozen=True):
 
 
 class _Layout(Struct, frozen=True):
-    """A valid text. `linked` are the services that may have an anchor or an alias."""
+    """A valid text, in which the services `always_kept` are never folded.
+
+    They include the first for each way to use aliases, since a value is secret if any of its keys is.
+    """
 
     frame: _Frame
     texts: list[str]
     names: list[str]
     pieces: list[_Piece]
     entries: dict[str, Any]
-    unfoldable: frozenset[str]
-    linked: frozenset[str]
+    always_kept: frozenset[str]
     characters: int
 
 
@@ -111,17 +116,12 @@ class FoldingParser:
         self._pieces = WeakValueDictionary[object, _Piece]()
         self._lock = threading.Lock()
 
-    def folded(
-        self, text: str, file: int = 0, *, unfolded: Collection[str] = (), with_aliases: bool = False
-    ) -> _Parsed:
-        """Like `parse`, but services may be Folded and lack positions, except for the `unfolded` ones.
-
-        The tree is not fit for masking, unless the services `with_aliases` are unfolded too.
-        """
+    def folded(self, text: str, file: int = 0, *, unfolded: Collection[str] = ()) -> _Parsed:
+        """Like `parse`, but services may be Folded and lack positions, except for the `unfolded` ones."""
         layout = self._layout(text, file)
         if not isinstance(layout, _Layout):
             return layout or self.whole(text, file)
-        kept = layout.unfoldable.union(unfolded, layout.linked if with_aliases else ())
+        kept = layout.always_kept.union(unfolded)
         texts = _in_place(layout.frame, layout.texts, [name in kept for name in layout.names])
         tree: Any = self.whole(layout.frame.around(texts), file)[0]
         section = tree.entries["services"]
@@ -132,14 +132,14 @@ class FoldingParser:
     def abridged(self, text: str, services: Collection[str] = (), *, with_aliases: bool = False) -> Abridged:
         """As much of `text` as it takes to mask, edit or add these `services`.
 
-        Other sections need `with_aliases`, since a value is secret if a service uses it at a secret key.
+        An edit of another section needs `with_aliases`: the aliases of what it changes are written out.
         """
         layout = self._layout(text, 0)
         if not isinstance(layout, _Layout):
             return Abridged(text)
-        kept = layout.unfoldable.union(services)
-        if with_aliases or not layout.linked.isdisjoint(services):
-            kept |= layout.linked
+        kept = layout.always_kept.union(services)
+        if with_aliases or any(_ANCHOR.search(one.text) for one in layout.pieces if one.name in services):
+            kept |= {one.name for one in layout.pieces if one.aliases}
         # The comments that an edit leaves behind could become a part of a block text above them.
         following = zip(layout.names, [*layout.names[1:], ""], strict=True)
         texts, runs = list[str](), list[str]()
@@ -166,7 +166,8 @@ class FoldingParser:
         if (split := _split(text)) is None:
             return None
         frame, texts = split
-        keys, linked = _keys(frame, texts, has_anchors=bool(_ANCHOR.search(text)))
+        has_anchors = bool(_ANCHOR.search(text))
+        keys = _keys(frame, texts, has_anchors=has_anchors)
         known = list(map(self._pieces.get, keys))
         remaining = _in_place(frame, texts, [one is None for one in known])
         tree, problems, aliased_characters = document.read(frame.around(remaining), file)
@@ -176,9 +177,9 @@ class FoldingParser:
         if (services := _services(tree, frame, remaining)) is None:
             return as_whole
         new = (one for one in services.items() if not one[0].startswith(_STAND_IN))
-        words: dict[str, str] = {}
+        shared: dict[Any, Any] = {}
         pieces = [
-            piece or self._learn(key, one, *next(new), words)
+            piece or self._learn(key, one, *next(new), shared)
             for piece, key, one in zip(known, keys, texts, strict=True)
         ]
         entries = {one.name: one.folded for one in pieces}
@@ -190,30 +191,35 @@ class FoldingParser:
         # The parser has not seen all names and values, so near a limit it must read the whole text.
         if (
             not len(pieces) == len(entries) <= document.ENTRIES_MAX
-            or values >= (document.ALIASED_MAX if linked else document.VALUES_MAX)
+            or values >= (document.ALIASED_MAX if has_anchors else document.VALUES_MAX)
             or characters > _EXPANDED_CHARACTERS_MAX
         ):
             return as_whole
+        first_uses = {one.aliases: one.name for one in reversed(pieces) if one.aliases}
         return _Layout(
             frame=frame,
             texts=[one.text for one in pieces],
             names=list(entries),
             pieces=pieces,
             entries=entries,
-            unfoldable=frozenset(one.name for one in pieces if one.folded is None),
-            linked=frozenset(pieces[at].name for at in linked),
+            always_kept=frozenset(one.name for one in pieces if one.folded is None).union(
+                first_uses.values()
+            ),
             characters=max(characters, len(text)),
         )
 
-    def _learn(self, key: object, text: str, name: str, entry: Entry, words: dict[str, str]) -> _Piece:
+    def _learn(self, key: object, text: str, name: str, entry: Entry, shared: dict[Any, Any]) -> _Piece:
         try:
-            content, can_fold = _content(entry.value, words), key is not None
+            content, can_fold = _content(entry.value, shared), key is not None
         except _NoValueError:
             content, can_fold = as_content(entry.value), False
         encoded = canonical(content)
         can_fold = can_fold and not PLACEHOLDER.search(encoded)
         folded = Entry(_NOWHERE, _folded(content, encoded)) if can_fold else None
-        piece = _Piece(name, text, folded, _values(encoded), len(encoded))
+        aliases = (key[0], *_ALIAS.findall(text), *_aliased(entry)) if isinstance(key, tuple) else None
+        piece = _Piece(
+            name, text, folded, _values(encoded), len(encoded), shared.setdefault(aliases, aliases)
+        )
         if folded:
             self._pieces[key] = piece
         return piece
@@ -232,23 +238,26 @@ def _split(text: str) -> tuple[_Frame, list[str]] | None:
     return _Frame(text[:start], indent, text[end:]), re.split(rf"\n(?={indent}[^\s#\]}}])", text[start:end])
 
 
-def _keys(frame: _Frame, texts: list[str], *, has_anchors: bool) -> tuple[list[object], list[int]]:
-    """All that the meaning of each piece depends on, and the positions of those with an anchor or an alias.
+def _keys(frame: _Frame, texts: list[str], *, has_anchors: bool) -> list[object]:
+    """All that the meaning of each piece depends on: its text, and for an alias the anchors before it.
 
     The key is None for a piece that others may refer to, and for the last, after which an edit adds its own.
     """
-    keys, linked = list[object](texts), []
+    keys = list[object](texts)
     anchors = hashlib.sha256(ascii(frame.head if _ANCHOR.search(frame.head) else "").encode())
     for at, text in enumerate(texts if has_anchors else ()):
         if _ANCHOR.search(text):
             anchors.update(ascii(text).encode())
             keys[at] = None
-            linked.append(at)
         elif _ALIAS.search(text):
             keys[at] = anchors.digest(), text
-            linked.append(at)
     keys[-1] = None
-    return keys, linked
+    return keys
+
+
+def _aliased(service: Entry) -> Iterator[object]:
+    """The path and text of each value that is written before the service."""
+    return ((path, one.written) for path, one in scalars(service.value) if one.span.line < service.key.line)
 
 
 def _runs(texts: list[str], kept: list[bool]) -> Iterator[tuple[bool, list[str]]]:
@@ -293,15 +302,15 @@ class _NoValueError(Exception):
     """A key has no value, which the readers of a tree treat differently."""
 
 
-def _content(tree: Tree, words: dict[str, str]) -> Any:
+def _content(tree: Tree, shared: dict[Any, Any]) -> Any:
     """Like `as_content`. Equal texts become one object, since services repeat their keys and most values."""
     if isinstance(tree, Table):
-        return {words.setdefault(key, key): _content(one.value, words) for key, one in tree.entries.items()}
+        return {shared.setdefault(key, key): _content(one.value, shared) for key, one in tree.entries.items()}
     if isinstance(tree, Sequence):
-        return [_content(item, words) for item in tree.items]
+        return [_content(item, shared) for item in tree.items]
     if tree.written is None:
         raise _NoValueError
-    return words.setdefault(tree.written, tree.written)
+    return shared.setdefault(tree.written, tree.written)
 
 
 def _folded(content: Any, encoded: str) -> Tree:

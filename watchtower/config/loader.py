@@ -172,9 +172,9 @@ class Loader:
         self, revision: str | None, running: Mapping[str, str] | None, *, is_in_force: bool
     ) -> tuple[_Valid, Sources]:
         # A folded service has no positions, so the text is read again if one of them has to be pointed at.
-        unfolded, is_for_report = self._unfolded, False
+        unfolded = self._unfolded
         while True:
-            sources = self._sources(revision, unfolded, with_aliases=is_for_report)
+            sources = self._sources(revision, unfolded)
             tree, expansion, allowance = expand(sources, self._environ, running)
             inputs, last = _inputs(sources, expansion), self._last
             is_same = last and last.inputs == inputs and not (sources.problems or expansion.problems)
@@ -182,9 +182,9 @@ class Loader:
                 return last, sources
             checked = self._validate(sources, tree, expansion, allowance, is_in_force=is_in_force)
             named = frozenset(str(at[1]) for at in checked.paths if at[1:] and at[0] == "services")
-            if self._parser is None or (named <= unfolded and (checked.settings or is_for_report)):
+            if self._parser is None or named <= unfolded:
                 break
-            unfolded, is_for_report = unfolded | named, checked.settings is None
+            unfolded |= named
         if checked.settings is None:
             raise InvalidConfig(sources.files, checked.problems)
         paths = [*(at for at, _ in expansion.values), *(use.at for use in checked.uses)]
@@ -192,11 +192,11 @@ class Loader:
         self._last, self._unfolded = None if checked.settings.errors else valid, named
         return valid, sources
 
-    def _sources(self, revision: str | None, unfolded: frozenset[str], *, with_aliases: bool) -> Sources:
+    def _sources(self, revision: str | None, unfolded: frozenset[str]) -> Sources:
         read = partial(Sources, self._path, self._environ, revision)
         if self._parser is None:
             return read()
-        sources = read(partial(self._parser.folded, unfolded=unfolded, with_aliases=with_aliases))
+        sources = read(partial(self._parser.folded, unfolded=unfolded))
         # The report of a service that two files define needs both positions.
         return read(self._parser.whole) if sources.problems and sources.files[1:] else sources
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from itertools import accumulate
 from typing import Final
 
 from watchtower.config.document import Scalar, Sequence, Span, Table, Tree, as_content, parse
@@ -37,7 +36,8 @@ class Rewriter:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._starts = [0, *accumulate(len(line) + 1 for line in text.split("\n"))]
+        self._starts = [0]
+        """Where the lines start, as far as they were needed."""
         self._edits: dict[tuple[int, int], str] = {}
 
     def spelling(self, scalar: Scalar) -> str:
@@ -70,6 +70,8 @@ class Rewriter:
         return end - len(_PROPERTIES.sub("", whole, count=1)), end
 
     def _offset(self, line: int, column: int) -> int:
+        while len(self._starts) < line:
+            self._starts.append(self._text.find("\n", self._starts[-1]) + 1 or len(self._text) + 1)
         start = self._starts[line - 1]
         end = start + column - 1
         # The parser counts no column for a byte order mark.

@@ -117,7 +117,7 @@ class ServiceReader:
                 break
             last = self._digests.get(name)
             _, key = digests[name] = last if last and last[0] is entry else (entry, digest(entry))
-            known = self._valid.get(key)
+            known = self._valid.get(key) or valid.get(key)
             if known is None and (values := service_type.read(entry, (), [])):
                 known = ValidService(values)
             if known is None:

@@ -34,7 +34,7 @@ from watchtower.core.records.audit import SentAudit
 from watchtower.core.records.chaos import Run, RunUpdate
 from watchtower.core.records.oncall import Swap
 from watchtower.core.records.prometheus import Alert
-from watchtower.core.records.revisions import Handovers, PeerAnswer
+from watchtower.core.records.revisions import Handovers, PeerAnswer, Share
 from watchtower.core.records.statuspage import Impact, Post, PostStatus
 from watchtower.core.records.statuspage_rows import Announcement
 
@@ -589,6 +589,7 @@ class ProposeRevision(Struct, frozen=True, kw_only=True, tag="propose_revision")
     at_wall: float
     local_hash: str | UnsetType = UNSET
     handovers: Handovers | UnsetType = UNSET
+    shares: tuple[Share, ...] | UnsetType = UNSET
 
 
 class AnswerRevision(Struct, frozen=True, kw_only=True, tag="answer_revision"):

@@ -120,3 +120,5 @@ DIGEST_ACKS_SINCE: Final = 17
 
 KEPT_VOTES_SINCE: Final = 18
 """A report can change the hash of its row and keep the votes that it does not name."""
+SHARED_REVISIONS_SINCE: Final = 18
+"""A revision records the author of each of the changes that share it."""

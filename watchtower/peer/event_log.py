@@ -50,7 +50,8 @@ def _log_revisions(before: State, after: State) -> None:
     stages = {one.number: one.stage for one in before.revisions or ()}
     for one in after.revisions or ():
         if one.number not in stages:
-            log.info("revision %d proposed by %s: %s", one.number, one.by, one.summary)
+            for part in one.shares or (one,):
+                log.info("revision %d proposed by %s: %s", one.number, part.by, part.summary)
         if one.stage is stages.get(one.number):
             continue
         if one.stage is RevisionStage.REFUSED:

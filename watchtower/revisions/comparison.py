@@ -8,9 +8,11 @@ from __future__ import annotations
 from asyncio import to_thread
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
+from functools import cache
 from typing import Any, Final
 
 from watchtower.config.document import Parse, Table, path_text
+from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import parsed, secret_ranges
 from watchtower.config.placeholders import mask
 from watchtower.config.rewriting import scalars
@@ -24,12 +26,16 @@ from watchtower.revisions.service_edits import masked_content
 COMPARED_CHARACTERS_MAX: Final = 40_000_000
 _FIRST_CHANNEL: Final = ("notify",)
 
+_Secrets = dict[KeyPath, str]
+
 
 async def compare(
-    given: str, current: str, earlier: AsyncGenerator[str], *, local: str, parse: Parse
+    given: str, current: str, earlier: AsyncGenerator[str], *, local: str, parser: FoldingParser
 ) -> FileComparison:
     """Compare the `given` file with the `current` text. `local` is this peer's file. Raises ConfigError."""
-    origin, left = await to_thread(_Origin, given, current, parse), COMPARED_CHARACTERS_MAX
+    secrets = cache(lambda text: _secrets(parsed(text, parser.whole)))
+    left = COMPARED_CHARACTERS_MAX
+    origin = await to_thread(_Origin, given, current, await to_thread(secrets, given), parser.folded)
     async with aclosing(earlier):
         while origin.distance and left > 0 and (text := await anext(earlier, None)) is not None:
             await to_thread(origin.consider, text)
@@ -37,11 +43,11 @@ async def compare(
 
     def result() -> FileComparison:
         return FileComparison(
-            text=mask(current, parse),
-            changes=tuple(one.text for one in changes(given, current, parse)),
+            text=mask(current, parser.whole),
+            changes=tuple(one.text for one in changes(given, current, parser.folded)),
             edits=tuple(map(path_text, origin.edits)),
-            secrets=tuple(_shared_secrets(*(parsed(one, parse) for one in (given, current, origin.text)))),
-            local_keys=_local_keys(parsed(local, parse)),
+            secrets=tuple(_shared_secrets(secrets(given), secrets(current), secrets(origin.text))),
+            local_keys=_local_keys(parsed(parser.abridged(local).text)),
         )
 
     return await to_thread(result)
@@ -50,16 +56,18 @@ async def compare(
 class _Origin:
     """The text that is most like the file so far, and the file's edits of it that are not in force."""
 
-    def __init__(self, given: str, current: str, parse: Parse) -> None:
+    def __init__(self, given: str, current: str, secrets: _Secrets, parse: Parse) -> None:
+        self._parse = parse
         tree = parsed(given, parse)
         self._content = long_content(given, parse)
         self._unlike = _differing(long_content(current, parse), self._content) if tree.entries else []
         # An entry may have been copied into the file for its secret, which says nothing about the origin.
-        self._copied = {path[:2] for path in _secrets(tree)} - {path[:2] for path in self._unlike}
+        self._copied = {path[:2] for path in secrets} - {path[:2] for path in self._unlike}
         self.text, self.edits, self.distance = current, self._unlike, len(self._unlike)
 
     def consider(self, text: str) -> None:
-        paths = [at for at in _differing(long_content(text), self._content) if at[:2] not in self._copied]
+        content = long_content(text, self._parse)
+        paths = [at for at in _differing(content, self._content) if at[:2] not in self._copied]
         unlike = set(self._unlike) - {_FIRST_CHANNEL}
         above = {*self._unlike, *(at[:end] for at in unlike for end in range(2, len(at)))}
         above |= {at[:1] for at in unlike} - {_FIRST_CHANNEL}
@@ -78,7 +86,7 @@ def _differing(old: dict[str, Any], new: dict[str, Any]) -> list[KeyPath]:
     return [*paths, _FIRST_CHANNEL] if len(firsts) > 1 else paths
 
 
-def _secrets(tree: Table) -> dict[KeyPath, str]:
+def _secrets(tree: Table) -> _Secrets:
     """The values that contain a literal secret, apart from those of local keys."""
     return {
         path: one.written
@@ -87,15 +95,14 @@ def _secrets(tree: Table) -> dict[KeyPath, str]:
     }
 
 
-def _shared_secrets(given: Table, current: Table, origin: Table) -> Iterator[tuple[KeyPath, KeyPath]]:
+def _shared_secrets(given: _Secrets, wanted: _Secrets, origin: _Secrets) -> Iterator[tuple[KeyPath, KeyPath]]:
     """A value counts only at a key that has or had it, or one request could try thousands of passwords."""
 
     def key(path: KeyPath) -> KeyPath:
         return path[:2] if path[2:] == ("url",) else path
 
-    wanted = _secrets(current)
-    known = {(key(path), value) for one in (wanted, _secrets(origin)) for path, value in one.items()}
-    places = {value: path for path, value in _secrets(given).items() if (key(path), value) in known}
+    known = {(key(path), value) for one in (wanted, origin) for path, value in one.items()}
+    places = {value: path for path, value in given.items() if (key(path), value) in known}
     return ((path, places[value]) for path, value in wanted.items() if value in places)
 
 

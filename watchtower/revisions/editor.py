@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
 from watchtower.config.document import path_text
-from watchtower.config.folding import Abridged
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, without_cluster_secret
 from watchtower.config.sources import normalized
@@ -22,9 +21,13 @@ from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.records.revisions import (
     LACKS_MAX,
+    SHARES_MAX,
     SUMMARY_MAX,
     Handovers,
     Revision,
+    Revisions,
+    RevisionStage,
+    Share,
     base_of,
     by_number,
     in_force,
@@ -147,7 +150,7 @@ class ConfigEditor:
         """How the text of a file differs from the one in force."""
         revision = in_force(self._state().revisions)
         current, local = await self._text(revision), await self._texts.loaded_text()
-        found = await compare(given, current, self._texts.earlier(since), local=local, parse=self._parse)
+        found = await compare(given, current, self._texts.earlier(since), local=local, parser=self._parser)
         _, kept = await to_thread(with_running_secrets, given, current, self._parse)
         lost = {*kept, *(f"{key}.url" for key in kept)}  # a secret file that is gone is not an edit
         edits = tuple(one for one in found.edits if one not in lost)
@@ -186,6 +189,7 @@ class ConfigEditor:
             may_overwrite=bool(overwritten or unmarked),
             warnings=(
                 *unmarked,
+                *_undone_shares(state.revisions, change, changed),
                 *([_BEGINS_TO_OVERRIDE] if file and runs_files and lines and not changed else ()),
                 *([f"{listed(kept, _WARNINGS_MAX)}: {_KEPT}"] if kept else ()),
                 *secret_files.warnings(secrets),
@@ -206,7 +210,9 @@ class ConfigEditor:
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
-    async def propose(self, change: ChangeBody, by: str, *, file: str | None = None) -> Revision:
+    async def propose(
+        self, change: ChangeBody, by: str, *, file: str | None = None, shares: tuple[Share, ...] = ()
+    ) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
         # Check before any await: the caller was authorized under the current revision, not a later one.
         if refusal := self._refusal(change):
@@ -226,6 +232,7 @@ class ConfigEditor:
             or (_REREAD if settings.secret_files() else _UNCHANGED),
             local=local,
             file=file,
+            shares=shares,
             handovers=await to_thread(_handovers, snap, settings),
         )
 
@@ -237,22 +244,24 @@ class ConfigEditor:
         """The keys of every kind of entry in a section."""
         if section != SERVICES:
             return channel_forms() if section == CHANNELS else page_forms()
-        return await to_thread(kind_forms, (await self._other_sections()).text, self._parse)
+        return await to_thread(kind_forms, await self._other_sections(), self._parse)
 
-    async def dependents(self, name: str) -> list[str]:
+    async def dependents(self, name: str, after: ServiceDraft | None = None) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
-        return await to_thread(dependents, await self._text(), name, self._folded)
+        return await to_thread(dependents, after.text if after else await self._text(), name, self._folded)
 
-    async def with_service(self, name: str, keys: ServiceKeys | None) -> ServiceDraft:
-        """The current text with these keys set, or for None without the service."""
-        old = await self._text()
+    async def with_service(
+        self, name: str, keys: ServiceKeys | None, after: ServiceDraft | None = None
+    ) -> ServiceDraft:
+        """The current text, or that `after` a draft, with these keys set or for None without the service."""
+        old = after.text if after else await self._text()
         text = await to_thread(with_service, old, name, keys, self._parser)
         try:
             new = await to_thread(self._unmask, text, old)
         except InvalidConfig:  # the plan and the proposal report where the placeholder is wrong
             new = text
         changed = await to_thread(self._changes, old, new)
-        return ServiceDraft(text, await self._entry(new, name), tuple(one.text for one in changed))
+        return ServiceDraft(new, await self._entry(new, name), tuple(one.text for one in changed))
 
     async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
         """The current text with these keys set and these alerts sent there, or without the channel."""
@@ -262,18 +271,19 @@ class ConfigEditor:
             content = with_entry(content, CHANNELS, name, keys)
             return with_alerts(content, name, alerts, settings) if alerts else content
 
-        return await to_thread(edited, await self._text(), edit, self._parse)
+        if alerts:  # this may change the `alert` of any service
+            return await to_thread(edited, await self._text(), edit, self._parse)
+        return await self._edited(edit)
 
     async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
         """The current text with these keys set, or for None without the status page."""
         edit = partial(with_entry, section=STATUS_PAGES, name=name, keys=keys)
-        part = await self._other_sections()
-        return part.restored(await to_thread(edited, part.text, edit, self._parse))
+        return await self._edited(edit)
 
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""
         return shown_mail_fields(
-            await to_thread(written_url, (await self._other_sections()).text, name, self._parse)
+            await to_thread(written_url, await self._other_sections(), name, self._parse)
         )
 
     async def channel_url(self, name: str, changed: Mapping[str, str]) -> str:
@@ -281,7 +291,7 @@ class ConfigEditor:
         if "url" in changed:
             return await to_thread(pasted_url, changed["url"])
         return mail_url(
-            await to_thread(written_url, (await self._other_sections()).text, name, self._parse), changed
+            await to_thread(written_url, await self._other_sections(), name, self._parse), changed
         )
 
     async def try_channel(self, text: str, name: str) -> ChannelTest:
@@ -297,12 +307,17 @@ class ConfigEditor:
 
     async def _entry(self, text: str, name: str, section: str = SERVICES) -> ServiceEntry | None:
         secret = editor_secret(self._snapshot().settings)
-        part = await to_thread(self._parser.abridged, text, {name}, with_aliases=section != SERVICES)
+        part = await to_thread(self._parser.abridged, text, {name})
         return await to_thread(service_entry, part.text, name, secret, self._parse, section)
 
-    async def _other_sections(self) -> Abridged:
+    async def _other_sections(self) -> str:
         """The current text with as few of its services as possible."""
-        return await to_thread(self._parser.abridged, await self._text(), with_aliases=True)
+        return (await to_thread(self._parser.abridged, await self._text())).text
+
+    async def _edited(self, edit: Callable[[Content], Content]) -> str:
+        """The current text after an edit that leaves the services alone."""
+        part = await to_thread(self._parser.abridged, await self._text(), with_aliases=True)
+        return part.restored(await to_thread(edited, part.text, edit, self._parse))
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""
@@ -379,6 +394,21 @@ def _summary(change: ChangeBody, changed: Sequence[Change]) -> str:
     return f"{summary} ({removed} removed)" if removed else summary
 
 
+def _undone_shares(revisions: Revisions, change: ChangeBody, changed: Sequence[Change]) -> tuple[str, ...]:
+    """Whoever goes back to undo their own change may not know that others have shared its revision."""
+    if change.text is not None:
+        return ()
+    paths = {one.path for one in changed}
+    warnings = [
+        f"this undoes the change of {share.service} by {share.by}, a part of revision {revision.number}"
+        for revision in reversed(revisions or ())
+        if revision.stage is RevisionStage.APPLIED and revision.number > (change.rollback or 0)
+        for share in revision.shares or ()
+        if path_text((SERVICES, share.service)) in paths
+    ]
+    return with_more(warnings[:SHARES_MAX], len(warnings))
+
+
 def _with_recipients(plan: Plan, snap: Snapshot, new: Settings) -> Plan:
     old, swaps, at_wall = snap.settings, snap.state.swaps, snap.now.wall
     steps = list(rerouting.rerouted(old, new))
@@ -446,7 +476,7 @@ def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[
     warnings = [
         f"{path}: {warning}"
         for name, service in settings.services.items()
-        if (path := path_text(("services", name))) in paths and (warning := unchecked_status_warning(service))
+        if (path := f"{SERVICES}.{name}") in paths and (warning := unchecked_status_warning(service))
     ]
     return with_more(warnings[:_WARNINGS_MAX], len(warnings))
 

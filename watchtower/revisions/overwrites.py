@@ -19,7 +19,7 @@ from watchtower.config.sources import is_local
 from watchtower.core.formatting import listed
 from watchtower.core.keys import KeyPath
 from watchtower.core.records.revisions import Revision, Revisions, RevisionStage, predecessor
-from watchtower.core.revisions.editing import Overwrite
+from watchtower.core.revisions.editing import SERVICES, Overwrite
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import NAMED, long_form, value_at
 
@@ -131,8 +131,16 @@ def _overwritten(
             verbs.setdefault(_entry(path), "overwrites")
     numbers = tuple(one.number for one in reversed(step))
     which = f"one of revisions {numbers[0]} to {numbers[-1]}" if step[1:] else f"revision {numbers[0]}"
-    authors = listed(list(dict.fromkeys(one.by for one in step)), _AUTHORS_MAX)
-    return [Overwrite(path, numbers, f"{verb} {which} by {authors}") for path, verb in verbs.items()]
+    authors: dict[str, list[str]] = {}
+    for one in step:
+        for share in one.shares or ():
+            authors.setdefault(path_text((SERVICES, share.service)), []).append(share.by)
+    of_all = [one.by for one in step if not one.shares]
+
+    def by(path: str) -> str:
+        return listed(list(dict.fromkeys((*authors.get(path, ()), *of_all))), _AUTHORS_MAX) or step[0].by
+
+    return [Overwrite(path, numbers, f"{verb} {which} by {by(path)}") for path, verb in verbs.items()]
 
 
 def _is_lost(before: Any, current: Any, new: Any) -> bool:

@@ -17,6 +17,7 @@ from watchtower.core.records.revisions import (
     SUMMARY_MAX,
     Handovers,
     Revision,
+    Share,
     by_id,
     file_id_prefix,
 )
@@ -50,6 +51,7 @@ class Proposer:
         local: str | None,
         handovers: Handovers,
         file: str | None,
+        shares: tuple[Share, ...],
     ) -> Revision:
         """Propose a revision, and return as soon as the ledger has it. See Revision for the arguments."""
         text = text and normalized(text)  # as masking does, so that a restored text has the same hash
@@ -64,6 +66,7 @@ class Proposer:
                 at_wall=now.wall,
                 local_hash=local_hash or UNSET,
                 handovers=handovers if handovers.text else UNSET,
+                shares=shares or UNSET,
             )
             while (made := by_id(self._cluster.state.revisions, command.id)) is None:
                 if refusal := proposal_refusal(self._cluster.state, command):

@@ -17,10 +17,11 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.document import Tree, as_content, path_text
+from watchtower.config.document import Parse, Tree, as_content, parse, path_text
+from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import parsed, secret_ranges
 from watchtower.config.placeholders import PLACEHOLDER, mask, placeholders_in
-from watchtower.config.rewriting import Rewriter, comments, scalars
+from watchtower.config.rewriting import Rewriter, comments
 from watchtower.config.sources import INCLUDE, LOCAL_KEYS, SHARED, Source, is_local
 from watchtower.core.formatting import listed
 from watchtower.core.keys import KeyPath
@@ -49,22 +50,23 @@ class Pulled(Struct, frozen=True):
     secrets: dict[Path, str]
 
 
-def as_applied(files: list[Source], unwritten: dict[Path, str] | None = None) -> str:
+def as_applied(files: list[Source], unwritten: dict[Path, str] | None = None, parse: Parse = parse) -> str:
     """The text that `apply` would send for these files."""
-    return flatten_files(with_pulled_secrets(files, unwritten))
+    return flatten_files(with_pulled_secrets(files, unwritten), parse)
 
 
 def pulled(files: list[Source], found: FileComparison, stored: str) -> Pulled:
     """What to write. `stored` is the text in force from a data folder, or "". Raises ConfigError."""
-    main, whole = files[0], _with_secrets(found, as_applied(files), stored)
-    joined = [_parsed(one, rebased(one, main.folder)) for one in with_pulled_secrets(files)]
+    parse = FoldingParser().folded
+    main, whole = files[0], _with_secrets(found, as_applied(files, parse=parse), stored, parse)
+    joined = [_parsed(one, rebased(one, main.folder), parse) for one in with_pulled_secrets(files)]
     contents = [_content(one.tree) for one in joined]
     own = {path_text(key): value_at(contents[0], key) for key in LOCAL_KEYS}
     if not contents[0] and PLACEHOLDER.search(str(own := found.local_keys)):
         raise ConfigError(
             f"{main.name} is empty, and no revision contains cluster.secret. Copy the file of another peer."
         )
-    wanted = _with_local_keys(_content(parsed(whole)), own)
+    wanted = _with_local_keys(_content(parsed(whole, parse)), own)
     prefixes = [folder_prefix(one.folder, main.folder) for one in files]
     secrets: dict[Path, str] = {}
     new = []
@@ -73,17 +75,18 @@ def pulled(files: list[Source], found: FileComparison, stored: str) -> Pulled:
         # Comments that were added in the browser come along, unless that would cost one of the file.
         takes_layout = not files[1:] and (not contents[0] or _has_more_comments(found.text, file.text))
         try:
-            new.append(_parsed(file, with_content(found.text if takes_layout else file.text, content)))
+            text = with_content(found.text if takes_layout else file.text, content, parse)
+            new.append(_parsed(file, text, parse))
         except ConfigError:
             raise ConfigError(f"{file.name} cannot be edited as it is written. {_BY_HAND}") from None
-    if left := [one.path for one in changes(as_applied(new, secrets), whole)]:
+    if left := [one.path for one in changes(as_applied(new, secrets, parse), whole, parse)]:
         raise ConfigError(f"{listed(left, _NAMES_MAX)} cannot be written into these files. {_BY_HAND}")
     changed = (one for one, old in zip(new, files, strict=True) if one.text != old.text)
     return Pulled({Path(one.name): one.text for one in changed}, secrets)
 
 
-def _parsed(file: Source, text: str) -> Source:
-    return file if text == file.text else replace(file, text=text, tree=parsed(text))
+def _parsed(file: Source, text: str, parse: Parse) -> Source:
+    return file if text == file.text else replace(file, text=text, tree=parsed(text, parse))
 
 
 def _content(tree: Tree | None) -> dict[str, Any]:
@@ -91,19 +94,23 @@ def _content(tree: Tree | None) -> dict[str, Any]:
 
 
 def _values(tree: Tree | None) -> dict[KeyPath, str]:
-    return {path: one.written for path, one in scalars(tree) if one.written} if tree else {}
+    values: dict[KeyPath, str] = {}
+    _mapped(_content(tree), (), values.setdefault)
+    return values
 
 
 def _has_more_comments(text: str, other: str) -> bool:
     return Counter(comments(text)) > Counter(comments(other))
 
 
-def _with_secrets(found: FileComparison, local: str, stored: str) -> str:
+def _with_secrets(found: FileComparison, local: str, stored: str, parse: Parse) -> str:
     """The text in force with its secrets, each from the `local` text or else from the `stored` one."""
-    own = _values(parsed(local))
-    known = _values(parsed(stored)) if stored and not changes(mask(stored), found.text) else {}
-    known |= {path: own[place] for path, place in found.secrets if place in own}
-    masked = placeholders_in(found.text)
+    own = _values(parsed(local, parse))
+    known = {path: own[place] for path, place in found.secrets if place in own}
+    masked = placeholders_in(found.text, parse)
+    is_lacking = any(path not in known for path, _ in masked)
+    if is_lacking and stored and not changes(mask(stored), found.text, parse):
+        known = _values(parsed(stored, parse)) | known
     values = {one: known[path] for path, one in masked if path in known}
     if lost := [path_text(path) for path, one in masked if one not in values]:
         raise ConfigError(

@@ -13,6 +13,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
 
@@ -125,7 +126,7 @@ def unmasked(text: str, original: str, parser: FoldingParser) -> str:
         part = parser.abridged(normalized(text))  # it keeps every service with a placeholder
         paths = [path for path, _ in placeholders_in(part.text, parser.whole)]
         services = {str(path[1]) for path in paths if path[0] == SERVICES and path[1:]}
-        known = parser.abridged(normalized(original), services, with_aliases=bool(paths))
+        known = parser.abridged(normalized(original), services)
         return part.restored(unmask(part.text, known.text, parser.whole))
     return unmask(text, original, parser.whole)
 
@@ -221,11 +222,12 @@ _Edit = tuple[int, int, str]
 """Start, end, and what stands there instead."""
 
 
-def with_content(text: str, wanted: dict[str, Any]) -> str:
+def with_content(text: str, wanted: dict[str, Any], parse: Parse = parse) -> str:
     """`text` with the `wanted` content, and the entries of its sections in that order. Raises ConfigError."""
     whole = text if text.endswith("\n") else text + "\n"
-    new = _spliced(whole, _edits(whole, _parse(whole), wanted))
-    while moves := list(_moves(new, _parse(new), wanted, ())):
+    nodes = lru_cache(maxsize=1)(_parse)
+    new = _spliced(whole, _edits(whole, nodes(whole), wanted))
+    while moves := list(_moves(new, nodes(new), wanted, ())):
         new = _spliced(new, moves)
     found = as_content(_tree(new, parse), empty="")
     if {key: one or "" for key, one in found.items()} != {key: one or "" for key, one in wanted.items()}:

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from watchtower.cli import revisions_pull
-from watchtower.config.document import parse
+from watchtower.config.folding import FoldingParser
 from watchtower.config.loader import load
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_same
@@ -49,7 +49,9 @@ class Host:
             for text in reversed(history):
                 yield text
 
-        found = asyncio.run(compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parse=parse))
+        found = asyncio.run(
+            compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parser=FoldingParser())
+        )
         assert b"hunter" not in msgspec.json.encode(found)
         files = read_files(self.file, {})
         return revisions_pull.update(files, found, discard_edits=discard_edits, dry_run=False)

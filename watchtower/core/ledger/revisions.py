@@ -13,10 +13,13 @@ from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notific
 from watchtower.core.records.revisions import (
     LACKS_MAX,
     NOTIFIED_MAX,
+    SHARE_TEXT_MAX,
+    SHARES_MAX,
     SUMMARY_MAX,
     Handovers,
     Revision,
     RevisionStage,
+    Share,
     base_of,
     by_id,
     in_force,
@@ -24,7 +27,7 @@ from watchtower.core.records.revisions import (
     to_answer,
     with_newcomers,
 )
-from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE
+from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE, SHARED_REVISIONS_SINCE
 
 APPLIED_KEPT: Final = 50
 REFUSED_KEPT: Final = 10
@@ -71,6 +74,12 @@ def propose(state: State, entry: c.Entry, command: c.ProposeRevision) -> Applied
             local_hash=command.local_hash and command.local_hash[:_ID_MAX],
             handovers=given and Handovers(given.text[:SUMMARY_MAX], given.newcomers[:NOTIFIED_MAX]),
         )
+    if state.gate >= SHARED_REVISIONS_SINCE and command.shares:
+        shares = (
+            Share(one.by[:AUTHOR_MAX], one.service[:SHARE_TEXT_MAX], one.summary[:SHARE_TEXT_MAX])
+            for one in command.shares[:SHARES_MAX]
+        )
+        revision = replace(revision, shares=tuple(shares))
     return replace(state, revisions=(*earlier, revision)), DONE
 
 

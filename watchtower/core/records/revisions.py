@@ -16,6 +16,8 @@ from msgspec.structs import replace
 SUMMARY_MAX: Final = 500
 LACKS_MAX: Final = 500
 NOTIFIED_MAX: Final = 100
+SHARES_MAX: Final = 50
+SHARE_TEXT_MAX: Final = 110
 FILE_ID_PREFIX: Final = "file-"
 """Marks a revision that was sent as a whole file. Unlike a new field, an id passes through every release."""
 
@@ -46,12 +48,21 @@ class Handovers(Struct, frozen=True):
     newcomers: tuple[str, ...] = ()
 
 
+class Share(Struct, frozen=True):
+    """One of several changes in a revision: what the user `by` did to a service."""
+
+    by: str
+    service: str
+    summary: str
+
+
 class Revision(Struct, frozen=True, kw_only=True):
     """A configuration that the user `by` proposed through `peer`.
 
     `away`: the members that had not answered when it was accepted. `decided_wall`: when it was applied or
     refused. `unnotified`: the old channels that had not accepted its notice by then. `local_hash`: the hash
-    of the local file of `peer`, if the revision replaces it or goes back to it.
+    of the local file of `peer`, if the revision replaces it or goes back to it. `shares`: the requests that
+    it combines, if there are several; `by` then lists as many of their authors as fit.
     """
 
     number: int
@@ -69,6 +80,7 @@ class Revision(Struct, frozen=True, kw_only=True):
     unnotified: tuple[str, ...] = ()
     local_hash: str | UnsetType = UNSET
     handovers: Handovers | UnsetType = UNSET
+    shares: tuple[Share, ...] | UnsetType = UNSET
 
     @property
     def local_file(self) -> Revision | None:

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final, Literal, Protocol
 from msgspec import Meta, Struct
 
 from watchtower.core.model import Outcome, Result
-from watchtower.core.records.revisions import Revision
+from watchtower.core.records.revisions import Revision, Share
 from watchtower.core.settings import Settings
 
 SERVICES: Final = "services"
@@ -196,7 +196,9 @@ class Editor(Protocol):
     async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
         """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
 
-    async def propose(self, change: ChangeBody, by: str, *, file: str | None = None) -> Revision:
+    async def propose(
+        self, change: ChangeBody, by: str, *, file: str | None = None, shares: tuple[Share, ...] = ()
+    ) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
 
     async def entry(self, name: str, section: str = SERVICES) -> ServiceEntry | None:
@@ -205,11 +207,13 @@ class Editor(Protocol):
     async def forms(self, section: str) -> tuple[KindForm, ...]:
         """The keys of every kind of entry in a section."""
 
-    async def dependents(self, name: str) -> list[str]:
+    async def dependents(self, name: str, after: ServiceDraft | None = None) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
 
-    async def with_service(self, name: str, keys: ServiceKeys | None) -> ServiceDraft:
-        """The current text with these keys set, or for None without the service."""
+    async def with_service(
+        self, name: str, keys: ServiceKeys | None, after: ServiceDraft | None = None
+    ) -> ServiceDraft:
+        """The current text, or that `after` a draft, with these keys set or for None without the service."""
 
     async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
         """The current text with these keys set and these alerts sent there, or without the channel."""

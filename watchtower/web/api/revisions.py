@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from watchtower.core.formatting import to_datetime
 from watchtower.core.ledger.revisions import running_on
-from watchtower.core.records.revisions import Revision, RevisionStage, base_of, by_number, in_force
+from watchtower.core.records.revisions import Revision, RevisionStage, Share, base_of, by_number, in_force
 from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, FileComparison, Plan
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
@@ -60,7 +60,10 @@ class FileBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RevisionDoc(Struct, frozen=True, kw_only=True):
-    """A revision. `waiting_for` lists the peers that have accepted it but do not run it yet."""
+    """A revision. `waiting_for` lists the peers that have accepted it but do not run it yet.
+
+    `shares` has the author of each change, if several requests share the revision.
+    """
 
     number: int
     stage: RevisionStage
@@ -73,6 +76,7 @@ class RevisionDoc(Struct, frozen=True, kw_only=True):
     running_on: tuple[str, ...]
     waiting_for: tuple[str, ...]
     unnotified: tuple[str, ...]
+    shares: tuple[Share, ...]
 
 
 class RevisionList(Struct, frozen=True, omit_defaults=True):
@@ -242,6 +246,7 @@ def revision_doc(snap: Snapshot, revision: Revision) -> RevisionDoc:
         running_on=running,
         waiting_for=tuple(sorted(set(revision.answers) - set(running))) if is_current else (),
         unnotified=revision.unnotified,
+        shares=revision.shares or (),
     )
 
 
