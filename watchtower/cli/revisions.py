@@ -9,8 +9,7 @@ import json
 import os
 import re
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -19,20 +18,31 @@ import click
 
 from watchtower.cli import revisions_origin, revisions_pull
 from watchtower.cli.client import (
-    POLL_S,
     Client,
     NoAnswerError,
     Peers,
     RefusedError,
     author_option,
     client_options,
-    failure_text,
     peer_url,
     user_name,
 )
 from watchtower.cli.file_errors import error_text
 from watchtower.cli.options import DEFAULT_CONFIG, FILE, combine, confirm, limit_option, yes_option
 from watchtower.cli.output import Cell, Row, fail, note, print_json, print_table, time_text
+from watchtower.cli.revisions_client import (
+    CONFIG,
+    REVISIONS,
+    TIMEOUT_S,
+    admin_peers,
+    await_outcome,
+    dry_run_option,
+    is_unknown_token,
+    outcome_lines,
+    print_changes,
+    safe_line,
+    without_controls,
+)
 from watchtower.cli.revisions_stored import peers_on_host
 from watchtower.cluster.storage.host_token import HostTokenFile
 from watchtower.config.access import credential_stand_ins, load_access, parse_short_sections
@@ -42,27 +52,12 @@ from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
 from watchtower.config.sources import INCLUDE, REVISION
 from watchtower.core.formatting import clean, listed
-from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 from watchtower.revisions.flatten import PULLED, flatten, read_files
 
-CONFIG: Final = "/api/v1/config"
-REVISIONS: Final = CONFIG + "/revisions"
-TIMEOUT_S: Final = 180.0
-"""This covers parsing the largest text, waiting for an unresponsive peer, and notifying the old channels."""
-SWITCH_TIMEOUT_S: Final = 15.0
-_ROTATION_HINT: Final = (
-    "If you have replaced the admin token, the peers still expect the old one. Run `watchtower apply` once "
-    "on a peer's host, or with the old token in WATCHTOWER_TOKEN."
-)
-_LINE_MAX: Final = 2000
-_COLORS: Final = {"+": "green", "~": "yellow", "-": "red"}
 _NUMBER: Final = click.IntRange(min=1)
 
-dry_run_option = click.option(
-    "--dry-run", is_flag=True, help="Show and validate the changes, but apply nothing."
-)
 _change_options = combine(
     dry_run_option,
     yes_option,
@@ -136,12 +131,8 @@ def _is_locked_out(client: Client) -> bool:
     except ConfigError:
         return True
     except NoAnswerError as error:
-        return _is_unknown_token(error)
+        return is_unknown_token(error)
     return False
-
-
-def _is_unknown_token(error: NoAnswerError) -> bool:
-    return isinstance(error, RefusedError) and error.status == 401 and str(error) != NO_LEDGER
 
 
 def _cluster_name(tree: Table) -> str | None:
@@ -230,7 +221,7 @@ def show(*, client: Client, number: int | None, as_json: bool) -> None:
     click.echo(
         clean(f"Revision {doc['revision']}:") if doc["revision"] else "The peer's local file:", err=True
     )
-    click.echo(_without_controls(doc["text"]).encode(), nl=False)
+    click.echo(without_controls(doc["text"]).encode(), nl=False)
 
 
 @config.command
@@ -309,22 +300,6 @@ config.add_command(
 )
 
 
-@contextmanager
-def admin_peers(client: Client, own: Peers | None = None) -> Iterator[Peers]:
-    """The peers with an admin token, or the `own` one. A request that fails exits with 1."""
-    try:
-        peers = own or client.peers("admin")
-    except ConfigError as error:
-        hint = "If only the peers have what is missing here, name one with --url and set WATCHTOWER_TOKEN."
-        fail(f"{error}\n{hint}")
-    try:
-        yield peers
-    except NoAnswerError as error:
-        tokens = client.settings.http.tokens if not own and client.settings else ()
-        is_from_file = any(one.token.reveal() == peers.token for one in tokens)
-        fail(failure_text(error) + f"\n{_ROTATION_HINT}" * (is_from_file and _is_unknown_token(error)))
-
-
 def _change(
     peers: Peers,
     body: dict[str, Any],
@@ -379,16 +354,6 @@ def _exit_if_refused(doc: dict[str, Any]) -> None:
         fail(safe_line(f"not applied: {doc['refusal']}"))
 
 
-def print_changes(lines: list[str], marks: dict[str, str] | None = None, *, err: bool = False) -> None:
-    """Print the lines of a plan in two columns, each with the mark for its path below it."""
-    changes = [_without_controls(line).partition("  ") for line in lines]
-    width = max((len(entry) for entry, _, _ in changes), default=0)
-    for entry, _, detail in changes:
-        click.secho(f"{entry:{width}}   {detail}".rstrip(), fg=_COLORS.get(entry[:1]), err=err)
-        if marks and (mark := marks.get(entry[2:])):
-            click.secho(f"  ! {safe_line(mark)}", bold=True, err=err)
-
-
 def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
     # A peer of an earlier release sends none of the fields that are read with `get`.
     marks = {one["path"]: one["text"] for one in plan.get("overwrites", ())}
@@ -397,7 +362,7 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
     if plan.get("notified"):
         lines.append(f"A notice goes to {', '.join(plan['notified'])}.")
     if lines:
-        click.echo(_without_controls("\n".join(("", *lines, ""))), err=err)
+        click.echo(without_controls("\n".join(("", *lines, ""))), err=err)
     for warning in plan["warnings"]:
         click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)
     if marks:
@@ -406,7 +371,7 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
             f"Warning: the lines marked with ! lose changes that were made meanwhile. {hint}", err=True
         )
     if plan["error"]:
-        click.echo(_without_controls(_with_file_name(plan["error"], source)), err=True)
+        click.echo(without_controls(_with_file_name(plan["error"], source)), err=True)
 
 
 def _with_file_name(report: str, source: str) -> str:
@@ -423,46 +388,6 @@ def _propose(peers: Peers, query: str, body: dict[str, Any]) -> Any:
         fail(f"no answer: {error}. `watchtower config history` shows whether the change was applied")
 
 
-def await_outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
-    """Wait until the revision is refused or running. Any peer can report that, so one may fail meanwhile."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while time.monotonic() < deadline and revision["stage"] != "refused":
-        if revision["stage"] == "applied":
-            if not revision["waiting_for"]:
-                break
-            deadline = min(deadline, time.monotonic() + SWITCH_TIMEOUT_S)
-        time.sleep(POLL_S)
-        try:
-            revision = peers.get(f"{REVISIONS}/{revision['number']}")
-        except NoAnswerError as error:
-            if isinstance(error, RefusedError) and error.status in (401, 403) and str(error) != NO_LEDGER:
-                click.echo("The token that you used is not valid in the new configuration.", err=True)
-                return revision | {"stage": "applied", "running_on": [], "waiting_for": []}
-    if revision["stage"] not in ("applied", "refused"):
-        what = "it has expired, unless the peers accepted it in its first minute"
-        if revision["stage"] == "announcing":
-            what = "it is accepted, and comes into force when there is a majority"
-        fail(
-            f"the outcome of revision {revision['number']} is not known yet: {what}. "
-            "See `watchtower config history`"
-        )
-    return revision
-
-
-def outcome_lines(revision: dict[str, Any], took_s: float) -> Iterator[str]:
-    """Where an applied revision runs, and who has missed it."""
-    what = "local files in force" if revision["is_release"] else "in force"
-    where = f" on {', '.join(revision['running_on'])}" if revision["running_on"] else ""
-    yield f"{what}{where} after {took_s:.1f} s (revision {revision['number']}, by {revision['by']})"
-    for peer in revision["away"]:
-        if peer not in revision["running_on"]:
-            yield f"{peer} is offline and will get it when it returns"
-    for peer in revision["waiting_for"]:
-        yield f"{peer} has accepted it, but does not report running it yet"
-    for channel in revision["unnotified"]:
-        yield f"Warning: channel {channel} could not be notified of this change"
-
-
 def _row(revision: dict[str, Any], in_force: int) -> Row:
     is_refused = revision["stage"] == "refused"
     stage = Cell(str(revision["stage"]), "bad" if is_refused else "dim")
@@ -473,13 +398,3 @@ def _row(revision: dict[str, Any], in_force: int) -> Row:
         str(revision["by"]),
         str(revision["refusal" if is_refused else "summary"]),
     )
-
-
-def safe_line(text: str) -> str:
-    """A text from a peer as one line for the terminal."""
-    return clean(text, _LINE_MAX)
-
-
-def _without_controls(text: str) -> str:
-    """Remove control characters. YAML allows none of these, so a valid text is not changed."""
-    return re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x84\x86-\x9f]", "", text)

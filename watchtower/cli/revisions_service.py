@@ -21,7 +21,7 @@ from watchtower.cli.client import (
 from watchtower.cli.command_groups import Group
 from watchtower.cli.options import Duration, combine
 from watchtower.cli.output import fail, print_json, print_table, service_text
-from watchtower.cli.revisions import (
+from watchtower.cli.revisions_client import (
     CONFIG,
     TIMEOUT_S,
     admin_peers,
@@ -31,14 +31,12 @@ from watchtower.cli.revisions import (
     print_changes,
     safe_line,
 )
-from watchtower.config.document import as_content, parse
 from watchtower.core.formatting import duration
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.core.revisions.service_keys import DOCUMENTS, SWITCHES
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.values import read_name
-from watchtower.revisions.service_edits import as_yaml
 
 SERVICES: Final = CONFIG + "/services"
 REQUEST_TIMEOUT_S: Final = 300.0
@@ -220,6 +218,8 @@ def _show(client: Client, name: str, *, as_json: bool) -> None:
     if as_json:
         print_json(doc)
     else:
+        from watchtower.revisions.service_edits import as_yaml  # noqa: PLC0415 - slow; a change needs none
+
         click.echo(safe_line(f"# ETag: {doc['etag']}"))
         click.echo(as_yaml({name: doc["keys"]}), nl=False)
 
@@ -242,6 +242,8 @@ def _given(
 def _value(key: str, text: str) -> Any:
     if key in DOCUMENTS or not text.startswith(("[", "{", '"', "'")):
         return text
+    from watchtower.config.document import as_content, parse  # noqa: PLC0415 - slow, and rarely needed
+
     tree, problems = parse(text)
     if tree is None or problems:
         raise click.UsageError(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
+import sys
 
 import pytest
 from click.testing import CliRunner
@@ -31,3 +33,8 @@ def test_usage_errors(line: str, reason: str) -> None:
     assert result.exit_code == 2
     assert reason in result.output
     assert "hunter2" not in result.output
+
+
+def test_the_command_starts_without_the_loader() -> None:
+    program = "import sys, watchtower.cli.revisions_service; print(*sys.modules)"
+    assert "watchtower.config" not in subprocess.check_output([sys.executable, "-c", program], text=True)

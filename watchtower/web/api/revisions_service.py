@@ -345,9 +345,7 @@ class ServiceConfigApi(Resource):
                     snap = self._snapshot()
                     revision = by_id(snap.state.revisions, revision.id) or revision
                     if revision.stage is RevisionStage.REFUSED:
-                        if any(one.lacks for one in revision.answers.values()):
-                            raise _CannotRunError(revision.refusal)
-                        raise HttpError(409, "refused", revision.refusal)
+                        raise _refusal(revision)
                     if snap.revision.number >= revision.number or not snap.cluster.can_write:
                         break
                     await asyncio.sleep(_POLL_S)  # noqa: TID251 - a snapshot has no event
@@ -363,6 +361,13 @@ async def _wait(waiting: _Waiting) -> None:
         raise _busy()
     await wait_event(waiting.wake, _DEADLINE_EVERY_S)
     waiting.wake.clear()
+
+
+def _refusal(revision: Revision) -> Exception:
+    """A revision that has expired is not the fault of any of its changes, so it fails them all."""
+    if any(one.lacks for one in revision.answers.values()):
+        return _CannotRunError(revision.refusal)
+    return HttpError(409, "refused", revision.refusal)
 
 
 def _separate(batch: list[_Waiting], refusal: str) -> None:

@@ -10,8 +10,8 @@ from support.core.builders import PEERS, WALL, Book
 from watchtower.core import commands as c
 from watchtower.core.ledger.revisions import APPLIED_KEPT, REFUSED_KEPT, running_on
 from watchtower.core.model import Outcome
-from watchtower.core.records.revisions import Handovers, PeerAnswer, base_of, in_force
-from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE
+from watchtower.core.records.revisions import SHARES_MAX, Handovers, PeerAnswer, Share, base_of, in_force
+from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE, SHARED_REVISIONS_SINCE
 
 PROPOSAL = c.ProposeRevision(id="1", base=0, text_hash="t", by="jane", summary="+ shop", at_wall=WALL)
 ACCEPT = c.AcceptRevision(epoch=2, number=1, away=(), channels=(), at_wall=WALL)
@@ -128,3 +128,17 @@ def test_a_new_channel_is_notified_once_after_the_switch(version: int) -> None:
     book.must("a", ACCEPT)
     assert [book.do("a", tell).ok for _ in range(2)] == [is_known, False]
     assert [one.channel for one in book.state.notifications.values()] == ["cy"] * is_known
+
+
+@pytest.mark.parametrize(
+    ("version", "kept"), [(SHARED_REVISIONS_SINCE - 1, 0), (SHARED_REVISIONS_SINCE, SHARES_MAX)]
+)
+def test_shares_are_recorded_from_their_command_version_on(version: int, kept: int) -> None:
+    book = Book()
+    for peer in PEERS:
+        book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
+    book.lease("a")
+    book.must("a", c.Gate(epoch=2, version=version))
+    book.must("b", replace(PROPOSAL, shares=(Share("bob", "shop", "+ shop"),) * (SHARES_MAX + 1)))
+    state = msgspec.json.encode(book.state)
+    assert (b"shares" in state, state.count(b"bob")) == (bool(kept), kept)
