@@ -22,7 +22,8 @@ from support.cluster.processes import Cluster, wait_for
 from support.sinks.http import HttpSink
 
 INTERVAL_S = 10
-SAMPLE_S = 3 * INTERVAL_S
+SAMPLE_S = 45
+"""With the warm-up this is over a minute, after which a peer returns the memory that its start has used."""
 _UNSHARE = ("unshare", "--map-root-user", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
 _OTHERS = {
     "small": "without the worker",
@@ -37,7 +38,7 @@ class _Client(NamedTuple):
 
 
 def rows(run: Run) -> Iterator[Row]:
-    """Measure the rows in a process with its own network and mounts, which takes about two minutes."""
+    """Measure the rows in a process with its own network and mounts, which takes two to three minutes."""
     require("nginx", "unbound", PROMETHEUS, BLACKBOX)
     command = [*_UNSHARE, sys.executable, "-m", __name__]
     output = subprocess.check_output(command, input=pickle.dumps(run), env=CURRENT.environ)
