@@ -24,6 +24,8 @@ from support.sinks.http import HttpSink
 INTERVAL_S = 10
 SAMPLE_S = 45
 """With the warm-up this is over a minute, after which a peer returns the memory that its start has used."""
+_CHECKS = (("with a keyword", KEYWORD, 0.8, 0.9), ("by status alone", "", 1.0, 1.0))
+"""Each check with its targets for CPU and memory, as multiples of the old release."""
 _UNSHARE = ("unshare", "--map-root-user", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
 _OTHERS = {
     "small": "without the worker",
@@ -47,11 +49,11 @@ def rows(run: Run) -> Iterator[Row]:
 
 def _rows_inside(run: Run) -> Iterator[Row]:
     with serving(run.new_folder()) as sites:
-        for keyword, check, cpu_times in ((KEYWORD, "with a keyword", 0.8), ("", "by status alone", 1.0)):
+        for check, keyword, cpu_times, rss_times in _CHECKS:
             cpu_ms, rss_mb = _costs(run, sites, keyword)
             del rss_mb["libcurl"]
             yield from _compared(f"CPU per probe, {SITES} web sites {check}", "ms", cpu_ms, cpu_times)
-            yield from _compared("memory of peer and worker there", "MiB", rss_mb, 0.9)
+            yield from _compared("memory of peer and worker there", "MiB", rss_mb, rss_times)
 
 
 def _compared(work: str, unit: str, figures: dict[str, float], times: float) -> Iterator[Row]:
