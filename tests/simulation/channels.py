@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cache
 from random import Random
 from typing import Final, Protocol
@@ -186,6 +186,10 @@ class SimTransport:
     def full(self) -> frozenset[str]:
         """The channels that cannot accept another request now."""
         return frozenset(name for name, count in self._running.items() if count >= SENDS_MAX)
+
+    async def compose(self, render: Callable[[], Message]) -> Message:
+        """Render at once, without a thread."""
+        return render()
 
     def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
         """Deliver one message: connect, check the claim, send, and wait for the response."""

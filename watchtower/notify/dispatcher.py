@@ -249,7 +249,8 @@ class Dispatcher:
             ending = Ending(outcome=Outcome.NOT_SENT, detail=f"channel {name} {why}")
         else:
             recorder = Recorder(fence, redact=self.redactor.redact)
-            ending = await self._attempt(hold_s(channel), channel, lambda: message, recorder)
+            ends_boot = self._clock.now().boot + hold_s(channel)
+            ending = await self._attempt(ends_boot, channel, lambda: message, recorder)
         self._count(name, ending.outcome, ending)
         log.debug("message to %s %s (%s)", name, _outcome_text(ending.outcome), ending.detail)
         return ending
@@ -292,7 +293,9 @@ class Dispatcher:
 
         recorder = Recorder(fence, SEARCH_BODY_MAX, self.redactor.redact)
         try:
-            message = amendments.describe(amendment, self._state, settings)
+            message = await self._transport.compose(
+                partial(amendments.describe, amendment, self._state, settings)
+            )
             future = self._transport.amend(channel, message, recorder, may_exist=job.may_exist)
             ending = await self._within(search_s + hold_s(channel), future, recorder)
         except Exception as error:  # the root of the attempt
@@ -373,8 +376,8 @@ class Dispatcher:
         if order.is_takeover:
             self._stats.takeovers_total += 1
         recorder = Recorder(partial(self._may_send, order), redact=self.redactor.redact)
-        left_s = order.ends_boot - self._clock.now().boot
-        ending = await self._attempt(left_s, order.channel, partial(self._message, order), recorder)
+        message = partial(_message, order, self._state, self._settings, self._clock.now().wall)
+        ending = await self._attempt(order.ends_boot, order.channel, message, recorder)
         outcome = self._claims.ended(order, ending, self._clock.now())
         is_refused = ending.is_permanent and ending.outcome is Outcome.REJECTED
         if is_refused and order.channel.fallback:
@@ -383,19 +386,6 @@ class Dispatcher:
         self._log(order, outcome, ending)
         self._changed.set()
 
-    def _message(self, order: Sending) -> Message:
-        """The full message, or its plain form if that cannot be made or broke the previous attempt."""
-        item, state, settings = order.item, self._state, self._settings
-        try:
-            now_wall = self._clock.now().wall
-            message = render(item, state, settings, may_repeat=order.may_repeat, now_wall=now_wall)
-        except Exception:  # an alert without its details is better than none
-            log.exception(_UNRENDERED, item.id)
-            return plain_form.of_notification(item, state, settings, may_repeat=order.may_repeat)
-        # After a request, the transport could not try the plain form itself without risking a duplicate.
-        has_broken = any(is_own_fault(one.outcome, one.detail) for one in item.attempts[-1:])
-        return plain_form.of_message(message) if has_broken else message
-
     def _may_send(self, order: Sending) -> bool:
         """Check the fence. This runs in a channel's thread, so it reads only atomically replaced values."""
         now = self._clock.now()
@@ -403,14 +393,14 @@ class Dispatcher:
         return may and not self._has_lost_lease(now)
 
     async def _attempt(
-        self, budget_s: float, channel: Channel, message: Callable[[], Message], recorder: Recorder
+        self, ends_boot: float, channel: Channel, message: Callable[[], Message], recorder: Recorder
     ) -> Ending:
         """Send once. Never raises, because the claim must be settled with a reason in every case."""
         more_s = max(0.0, hold_s(channel) - HOLD_S)
         trip, seen = self.paths.begin(channel.name, self._clock.now(), more_s), None
         try:
-            future = self._transport.post(channel, message(), recorder)
-            ending = seen = await self._within(budget_s, future, recorder)
+            future = self._transport.post(channel, await self._transport.compose(message), recorder)
+            ending = seen = await self._within(ends_boot - self._clock.now().boot, future, recorder)
         except Exception as error:  # the root of the attempt
             log.exception("internal error while sending to channel %s", channel.name)
             ending = recorder.abandon()
@@ -529,6 +519,19 @@ class Paths:
     def views(self, now: Instant) -> tuple[BreakerView, ...]:
         """All breakers, for display."""
         return self.breakers.views(now)
+
+
+def _message(order: Sending, state: State, settings: Settings, now_wall: float) -> Message:
+    """The full message, or its plain form if that cannot be made or broke the previous attempt."""
+    item = order.item
+    try:
+        message = render(item, state, settings, may_repeat=order.may_repeat, now_wall=now_wall)
+    except Exception:  # an alert without its details is better than none
+        log.exception(_UNRENDERED, item.id)
+        return plain_form.of_notification(item, state, settings, may_repeat=order.may_repeat)
+    # After a request, the transport could not try the plain form itself without risking a duplicate.
+    has_broken = any(is_own_fault(one.outcome, one.detail) for one in item.attempts[-1:])
+    return plain_form.of_message(message) if has_broken else message
 
 
 def is_failure(ending: Ending) -> bool:

@@ -34,7 +34,7 @@ def completed(message: Message, fits: Callable[[str], bool], event: Json) -> Jso
         links = [*event.get("links", ()), *_links(layout)]
         return event | {"payload": payload | {"custom_details": details}, "links": links}
 
-    return write(shortened(whole, lambda one: fits(json.dumps(write(one)))))
+    return shortened(whole, write, lambda body: fits(json.dumps(body)))
 
 
 def _source(message: Message) -> str:

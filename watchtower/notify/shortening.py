@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -39,26 +39,27 @@ class _Part(Enum):
 
 
 _Amounts = Counter[_Part | Link]
+_T = TypeVar("_T")
 
 
-def shortened(layout: Layout, fits: Callable[[Layout], bool]) -> Layout:
-    """As much of `layout` as `fits`, which writes a layout in the channel's markup and measures it."""
+def shortened(layout: Layout, write: Callable[[Layout], _T], fits: Callable[[_T], bool]) -> _T:
+    """As much of `layout` as `fits`, after `write` has put it into the channel's markup."""
     whole = replace(layout, groups=tuple(one.shown(len(one.lines), len(one.names)) for one in layout.groups))
-    if fits(whole):
-        return whole
+    if fits(written := write(whole)):
+        return written
     # What is kept always fits. It starts empty, and each part in turn grows as far as it can.
     kept: _Amounts = Counter({_Part.DETAIL_LENGTH: LINE_MAX})
 
     def grow(part: _Part | Link, wanted: int) -> None:
         def overflows(amount: int) -> bool:
-            return not fits(_reduced(layout, Counter({**kept, part: amount})))
+            return not fits(write(_reduced(layout, Counter({**kept, part: amount}))))
 
         if larger := range(kept[part] + 1, wanted + 1):
             kept[part] += bisect_left(larger, 1, key=overflows) if overflows(wanted) else len(larger)
 
     for part, wanted in _by_importance(layout):
         grow(part, wanted)
-    return _reduced(layout, kept)
+    return write(_reduced(layout, kept))
 
 
 def _by_importance(layout: Layout) -> Iterator[tuple[_Part | Link, int]]:

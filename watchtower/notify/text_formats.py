@@ -96,7 +96,7 @@ def plain(message: Message, limit: int = UNLIMITED) -> str:
 def plain_within(message: Message, fits: Callable[[str], bool], *, keeps_tags: bool = False) -> str:
     """As much of the message as `fits`, without its subject, as plain text."""
     write = partial(_plain, message, keeps_tags=keeps_tags)
-    return write(shortened(layout_of(message), lambda one: fits(write(one))))
+    return shortened(layout_of(message), write, fits)
 
 
 def _plain(message: Message, layout: Layout, *, keeps_tags: bool) -> str:
@@ -173,7 +173,7 @@ def markdown_within(message: Message, fits: Callable[[str], bool], dialect: Dial
     def write(layout: Layout) -> str:
         return _paragraphs(title, _markdown(message, layout, dialect))
 
-    return write(shortened(_below_subject(message), lambda one: fits(write(one))))
+    return shortened(_below_subject(message), write, fits)
 
 
 def _below_subject(message: Message) -> Layout:

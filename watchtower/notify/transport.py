@@ -51,7 +51,7 @@ from watchtower.notify.sns import Sns
 from watchtower.notify.text_formats import plain
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler
-from watchtower.outbound.threads import Threads
+from watchtower.outbound.threads import NoThreadError, Threads
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +80,9 @@ class Transport(Protocol):
     @property
     def full(self) -> frozenset[str]:
         """Names of channels that can take nothing more now, as when sends hang there."""
+
+    async def compose(self, render: Callable[[], Message]) -> Message:
+        """Call `render` outside the loop. A message about thousands of services takes up to seconds."""
 
     def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
         """Send `message` once. Channel failures raise neither here nor from the future.
@@ -120,11 +123,19 @@ class ThreadTransport:
         self._running: Counter[str] = Counter()
         self._threads = Threads("delivery")
         self._amending = Threads("amendment")
+        self._composing = Threads("rendering")
 
     @property
     def full(self) -> frozenset[str]:
         """Channels whose THREADS_MAX threads are all taken."""
         return frozenset(name for name, count in self._running.items() if count >= THREADS_MAX)
+
+    async def compose(self, render: Callable[[], Message]) -> Message:
+        """Render in a thread, or in the loop if the host has no thread left."""
+        try:
+            return await self._start("", render, self._composing)
+        except NoThreadError:
+            return render()
 
     def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
         """One attempt in a thread. Raises DeliveryError when the hooks cannot be installed."""

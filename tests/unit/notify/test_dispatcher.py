@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+import threading
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 
 import pytest
@@ -22,6 +23,8 @@ from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.plain_form import SUMMARY
 from watchtower.notify.recorder import Ending, Fenced, Found, Recorder, Trace, own_fault
+from watchtower.notify.transport import ThreadTransport
+from watchtower.outbound.threads import Threads
 
 REFUSED = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")
 
@@ -33,6 +36,10 @@ class Hands:
         self.full: frozenset[str] = frozenset()
         self.posts: list[tuple[Message, Recorder, asyncio.Future[Ending]]] = []
         self.searches: list[tuple[str, float, asyncio.Future[Found]]] = []
+
+    async def compose(self, render: Callable[[], Message]) -> Message:
+        """Render at once, without a thread."""
+        return render()
 
     def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
         """One more send in progress."""
@@ -384,3 +391,9 @@ def test_blind_monitoring_mentions_like_a_critical_alert(
         assert (await sending, message.mentions) == (Outcome.ACCEPTED, expected)
 
     asyncio.run(scenario())
+
+
+def test_a_message_is_rendered_outside_the_loop_if_there_is_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert asyncio.run(ThreadTransport().compose(threading.get_ident)) != threading.get_ident()
+    monkeypatch.setattr(Threads, "_start", lambda _: False)
+    assert asyncio.run(ThreadTransport().compose(threading.get_ident)) == threading.get_ident()

@@ -72,7 +72,7 @@ def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
             linked=lambda text: _linked(text, message),
         )
 
-    html = write(shortened(layout, lambda one: len(write(one).encode(errors="replace")) <= HTML_MAX_BYTES))
+    html = shortened(layout, write, lambda html: len(html.encode(errors="replace")) <= HTML_MAX_BYTES)
     subject, text = message.subject, plain(message)
     if message.page:  # a post is trusted text, so customers read it as it was written
         paragraphs = (message.body or message.summary, *message.notes, message.footer)

@@ -78,7 +78,7 @@ def slack_payload(message: Message, *, is_bot: bool) -> Json:
 def _blocks(message: Message) -> list[Json]:
     """The blocks of as much of `message` as Slack takes."""
     whole = _post(message, message.page) if message.page else layout_of(message)
-    return _arranged(message, shortened(whole, lambda one: _is_small(_arranged(message, one))))
+    return shortened(whole, lambda layout: _arranged(message, layout), _is_small)
 
 
 def _is_small(blocks: list[Json]) -> bool:
