@@ -56,7 +56,7 @@ _STEP: Final = math.log(_SAMPLE_LONGEST_MS / _SHORTEST_MS) / (_LATENCY_MAX - 1)
 BUCKET_S: Final = 300
 
 
-class Rollup(Struct):
+class Rollup(Struct, gc=False):
     """The aggregate of the samples of one period.
 
     `n` counts conclusive probes, `ok` those that were up or degraded, `unknown` the inconclusive ones. Sum,

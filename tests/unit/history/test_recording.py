@@ -126,3 +126,19 @@ def test_too_many_spans_cost_the_oldest_day_also_during_a_refill() -> None:
     spans.merge(sample_spans({"shop": []}, end - 3 * DAY_S, end).page(Cursor())[0])
     period = Uptime(spans, end).window("shop", 3 * DAY_S)
     assert (period.down_s, period.no_data_s) == (48 * 60, DAY_S)
+
+
+def test_many_pages_have_each_change_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sorted names that they share follow new services, and the dropping of old ones."""
+    monkeypatch.setattr("watchtower.core.history.spans.PAGE_SPANS", 2)
+    spans, cursor = Spans(), Cursor()
+    for step, names in enumerate(("ecag", "gbea", "ebg", "geb"), 1):
+        for name in names:
+            spans.add(Layer.DOWN, name, [(step * 10, step * 10 + 5)])
+        if step == 4:
+            spans._drop_before(30)
+        rows, cursor = spans.page(cursor, 2)
+        while cursor.after:
+            more, cursor = spans.page(cursor, 2)
+            rows += more
+        assert [row.name for row in rows] == sorted(names)

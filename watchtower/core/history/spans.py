@@ -11,7 +11,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from enum import IntEnum
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -78,20 +78,22 @@ class Spans:
         # Start, end and version of each span, flat. Versions ascend within an array, and by their last one
         # from array to array, so finding what changed costs nothing for what did not.
         self._layers: dict[Layer, dict[str, array[int]]] = {layer: {} for layer in Layer}
+        self._sorted: dict[Layer, list[str]] = {}
+        """All names of a layer, until one is added or dropped."""
 
-    def add(self, layer: Layer, name: str, spans: Iterable[Span]) -> None:
+    def add(self, layer: Layer, name: str, spans: Sequence[Span]) -> None:
         """Add seconds. The version stays if all of them were known."""
-        new = union((max(start, self.horizon), end) for start, end in spans)
-        if not new:
-            return
         named = self._layers[layer]
         flat = named.get(name) or array("q")
-        if flat and len(new) == 1 and flat[-3] <= new[0][0] <= flat[-2]:
+        if flat and len(spans) == 1 and flat[-3] <= spans[0][0] <= flat[-2]:
             # Every failing service extends its last span in each step, here and by the rows of each peer.
-            if new[0][1] <= flat[-2]:
+            if spans[0][1] <= flat[-2]:
                 return
-            flat[-2], flat[-1] = new[0][1], self.version + 1
+            flat[-2], flat[-1] = spans[0][1], self.version + 1
         else:
+            new = union((max(start, self.horizon), end) for start, end in spans)
+            if not new:
+                return
             first = 3 * bisect_left(memoryview(flat)[1::3], new[0][0])
             old = _pairs(flat[first:])
             merged = union(old + new) if old else new
@@ -100,12 +102,14 @@ class Spans:
             self.count += len(merged) - len(old)
             flat[first:] = array("q", [number for span in merged for number in (*span, self.version + 1)])
         self.version += 1
-        named.pop(name, None)
+        if named.pop(name, None) is None:
+            self._sorted.pop(layer, None)
         named[name] = flat
 
     def copy(self) -> Spans:
         """A copy for another thread: an array that is being read cannot grow."""
         other = copy(self)
+        other._sorted = {}  # noqa: SLF001 - of this class
         other._layers = {  # noqa: SLF001 - of this class
             layer: {name: flat[:] for name, flat in named.items()} for layer, named in self._layers.items()
         }
@@ -145,9 +149,11 @@ class Spans:
         after = cursor.after or (-1, "", 0)
         rows: list[SpanRow] = []
         for layer in (layer for layer in Layer if layer >= after[0]):
-            names = sorted(self.changed(layer, cursor.since))
+            names = self._names_to_page(layer, cursor.since)
             for name in names[bisect_left(names, after[1]) if layer == after[0] else 0 :]:
                 flat = self._layers[layer][name]
+                if flat[-1] <= cursor.since:
+                    continue
                 first = bisect_right(memoryview(flat)[2::3], cursor.since)
                 if (layer, name) == after[:2]:
                     first = max(first, bisect_right(memoryview(flat)[::3], after[2]))
@@ -157,6 +163,15 @@ class Spans:
                     if not limit:
                         return rows, Cursor(cursor.since, until, (layer, name, spans[-1][0]))
         return rows, Cursor(until)
+
+    def _names_to_page(self, layer: Layer, since: int) -> list[str]:
+        """Sorted names that include the `changed` ones. Many pages of them share one list of all names."""
+        names = list(islice(self.changed(layer, since), PAGE_SPANS))
+        if len(names) < PAGE_SPANS:
+            return sorted(names)
+        if layer not in self._sorted:
+            self._sorted[layer] = sorted(self._layers[layer])
+        return self._sorted[layer]
 
     def trim(self, spans_max: int = SPANS_MAX) -> None:
         """Drop the days beyond KEPT_S, or else the oldest one if there are too many spans."""
@@ -176,6 +191,7 @@ class Spans:
 
     def _drop_before(self, horizon: int) -> None:
         self.horizon = horizon
+        self._sorted = {}
         self.version += 1
         for named in self._layers.values():
             for name, flat in list(named.items()):
@@ -189,6 +205,8 @@ class Spans:
 
 
 def _pairs(flat: array[int]) -> list[Span]:
+    if len(flat) == 3:  # the latest span of a failing service, for each reader in each step
+        return [(flat[0], flat[1])]
     return list(zip(flat[::3], flat[1::3], strict=True))
 
 

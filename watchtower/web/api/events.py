@@ -28,6 +28,8 @@ from watchtower.web.auth import Scope
 from watchtower.web.routes import error_response, route, whole_number
 
 RING_MAX: Final = 2_000
+_LATEST: Final = slice(-RING_MAX - 1, None)
+"""The events of one change that are worth making: they fill the ring, and show that it has overflowed."""
 LISTENERS_MAX: Final = 200
 KEEP_ALIVE_S: Final = 15.0
 BATCH_S: Final = 1.0
@@ -261,7 +263,7 @@ def verdict_changes(before: Mapping[str, HeldVerdict], after: Mapping[str, HeldV
     """Events for the services whose status or vote counts changed."""
     # Healthy services share Verdict objects, so each pair of objects is compared only once.
     alike: dict[tuple[int, int], bool] = {}
-    events = []
+    services = []
     for service in written(before, after):
         old, new = before.get(service), after[service]
         if old is not None and old.level is new.level:
@@ -271,8 +273,8 @@ def verdict_changes(before: Mapping[str, HeldVerdict], after: Mapping[str, HeldV
                 is_alike = alike[pair] = _comparable(old) == _comparable(new)
             if is_alike:
                 continue
-        events.append(_verdict(service, old, new))
-    return events
+        services.append(service)
+    return [_verdict(service, before.get(service), after[service]) for service in services[_LATEST]]
 
 
 def cluster_changes(
@@ -371,10 +373,11 @@ def _peer_change(old: PeerRow, new: PeerRow) -> str:
 
 
 def _incidents(before: State, after: State) -> Iterator[Event]:
-    for number, incident in sorted(_changed(before.incidents, after.incidents)):
+    changed = sorted(_changed(before.incidents, after.incidents))
+    # A closed incident can get a note. A second `closed` would look like a second recovery.
+    news = [pair for pair in changed if (old := before.incidents.get(pair[0])) is None or old.is_open]
+    for number, incident in news[_LATEST]:
         old = before.incidents.get(number)
-        if old is not None and not old.is_open:
-            continue  # a note was added: a second `closed` would look like a second recovery
         yield Event(
             "incident",
             {
@@ -405,7 +408,7 @@ def _incident_change(old: Incident | None, new: Incident) -> str:
 
 def _notifications(before: State, after: State) -> Iterator[Event]:
     changed = (item for _, item in _changed(before.notifications, after.notifications))
-    for item in sorted(changed, key=lambda item: item.order):
+    for item in sorted(changed, key=lambda item: item.order)[_LATEST]:
         yield Event("notification", _notification(item))
 
 

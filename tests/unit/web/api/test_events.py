@@ -8,7 +8,7 @@ from support.web.world import World, held_verdict, world
 from watchtower.core.model import Lease, Level, Opinion, Stage, State
 from watchtower.core.records.revisions import PeerAnswer, Revision, RevisionStage
 from watchtower.core.status import ClusterStatus
-from watchtower.web.api.events import Event, cluster_changes, state_changes, verdict_changes
+from watchtower.web.api.events import RING_MAX, Event, Ring, cluster_changes, state_changes, verdict_changes
 
 
 def _kinds(events: list[Event]) -> list[tuple[str, object]]:
@@ -143,3 +143,12 @@ def test_lost_quorum_link_and_eligibility_are_events() -> None:
     assert (events[1].data["peer"], events[1].data["link"]) == ("b", False)
     assert (events[2].data["peer"], events[2].data["reason"]) == ("c", "silent")
     assert cluster_changes(whole, whole, fine, fine) == []
+
+
+def test_a_client_learns_that_it_has_missed_the_events_that_were_never_made() -> None:
+    names = [f"s{number}" for number in range(2 * RING_MAX)]
+    ring, events = Ring(), verdict_changes({}, dict.fromkeys(names, held_verdict(Level.DOWN, down=3)))
+    ring.start(1)
+    ring.publish(2, events)
+    assert [one.data["service"] for one in events] == names[RING_MAX - 1 :]
+    assert ring.since(0) is ring.resume(1) is ring.resume(2) is None
