@@ -1195,7 +1195,7 @@ def _(patch):
 @fault("joins-an-acknowledged-page", _extra_pages("test_no_member_joins_an_acknowledged_page"))
 def _(patch):
     """A member of a digest that gets worse joins an extra page which somebody has acknowledged."""
-    patch(pager_rules, "_spent_pages", lambda _: set())
+    patch(pager_rules, "_is_spent", lambda *_: False)
 
 
 @fault(
@@ -1256,7 +1256,7 @@ def _(patch):
 @fault("recoveries-go-first", PlanFile("recoveries-and-alerts"))
 def _(patch):
     """A new alert waits behind the recoveries of other services."""
-    patch(queue, "_CAN_WAIT", ())
+    patch(queue, "_RANKS", {(severity, kind): severity.rank for severity, kind in queue._RANKS})
 
 
 @fault("expired-is-recovered", PlanFile("prometheus-dies"))

@@ -8,7 +8,7 @@ agenda fits into a pass, the pass proposes exactly what a pass over all subjects
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import filterfalse, islice
 from operator import attrgetter
 from typing import Final
 
@@ -25,7 +25,7 @@ from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant, Level, MuteReason, Notification, State
 from watchtower.core.rules import matching, oncall, schedules
-from watchtower.core.rules.priority import Priority, SubjectQueue
+from watchtower.core.rules.priority import Priority, SubjectQueue, causes_first
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
@@ -39,7 +39,7 @@ URGENT_MAX: Final = 200
 A critical alert that arrives just after a pass has to wait until all of these are in the log.
 """
 URGENT_PASSES_MAX: Final = 50
-"""URGENT_MAX grows so that this many passes cover all services. Each pass also searches whole tables."""
+"""URGENT_MAX grows so that this many passes cover all services. Each pass also copies whole tables."""
 ENDED_MAX: Final = 500
 """The limit for other subjects without an open incident.
 
@@ -49,6 +49,8 @@ CHANGED_MAX: Final = 200
 """The limit for other subjects whose own rows have changed."""
 REST_MAX: Final = 200
 """The limit for the remaining subjects, most of which need nothing."""
+ROUTED_MAX: Final = 2_000
+"""The limit per pass for subjects that must be routed to find their place. After a takeover all must be."""
 ALL_EVERY_S: Final = 300.0
 """All subjects are revisited this often, so that a bug here would delay an alert and not lose it."""
 _OF_SERVICES: Final = ("services", "paused", "paused_services", "unpaused_needs", "parts")
@@ -69,8 +71,11 @@ class Agenda:
             SubjectQueue() for _ in range(4)
         ]
         """Each subject is only in the first queue that applies to it."""
+        self._unrouted: dict[SubjectQueue, dict[str, int]] = {queue: {} for queue in self._queues}
+        """The subjects that have yet to get their place in a queue, each with the rank of its priority."""
         self._sources: Sources | None = None
         self._again: list[str] = []
+        self._turn = 0
         self._priorities: dict[str, Priority] = {}
         """Cached until the status changes, because routing all open incidents again would delay a pass."""
         self.is_behind = False
@@ -82,9 +87,11 @@ class Agenda:
         before, self._before = self._before, None
         context = Context(state, settings, view, now)
         self._note(before, context)
+        self._route(context)
+        self._turn += 1
         chosen = list(self._take(context))
-        self.is_behind = any(self._queues)
-        context = Context(state, settings, view, now, frozenset(chosen), self._sources)
+        self.is_behind = any(self._queues) or any(self._unrouted.values())
+        context = Context(state, settings, view, now, frozenset(chosen), self._sources, turn=self._turn)
         commands, is_complete = decide.reconcile(context)
         busy = {subject for command in commands for subject in _subjects_of(command, state)}
         self._again = []
@@ -107,12 +114,16 @@ class Agenda:
         """
         room = outbox.UNFINISHED_MAX - len(queued(context))
         most = max(URGENT_MAX, len(context.settings.services) // URGENT_PASSES_MAX)
-        for count, subject in enumerate(islice(self._urgent.drain(), most), 1):
+        for count, subject in enumerate(self._urgent.drain(), 1):
             yield subject
             if _needs_transition(context, subject):
                 room -= 2 * len(self._priority(context, subject)[1])  # half is left for the next passes
                 if room <= 0 and count >= URGENT_MIN:
                     break
+            elif most > URGENT_MAX:
+                most -= 1  # it counts twice, because reminders cost twice as much as a transition
+            if count >= most:
+                break
         for queue, count in ((self._ended, ENDED_MAX), (self._changed, CHANGED_MAX), (self._rest, REST_MAX)):
             yield from islice(queue.drain(), count)
 
@@ -132,15 +143,16 @@ class Agenda:
             self._priorities.pop(subject, None)
             written[subject] = None
         for subject in judged:
-            if _levels(before, subject) != _levels(context, subject):
-                self._priorities.pop(subject, None)
-        moving = (subject for subject in judged if _needs_transition(context, subject))
+            if subject in self._priorities and _levels(before, subject) != _levels(context, subject):
+                del self._priorities[subject]
+        others = [subject for subject in judged if subject not in written]
+        moving = (subject for subject in others if _needs_transition(context, subject))
         for subject in (*moving, *self._deadlines.advance(context.now)):
             self._add(context, subject, self._urgent)
         rest = [
             one
-            for one in (*judged, *causes.dependents_of(settings, *judged, *written))
-            if state.service(one).open
+            for one in (*others, *causes.dependents_of(settings, *others, *written))
+            if one not in written and state.service(one).open
         ]
         inhibited = self._with_other_source(before, context, [*judged, *written])
         rest += self._inhibited_by_waiting(context, written)
@@ -152,7 +164,7 @@ class Agenda:
             written |= {item.service: None for item in outbox.unfinished(state) if item.incident}
         for subject in (*written, *inhibited, *self._again):
             self._add(context, subject, self._queue_after_change(context, subject))
-        for subject in rest:
+        for subject in filterfalse(written.__contains__, dict.fromkeys(rest)):
             self._add(context, subject, self._rest)
 
     def _with_other_source(self, before: Context, context: Context, subjects: list[str]) -> list[str]:
@@ -195,11 +207,28 @@ class Agenda:
         return self._changed if incident else self._ended
 
     def _add(self, context: Context, subject: str, wanted: SubjectQueue) -> None:
-        wanted = next(queue for queue in self._queues if queue is wanted or subject in queue)
+        if subject in self._priorities:
+            self._place(subject, wanted, self._priorities[subject])
+        else:
+            self._unrouted[wanted][subject] = routing.rank_of(context, subject)
+
+    def _route(self, context: Context) -> None:
+        """Give up to ROUTED_MAX subjects their places, the most urgent first."""
+        room = ROUTED_MAX
+        for queue, ranks in self._unrouted.items():
+            order = causes_first(sorted(ranks, key=ranks.__getitem__), ranks.keys(), queue.needs)
+            for subject in list(islice(order, room)):
+                del ranks[subject]
+                self._place(subject, queue, self._priority(context, subject))
+                room -= 1
+
+    def _place(self, subject: str, wanted: SubjectQueue, key: Priority) -> None:
         for queue in self._queues:
-            if queue is not wanted:
-                queue.discard(subject)
-        wanted.add(subject, self._priority(context, subject))
+            if queue is wanted or subject in queue:
+                break
+        for later in self._queues[self._queues.index(queue) + 1 :]:
+            later.discard(subject)
+        queue.add(subject, key)
 
     def _priority(self, context: Context, subject: str) -> Priority:
         if subject not in self._priorities:
@@ -248,6 +277,9 @@ def _levels(context: Context, subject: str) -> object:
 
 def _with_changed_rows(before: State, state: State) -> Iterator[str]:
     yield from with_changed_incidents(before, state)
+    if not before.notifications:  # as after a takeover: every row is new, so those of members are too
+        yield from [item.service for item in state.notifications.values() if item.incident]
+        return
     for key in changed(before.notifications, state.notifications):
         old, new = before.notifications.get(key), state.notifications.get(key)
         item = new or before.notifications[key]

@@ -10,8 +10,9 @@ The types of which a large outage has many form no cycles, and `gc=False` keeps 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping
 from enum import StrEnum
+from operator import attrgetter
 from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType, field
@@ -24,6 +25,7 @@ from watchtower.core.records.prometheus import Alert
 from watchtower.core.records.revisions import Revision
 from watchtower.core.records.statuspage import Post
 from watchtower.core.records.statuspage_rows import PageRecord
+from watchtower.core.tables import select
 from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
 _RUN: Final = "/"
@@ -112,7 +114,7 @@ class Basis(StrEnum):
     """The probe succeeded because it reached nothing, as it also would on a peer without a network."""
 
 
-class Result(Struct, frozen=True, kw_only=True):
+class Result(Struct, frozen=True, kw_only=True, gc=False):
     """Outcome of one probe from this peer; not replicated.
 
     `text`: one line of at most EVIDENCE_TEXT_MAX characters, without control characters or credentials.
@@ -156,7 +158,7 @@ class Vote(Struct, frozen=True, kw_only=True, gc=False):
     finding: str | UnsetType = UNSET
 
 
-class Verdict(Struct, frozen=True, kw_only=True):
+class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     """The status of a service with its reason and vote counts. `level` is None if no rule applies."""
 
     level: Level | None
@@ -351,7 +353,7 @@ class Grouped(Struct, frozen=True, kw_only=True):
     paused_wall: float | UnsetType = UNSET
 
 
-class Muted(Struct, frozen=True, kw_only=True):
+class Muted(Struct, frozen=True, kw_only=True, gc=False):
     """Why an incident is muted, with a `text` like "silenced by jane until 14:00 UTC: deploying".
 
     `until_wall` is 0 if unknown. `root` is the number of the incident that it is grouped under, or 0.
@@ -396,9 +398,12 @@ class Evidence(Struct, frozen=True, kw_only=True, gc=False):
     finding: str | UnsetType = UNSET
 
 
+_FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+
+
 def finding_of(evidence: tuple[Evidence | Vote, ...]) -> str:
     """The most common finding of the failing peers (the first, on a tie); "" if most have none."""
-    findings = [one.finding or "" for one in evidence if one.opinion in (Opinion.DOWN, Opinion.DEGRADED)]
+    findings = [one.finding or "" for one in evidence if one.opinion in _FAILING]
     return Counter(findings).most_common(1)[0][0] if any(findings) else ""
 
 
@@ -540,6 +545,8 @@ class Stage(StrEnum):
 
 
 UNFINISHED: Final = frozenset((Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN))
+_DIGESTED: Final = Stage.DIGESTED
+"""Python 3.11 is slow to look up the member of an enumeration."""
 
 
 class Arrival(StrEnum):
@@ -640,6 +647,11 @@ class Notification(Struct, frozen=True, kw_only=True, gc=False):
     def is_singled_out(self) -> bool:
         """True if the latest attempt failed for a reason that concerns only this message."""
         return bool(self.attempts) and self.attempts[-1].detail.startswith((REFUSED, DEFERRED))
+
+
+def by_stage(item: Notification) -> tuple[Stage, bool] | None:
+    """The index of messages by their stage, and by whether they are held. Members of digests are left out."""
+    return None if item.stage is _DIGESTED else (item.stage, bool(item.is_held))
 
 
 # Channels and fire drills
@@ -978,13 +990,25 @@ class State(Struct, frozen=True, kw_only=True):
         """Revision of the service's votes: any change of an opinion makes it larger."""
         return self.rev_base + self.service(service).rev
 
+    def notifications_with(
+        self, by: Callable[[Notification], Hashable], values: Collection[Hashable]
+    ) -> list[Notification]:
+        """The notifications with one of these values in an index (indexes.py), oldest first."""
+        return sorted(select(self.notifications, by, values), key=attrgetter("order"))
+
+    def messages_in(self, *stages: Stage) -> list[Notification]:
+        """The messages in these stages, held or not."""
+        return self.notifications_with(
+            by_stage, {(stage, is_held) for stage in stages for is_held in (False, True)}
+        )
+
     def queued(self) -> list[Notification]:
         """The unfinished messages that are not `held`. A digest is listed instead of its members."""
-        return [item for item in self.notifications.values() if item.stage in UNFINISHED and not item.is_held]
+        return self.notifications_with(by_stage, {(stage, False) for stage in UNFINISHED})
 
     def held(self) -> list[Notification]:
         """The notifications that wait for their group."""
-        return [item for item in self.notifications.values() if item.is_held and item.stage in UNFINISHED]
+        return self.notifications_with(by_stage, {(stage, True) for stage in UNFINISHED})
 
     def open_incident(self, service: str) -> Incident | None:
         """The open incident of `service`, if any."""

@@ -122,3 +122,5 @@ KEPT_VOTES_SINCE: Final = 18
 """A report can change the hash of its row and keep the votes that it does not name."""
 SHARED_REVISIONS_SINCE: Final = 18
 """A revision records the author of each of the changes that share it."""
+RARE_PRUNING_SINCE: Final = 18
+"""While many incidents are open, only some closings and deliveries prune the ledger."""

@@ -27,7 +27,7 @@ UNCLAIMED_SHARE: Final = 0.5
 """A live peer claims a free lease within this share of the lease's length, of which a third is the margin."""
 
 
-class HeldVerdict(Struct, frozen=True, kw_only=True):
+class HeldVerdict(Struct, frozen=True, kw_only=True, gc=False):
     """A Verdict with its history on this peer.
 
     `level` is its status, or the previous status while no rule applies. `since_boot` is when that status was

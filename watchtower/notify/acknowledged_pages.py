@@ -7,7 +7,12 @@ way there. That is never undone: when an acknowledgement ends, core/alerting/pag
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
 
+from msgspec import Struct
+
+from watchtower.core import indexes
+from watchtower.core.changes import changed
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pagers import Pages, written_key
 from watchtower.core.model import Arrival, Incident, NoticeKind, Notification, State
@@ -15,26 +20,98 @@ from watchtower.core.status import UnconfirmedAlert
 from watchtower.notify.amendments import Amendment, Remark, acknowledged
 from watchtower.notify.message import Opened
 
+_Page = tuple[str, str]
+"""A channel, and the key of a page on it."""
 
-def of_ledger(state: State, channels: Collection[str]) -> Iterator[Amendment]:
-    """The acknowledgements of the ledger's pages, whether or not they have been sent."""
-    acked = {one.number: one for one in state.incidents.values() if one.ack and one.is_open}
-    if not acked:
-        return
-    pages = Pages(outbox.narrowed(state, {one.service for one in acked.values()}))
-    alerts: dict[tuple[str, str], list[Notification]] = {}
-    for item in state.notifications.values():
-        if item.channel in channels and _is_on_page(state, item):
-            # Of the other incidents only shared pages matter, whose keys are written.
-            key = pages.key(item) if item.incident in acked else written_key(state, item)
-            alerts.setdefault((item.channel, key), []).append(item)
-    for (channel, key), items in alerts.items():
-        firsts = {item.incident: item for item in sorted(items, key=lambda item: -item.order)}
-        if not all(_is_covered(item, state.incidents[number]) for number, item in firsts.items()):
-            continue
-        messages = (outbox.message_of(state, item) for item in items)
-        if sent_walls := [one.settled_wall for one in messages if one.arrival is not Arrival.NO]:
-            yield _amendment(channel, key, [acked[number] for number in firsts], max(sent_walls))
+
+class _Share(Struct, frozen=True, gc=False):
+    """An open incident on a page. `sent_wall` is the time of its latest alert that may have arrived there."""
+
+    incident: Incident
+    order: int
+    is_covered: bool
+    sent_wall: float | None
+
+
+class LedgerPages:
+    """The ledger's pages on some channels.
+
+    An incident's share of them follows from its row, its notifications and their digests alone. So only the
+    incidents for which one of these has changed are read again.
+    """
+
+    def __init__(self, channels: Collection[str]) -> None:
+        self.channels = frozenset(channels)
+        self._state = State()
+        self._unread: dict[int, None] = {}
+        self._pages_of: dict[int, tuple[_Page, ...]] = {}
+        self._shares: dict[_Page, dict[int, _Share]] = {}
+        self._changed: dict[_Page, None] = {}
+        self._due: dict[_Page, Amendment] = {}
+        self.is_behind = False
+        """True if `follow` has left changes unread."""
+
+    def follow(self, state: State, limit: int) -> None:
+        """Read up to `limit` of the incidents that have changed."""
+        if not self.channels:
+            return
+        before, self._state = self._state, state
+        self._unread |= dict.fromkeys(changed(before.incidents, state.incidents))
+        ids = changed(before.notifications, state.notifications)
+        for version in (before, state):
+            items = [
+                one for one in map(version.notifications.get, ids) if one and one.channel in self.channels
+            ]
+            self._unread |= {
+                one.incident: None for one in outbox.with_members(version, items) if one.incident
+            }
+        pages = Pages(state)
+        for number in list(islice(self._unread, limit)):
+            self._put(number, dict(self._shares_of(number, pages)))
+            del self._unread[number]
+        self.is_behind = bool(self._unread)
+
+    def amendments(self) -> list[Amendment]:
+        """The acknowledgements, whether or not they have been sent. They are wrong while it `is_behind`."""
+        for page in self._changed:
+            self._due.pop(page, None)
+            shares = self._shares.get(page, {}).values()
+            if all(one.is_covered for one in shares) and (
+                walls := [one.sent_wall for one in shares if one.sent_wall is not None]
+            ):
+                incidents = [one.incident for one in sorted(shares, key=lambda one: -one.order)]
+                self._due[page] = _amendment(*page, incidents, max(walls))
+        self._changed = {}
+        return list(self._due.values())
+
+    def _put(self, number: int, shares: dict[_Page, _Share]) -> None:
+        for page in self._pages_of.pop(number, ()):
+            self._changed[page] = None
+            del self._shares[page][number]
+            if not self._shares[page]:
+                del self._shares[page]
+        for page, share in shares.items():
+            self._changed[page] = None
+            self._shares.setdefault(page, {})[number] = share
+        if shares:
+            self._pages_of[number] = tuple(shares)
+
+    def _shares_of(self, number: int, pages: Pages) -> Iterator[tuple[_Page, _Share]]:
+        state, alerts = self._state, dict[_Page, list[Notification]]()
+        incident = state.incidents.get(number)
+        if incident is None:
+            return
+        for item in indexes.of_incidents(state, (number,)):
+            if item.channel in self.channels and _is_on_page(state, item):
+                # Without an acknowledgement only shared pages matter, whose keys are written.
+                key = pages.key(item) if incident.ack else written_key(state, item)
+                alerts.setdefault((item.channel, key), []).append(item)
+        for page, items in alerts.items():
+            messages = (outbox.message_of(state, item) for item in items)
+            sent_wall = max(
+                (one.settled_wall for one in messages if one.arrival is not Arrival.NO), default=None
+            )
+            yield page, _Share(incident, items[-1].order, _is_covered(items[0], incident), sent_wall)
 
 
 def _is_on_page(state: State, item: Notification) -> bool:

@@ -24,7 +24,6 @@ from watchtower.core.model import (
     Instant,
     Level,
     NoticeKind,
-    Notification,
     Opinion,
     Outcome,
     Stage,
@@ -37,6 +36,7 @@ from watchtower.core.rules import placement
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Notified, Outgoing, UnconfirmedAlert
 from watchtower.notify import acknowledged_pages, amendments, handling
+from watchtower.notify.acknowledged_pages import LedgerPages
 from watchtower.notify.amendments import Amendment, First
 from watchtower.notify.claims import BUDGET_S
 from watchtower.notify.message import Opened
@@ -68,6 +68,8 @@ RECHECK_S: Final = 30.0
 LARGE: Final = 2_000
 LARGE_EVERY_S: Final = 1.0
 """A ledger with more than LARGE incidents is read only this often, so that a storm leaves time for alerts."""
+DERIVED_MAX: Final = 2_000
+"""One reading derives the edits for about this many alerts, and the pages of this many incidents."""
 _SLACK: Final = ""
 """The lane of all Slack channels. Each on-call channel has its own."""
 IN_TOUCH_S: Final = 10.0
@@ -123,9 +125,10 @@ class AmendmentQueue:
         self._state: State | None = None
         self._renewed_boot = -math.inf
         self._observe_boot = -math.inf
-        self._firsts: list[First] = []
-        self._attempted: dict[str, Notification] = {}
-        """The messages that were ever claimed. In a storm they are a small part of the outbox."""
+        self._firsts: dict[str, First] = {}
+        self._news: dict[str, dict[int, Incident]] = {}
+        """By the id of an outdated first message, the incidents that have changed. The oldest is first."""
+        self._pages = LedgerPages(())
         self._unconfirmed: list[_Unconfirmed] = []
         self._settings: Settings | None = None
         self._alerts: tuple[UnconfirmedAlert, ...] = ()
@@ -133,6 +136,9 @@ class AmendmentQueue:
         """The amendments that were last seen to be due, by their source and id."""
         self._jobs: dict[str, Job] = {}
         self._mine: frozenset[str] = frozenset()
+        self._kept: frozenset[str] = frozenset()
+        """The channels of `_mine` whose next jobs no other peer can have sent."""
+        self._is_starting = True
         self._sending: set[str] = set()
         self._free_boot: defaultdict[str, float] = defaultdict(lambda: -math.inf)
         """When each lane may send again. The further that is in the past, the longer its burst may be."""
@@ -146,20 +152,27 @@ class AmendmentQueue:
         """
         before, channels = self._state, amended_channels(settings)
         if not (session and channels):  # without a session, the log may still be replaying
-            self._mine = frozenset()
+            self._mine = self._kept = frozenset()
             return
-        if (state is before and settings is self._settings) or now.boot < self._observe_boot:
+        is_known = state is before and settings is self._settings and not self._is_behind
+        if is_known or now.boot < self._observe_boot:
             return
         self._observe_boot = now.boot + (LARGE_EVERY_S if len(state.incidents) > LARGE else 0.0)
         self._state = state
         if before is None or before.lease != state.lease:
             self._end_confirmed(state, settings, now, notified)
             self._renewed_boot = now.boot
-        was_mine = self._mine if before and before.lease.epoch == state.lease.epoch else frozenset()
+        was_mine = self._kept if before and before.lease.epoch == state.lease.epoch else frozenset()
         self._derive(before, state, settings, now)
-        sent = replace(state, notifications=self._attempted)
-        self._mine = frozenset(name for name in channels if sender(sent, name) == (self._me, session))
+        self._mine = frozenset(name for name in channels if sender(state, name) == (self._me, session))
         self._review(self._mine & was_mine, now)
+        # What this process has yet to derive, an earlier sender may have sent.
+        self._kept = self._mine & was_mine if self._is_behind else self._mine
+        self._is_starting &= self._is_behind
+
+    @property
+    def _is_behind(self) -> bool:
+        return bool(self._news) or self._pages.is_behind
 
     def _review(self, kept: frozenset[str], now: Instant) -> None:
         """Drop old jobs, and mark those that another peer may send. No other sends for `kept` channels."""
@@ -179,39 +192,57 @@ class AmendmentQueue:
 
     def _derive(self, before: State | None, state: State, settings: Settings, now: Instant) -> None:
         """Derive again what depends on the rows that have changed."""
-        old = before if before and settings is self._settings else State()
-        is_reloaded, self._settings = settings is not self._settings, settings
+        old = before or State()
+        has_other_zone = (
+            self._settings is None or settings.alerting.timezone != self._settings.alerting.timezone
+        )
+        self._settings = settings
         numbers = set(changes.changed(old.incidents, state.incidents))
-        ids = changes.changed(old.notifications, state.notifications)
-        items = [state.notifications.get(key) or old.notifications[key] for key in ids]
-        if items:
-            self._attempted = {one.id: one for one in state.notifications.values() if one.attempt}
         pagers = set(filter(settings.acknowledges, settings.channels))
         due = {
             "unconfirmed pages": [*acknowledged_pages.of_unconfirmed(state, pagers, self._alerts)],
             "local": [*self._of_unconfirmed(state, settings, now)],
         }
-        if is_reloaded or numbers or any(item.channel in pagers for item in items):
-            due["pages"] = [*acknowledged_pages.of_ledger(state, pagers)] if pagers else []
-        if numbers or any(item.receipt for item in items):
-            was_edited = [one for one in self._firsts if one.is_edited]
-            self._update_firsts(numbers, state, settings, now)
-            if (edited := [one for one in self._firsts if one.is_edited]) != was_edited:
-                due["messages"] = [*map(amendments.edit, edited), *amendments.replies(edited)]
+        if pagers != self._pages.channels:
+            self._pages = LedgerPages(pagers)
+        self._pages.follow(state, DERIVED_MAX)
+        if not self._pages.is_behind:
+            due["pages"] = self._pages.amendments()
+        was_edited = self._edited()
+        if has_other_zone or numbers or old.notifications is not state.notifications:
+            self._note_news(numbers | state.incidents.keys() if has_other_zone else numbers, state)
+        self._update_firsts(state, settings, now)
+        if (edited := self._edited()) != was_edited:
+            due["messages"] = [*map(amendments.edit, edited), *amendments.replies(edited)]
         # If the ledger has a thread too, the reply goes there.
         shared = {one.id for one in due["messages"]} if "messages" in due else self._due.get("messages", {})
         due["local"] = [one for one in due["local"] if one.id not in shared]
-        self._queue(due, now, is_start=before is None)
+        self._queue(due, now)
 
-    def _update_firsts(self, numbers: set[int], state: State, settings: Settings, now: Instant) -> None:
-        self._firsts = [
-            one
-            if one.has_ended or (one.incidents and numbers.isdisjoint(one.open_incidents))
-            else amendments.updated(one, state, settings, now.wall)
-            for one in amendments.firsts(state, self._firsts)
-        ]
+    def _note_news(self, numbers: set[int], state: State) -> None:
+        """Find the first messages that are new, or are about the incidents that have changed."""
+        known = self._firsts
+        self._firsts = {one.message.id: one for one in amendments.firsts(state, known.values())}
+        for key, first in self._firsts.items():
+            if changed := first.open_incidents & numbers if key in known else first.open_incidents:
+                stored = filter(None, map(state.incidents.get, sorted(changed)))
+                self._news.setdefault(key, {}).update({one.number: one for one in stored})
 
-    def _queue(self, due: dict[str, list[Amendment]], now: Instant, *, is_start: bool) -> None:
+    def _update_firsts(self, state: State, settings: Settings, now: Instant) -> None:
+        """Update the first messages that have been outdated for longest."""
+        room = DERIVED_MAX
+        for key in tuple(self._news):
+            if room <= 0:
+                break
+            self._firsts[key] = amendments.updated(
+                self._firsts[key], self._news.pop(key), state, settings, now.wall
+            )
+            room -= len(self._firsts[key].parts)
+
+    def _edited(self) -> list[First]:
+        return [one for one in self._firsts.values() if one.is_edited]
+
+    def _queue(self, due: dict[str, list[Amendment]], now: Instant) -> None:
         """Make the jobs agree with what is `due` from these sources."""
         seen = {key: one for source in due for key, one in self._due.get(source, {}).items()}
         for source, some in due.items():
@@ -219,7 +250,7 @@ class AmendmentQueue:
             for one in some:
                 known = seen.pop(one.id, None)
                 if known is None or known.version != one.version:
-                    age_s = max(0.0, now.wall - one.at_wall) if is_start else 0.0
+                    age_s = max(0.0, now.wall - one.at_wall) if self._is_starting else 0.0
                     self._add(Job(one, now.boot - age_s, is_local=source == "local"))
                 elif one.id in self._jobs and known.opened == one.opened:
                     self._jobs[one.id].amendment = one
@@ -242,6 +273,9 @@ class AmendmentQueue:
             if job.amendment.channel in usable and job.lane not in self._sending and self.is_mine(job, now)
             if max(job.not_before_boot, self._free_boot[job.lane]) <= now.boot
         ]
+        if ready and self._news:  # a reply may belong below a message that is still outdated
+            outdated = set[int]().union(*self._news.values())
+            ready = [job for job in ready if not job.amendment.is_reply_about(outdated)]
         # Without a majority nothing leaves the outbox, so there is no need to wait for it.
         if ready and state is not None and self._is_in_touch(now):
             paused = {name for name, row in state.channels.items() if is_paused(row, now.wall)}
@@ -258,6 +292,8 @@ class AmendmentQueue:
 
     def is_mine(self, job: Job, now: Instant) -> bool:
         """True if `job` is still due, and this process is to send it. It may be called from any thread."""
+        if job.amendment.page and self._pages.is_behind:
+            return False  # its page may have an incident that nobody has acknowledged
         is_sender = job.is_local or (job.amendment.channel in self._mine and self._is_in_touch(now))
         # An outdated edit is let through, or a message that keeps changing would never be edited.
         return is_sender and (job.amendment.is_edit or self._jobs.get(job.amendment.id) is job)
@@ -417,15 +453,8 @@ def _mark_possibly_sent(job: Job, now: Instant, sent_boot: float) -> None:
 def sender(state: State, channel: str) -> tuple[str, int]:
     """The peer and session of the alerter, or of the peer that delivered the latest message instead."""
     lease = state.lease
-    delivered = (
-        item
-        for item in state.notifications.values()
-        if item.attempt
-        and item.channel == channel
-        and item.stage is Stage.DELIVERED
-        and item.kind is not NoticeKind.TEST
-    )
-    latest = max(delivered, key=lambda item: item.order, default=None)
+    delivered = (item for item in reversed(state.messages_in(Stage.DELIVERED)) if item.channel == channel)
+    latest = next((item for item in delivered if item.attempt and item.kind is not NoticeKind.TEST), None)
     if latest is not None and state.row(latest.owner).session == latest.session:
         has_tried = any(attempt.peer == lease.holder for attempt in latest.attempts)
         if latest.owner != lease.holder and (has_tried or channel in state.row(lease.holder).paths):

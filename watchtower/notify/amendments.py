@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET, Struct
@@ -34,6 +34,8 @@ class First(Struct, frozen=True):
     """A bot's message that starts a thread. `parts` are its alerts, or their recoveries once resolved.
 
     `incidents` are those that it has alerted of, as last seen. `is_edited`: it may no longer be as posted.
+    `acknowledged_walls`: when each was last acknowledged, if ever. `joint`: their `joint_walls`.
+    `changed_wall`: the time of the latest change that an edit shows.
     """
 
     message: Notification
@@ -42,6 +44,9 @@ class First(Struct, frozen=True):
     incidents: dict[int, Incident] = {}
     handling: Handling = Handling()
     is_edited: bool = False
+    acknowledged_walls: dict[int, float] = {}
+    joint: set[float] = set()
+    changed_wall: float = 0.0
 
     @property
     def has_ended(self) -> bool:
@@ -96,6 +101,11 @@ class Amendment(Struct, frozen=True, kw_only=True):
         """True for a reply. Unlike the others, a reply would be visible twice if it were sent twice."""
         return isinstance(self.content, Remark) and not self.page
 
+    def is_reply_about(self, numbers: Container[int]) -> bool:
+        """True for a reply about one of these incidents."""
+        incidents = self.content.incidents if isinstance(self.content, Remark) else ()
+        return self.is_reply and any(one.number in numbers for one in incidents)
+
     @property
     def is_edit(self) -> bool:
         """True for an edit. Unlike the others, an edit that arrives late would undo a newer one."""
@@ -120,10 +130,10 @@ def firsts(state: State, before: Iterable[First]) -> list[First]:
     begun = {(one.message.incident, one.message.channel) for one in known.values()}
     posted = (
         one
-        for one in state.notifications.values()
-        if one.receipt and one.id not in known and one.stage is Stage.DELIVERED and is_receipt(one.receipt)
+        for one in state.messages_in(Stage.DELIVERED)
+        if one.receipt and one.id not in known and is_receipt(one.receipt)
     )
-    for item in sorted(posted, key=lambda item: item.order):
+    for item in posted:
         if item.kind.is_alert and (item.incident, item.channel) not in begun:
             begun.add((item.incident, item.channel))
             known[item.id] = First(item, (item,), _open_in([item]))
@@ -138,11 +148,15 @@ def _open_in(parts: Iterable[Notification]) -> frozenset[int]:
     return frozenset(one.incident for one in parts if one.kind.is_alert)
 
 
-def updated(first: First, state: State, settings: Settings, now_wall: float) -> First:
-    """The message with the present state of its incidents."""
-    parts = tuple(_latest(part, state, now_wall) for part in first.parts)
-    stored = sorted(number for number in first.open_incidents if number in state.incidents)
-    incidents = first.incidents | {number: state.incidents[number] for number in stored}
+def updated(
+    first: First, news: Mapping[int, Incident], state: State, settings: Settings, now_wall: float
+) -> First:
+    """The message with the present state of its incidents.
+
+    `news` are those that are new to it or have changed. The ledger may have pruned them since.
+    """
+    incidents = {**first.incidents, **news}
+    parts = tuple(_latest(part, incidents.get(part.incident), state, now_wall) for part in first.parts)
     numbers = _open_in(parts)
     still_open = [incidents[number] for number in sorted(numbers)]
     ended = len(incidents) - len(numbers)
@@ -151,14 +165,29 @@ def updated(first: First, state: State, settings: Settings, now_wall: float) -> 
     shown = handling.of(still_open, len(incidents), ended, settings.alerting.timezone, members)
     was_silenced = any(timeline.was_silenced_since(one, first.message.created_wall) for one in still_open)
     is_edited = first.is_edited or was_silenced or bool(shown.lines) or not numbers
-    return First(first.message, parts, numbers, incidents, shown, is_edited)
+    acknowledged_walls = {
+        number: wall for number, one in incidents.items() if (wall := _acknowledged_wall(one))
+    }
+    walls = [part.notice.at_wall for part in parts]
+    walls += [step.at_wall for one in still_open for step in one.timeline[-1:]]
+    return replace(
+        first,
+        parts=parts,
+        open_incidents=numbers,
+        incidents=incidents,
+        handling=shown,
+        is_edited=is_edited,
+        acknowledged_walls=acknowledged_walls,
+        joint=joint_walls(incidents[number] for number in acknowledged_walls),
+        changed_wall=max(first.message.settled_wall, *walls),
+    )
 
 
-def _latest(part: Notification, state: State, now_wall: float) -> Notification:
+def _latest(part: Notification, last_seen: Incident | None, state: State, now_wall: float) -> Notification:
     """`part`, or a recovery in its place. The ledger has none if recoveries are turned off."""
     if part.kind is NoticeKind.RESOLVED or outbox.is_open(state, part):
         return part
-    incident = state.incidents.get(part.incident)
+    incident = last_seen if last_seen and not last_seen.is_open else None
     notice = replace(
         part.notice,
         level=Level.UP,
@@ -172,13 +201,11 @@ def _latest(part: Notification, state: State, now_wall: float) -> Notification:
 def edit(first: First) -> Amendment:
     """The edit that shows the present state."""
     item = first.message
-    walls = [part.notice.at_wall for part in first.parts]
-    walls += [step.at_wall for one in first.open_incidents for step in first.incidents[one].timeline[-1:]]
     return Amendment(
         id=item.id,
         channel=item.channel,
         opened=first.opened,
-        at_wall=max(item.settled_wall, *walls),
+        at_wall=first.changed_wall,
         content=first,
         version=None if first.has_ended else first.handling,
     )
@@ -191,23 +218,19 @@ def replies(known: Iterable[First]) -> Iterator[Amendment]:
     acknowledgement went.
     """
     threads: dict[tuple[int, str], tuple[int, First]] = {}
-    joint: dict[str, set[float]] = {}
     for first in known:
         item = first.message
-        joint[item.id] = joint_walls(first.incidents.values())
-        for incident in first.incidents.values():
-            if not (at_wall := _acknowledged_wall(incident)):
-                continue
-            place = incident.number, item.channel
+        for number, at_wall in first.acknowledged_walls.items():
+            place = number, item.channel
             # A thread of its own is better than a digest's, but a later message must not move the reply.
-            rank = 2 if at_wall in joint[item.id] else 1 if item.incident else 0
+            rank = 2 if at_wall in first.joint else 1 if item.incident else 0
             if place not in threads or (rank > threads[place][0] and item.settled_wall <= at_wall):
                 threads[place] = rank, first
     below: dict[str, tuple[First, list[Incident]]] = {}
     for (number, _), (_, first) in threads.items():
         below.setdefault(first.message.id, (first, []))[1].append(first.incidents[number])
-    for key, (first, incidents) in below.items():
-        yield from replies_below(first.opened, first.message.channel, incidents, joint[key])
+    for first, incidents in below.values():
+        yield from replies_below(first.opened, first.message.channel, incidents, first.joint)
 
 
 def _acknowledged_wall(incident: Incident) -> float:

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.alerting.muting import Silences
@@ -79,23 +81,34 @@ EXPIRY: Final = (
 class _Row(Struct, frozen=True, kw_only=True):
     """The latest notification of one incident. `root` is its root cause, or its own subject.
 
-    If the incident is closed, `end` is RECOVERED, EXPIRED and so on, even if `item` is an alert, and `was` is
-    its cause. `apart` holds the labels that distinguish an alert from the others.
-    `is_alone` is as in `digest`.
+    If the incident is closed, `end` is RECOVERED, EXPIRED and so on, even if `item` is an alert.
+    `apart` holds the labels that distinguish an alert from the others. `is_alone` is as in `digest`.
     """
 
     item: Notification
     name: str
-    address: str
+    settings: Settings
     root: str
     labels: Mapping[str, str]
     alert: Alert | None = None
     end: str = ""
     ended_wall: float = 0.0
-    was: str = ""
+    incident: Incident | None = None
     risk: str = ""
     apart: tuple[str, ...] = ()
     is_alone: bool = False
+
+    @property
+    def address(self) -> str:
+        return wording.address_of(self.item.service, self.settings)
+
+    @property
+    def was(self) -> str:
+        """The cause of an incident that has ended, if it is known."""
+        if self.incident is None or not (evidence := self.incident.evidence):
+            return ""
+        cause = wording.cause_or_reason(self.item.service, evidence, self.incident.reason)
+        return wording.headline_cause(evidence, cause)
 
     @property
     def is_unacknowledged(self) -> bool:
@@ -132,7 +145,7 @@ def digest(item: Notification, state: State, settings: Settings, *, is_alone: bo
     lead = by_cause[0][0] if by_cause else next(iter(rows), None)
     groups = [_group(group, state, settings) for group in by_cause[:GROUPS_MAX]]
     if rest := [row for group in by_cause[GROUPS_MAX:] for row in group]:
-        groups.append(_listing(f"and {len(rest)} more with other causes", [_line(row) for row in rest], rest))
+        groups.append(_listing(f"and {len(rest)} more with other causes", map(_line, rest), rest))
     again = {row.item.service for row in firing}
     began = [row.item.notice.since_wall for row in firing or rows if row.item.notice.since_wall]
     since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
@@ -215,7 +228,7 @@ def with_group(
 ) -> Message:
     """Add the name of the group that `item` is in, and the `others` that are firing in it."""
     rows = sorted(_rows(others, state, settings), key=lambda row: row.rank)
-    rest = (_listing(f"{REST} ({len(rows)})", [_line(row) for row in rows], rows),) if rows else ()
+    rest = (_listing(f"{REST} ({len(rows)})", map(_line, rows), rows),) if rows else ()
     route, incident = route_of(item.notice.group or "", settings), state.incidents.get(item.incident)
     facts: tuple[Fact, ...] = ()
     if route and incident and (rows or message.members):
@@ -300,8 +313,8 @@ def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]
     A pager gets recoveries in a digest only from the alerter of an earlier release, during an upgrade.
     """
     ends = [item for item in members if item.kind is NoticeKind.RESOLVED]
-    state = outbox.narrowed(state, {item.service for item in ends})
-    alone = {item.incident for item in state.notifications.values() if item.kind.is_alert and not item.digest}
+    related = indexes.of_incidents(state, {item.incident for item in ends})
+    alone = {item.incident for item in related if item.kind.is_alert and not item.digest}
     ends.sort(key=lambda item: item.incident not in alone)
     return tuple(outbox.incident_key(state, item.incident) for item in ends[:ENDED_MAX])
 
@@ -315,23 +328,17 @@ def _rows(
         found = root_causes.roots(member.service, member.notice.level)
         incident = state.incidents.get(member.incident)
         ended_wall, reason = _ending(member, incident)
-        evidence = incident.evidence if incident and ended_wall else ()
-        was = (
-            wording.cause_or_reason(member.service, evidence, incident.reason)
-            if incident and evidence
-            else ""
-        )
         rows.append(
             _Row(
                 item=member,
                 name=name_of(member.service, settings),
-                address=wording.address_of(member.service, settings),
+                settings=settings,
                 root=found[0] if found else member.service,
                 labels=labels_of_subject(member.service, incident, settings),
                 alert=state.alert_of(incident) if incident else None,
                 end=wording.ending(member.service, reason, settings)[0] if ended_wall else "",
                 ended_wall=ended_wall,
-                was=wording.headline_cause(evidence, was),
+                incident=incident,
                 risk=wording.risk_phrase(member.service, member.notice, state, settings),
                 is_alone=is_alone,
             )
@@ -450,12 +457,13 @@ def _by_cause(rows: list[_Row]) -> list[list[_Row]]:
     return [*caused, alone] if alone else caused
 
 
-def _listing(title: str, lines: list[str], rows: Sequence[_Row]) -> Group:
+def _listing(title: str, lines: Iterable[str], rows: Sequence[_Row]) -> Group:
+    """A group with the names of all rows. Only the `lines` that it shows are read."""
     names = tuple(clean(row.brief, LINE_MAX) for row in rows)
     addresses = tuple(row.address for row in rows[:NAMED_MAX])
     return Group(
         title=clean(title, LINE_MAX),
-        lines=and_more(lines, len(lines)),
+        lines=and_more(list(islice(lines, NAMED_MAX)), len(rows)),
         names=names,
         addresses=addresses,
     )
@@ -472,19 +480,19 @@ def _group(group: list[_Row], state: State, settings: Settings) -> Group:
     else:
         number = wording.number_of(state.open_incident(first.root))
         title = f"{len(group)} because of {name_of(first.root, settings)}{number}"
-    return _listing(title, [_line(row) for row in rest], rest)
+    return _listing(title, map(_line, rest), rest)
 
 
 def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bool) -> Group:
     """List closed incidents. `again` holds the subjects that have failed again in the same digest."""
     rows = sorted(rows, key=lambda row: (row.name, row.apart))
-    lines = [
+    lines = (
         row.full
         + _lasted(row)
         + f" (was: {row.was})" * bool(with_cause and row.was)
         + ", and is failing again" * (row.item.service in again)
         for row in rows
-    ]
+    )
     return _listing(f"{end.heading} ({len(rows)})", lines, rows)
 
 

@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.alerting import announce, delivery, mentions, muting
 from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, rounded_duration, utc_and_local
@@ -123,7 +124,7 @@ def render(
 def thread_of(item: Notification, state: State, settings: Settings) -> str:
     """The mail thread or page of a notification about one incident."""
     if settings.is_pager(item.channel):
-        return Pages(outbox.narrowed(state, {item.service})).key(item)
+        return Pages(state).key(item)
     return outbox.incident_key(state, item.incident)
 
 
@@ -191,7 +192,7 @@ def _page_notes(item: Notification, state: State) -> Iterator[str]:
     key = outbox.extra_page_of(state, item)
     if item.kind is NoticeKind.RESOLVED or not is_shared(key):
         return
-    messages = [one for one in state.notifications.values() if one.notice.page == key]
+    messages = indexes.with_page(state, key)
     others = {
         one.service
         for one in outbox.with_members(state, messages)
@@ -219,10 +220,8 @@ def _without_alert(parts: Iterable[Notification], state: State) -> list[str]:
     ends = {part.incident: part for part in parts if part.kind is NoticeKind.RESOLVED}
     alerts = [
         item
-        for item in (state.notifications.values() if ends else ())
-        if item.incident in ends
-        and item.lane == ends[item.incident].lane
-        and item.kind is not NoticeKind.RESOLVED
+        for item in indexes.of_incidents(state, ends)
+        if item.lane == ends[item.incident].lane and item.kind is not NoticeKind.RESOLVED
     ]
     lost = {one.incident for one in alerts} - {
         one.incident for one in alerts if outbox.has_arrived(state, one)
@@ -254,8 +253,8 @@ def first_delivered(
     """The first message about the incident that the channel has given a receipt for."""
     earlier = (
         other
-        for other in state.notifications.values()
-        if other.incident == incident and other.channel == channel and other.order < before_order
+        for other in indexes.of_incidents(state, (incident,))
+        if other.channel == channel and other.order < before_order
         if other.kind is not NoticeKind.RESOLVED and other.stage is Stage.DELIVERED and other.receipt
     )
     first = min(earlier, key=lambda other: other.order, default=None)

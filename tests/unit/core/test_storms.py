@@ -7,15 +7,18 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings, view
-from support.core.storms import Storm
+from support.core.storms import STEP_S, Storm
 
+from watchtower.core import agenda
 from watchtower.core import commands as c
-from watchtower.core.alerting import announce, digests, queue
+from watchtower.core.alerting import announce, digests, groups, groups_flushes, queue, routing
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome, Severity
 from watchtower.core.schema.parts import Need
+from watchtower.core.schema.routes import ALL_LABELS, Route
 from watchtower.core.settings import EscalationStep, Rate, Settings
+from watchtower.core.tables import Table
 from watchtower.core.verdicts import evaluate
 from watchtower.core.versions import BATCHES_SINCE
 
@@ -218,3 +221,59 @@ def test_a_mild_cause_is_sent_before_the_critical_alert_that_it_explains() -> No
     """Both overtake an older warning."""
     severities = {"wiki": Severity.WARNING, "db": Severity.WARNING, "s0000": Severity.CRITICAL}
     assert sent_in_order(many(1, needs=DB), severities) == ["db", "s0000", "wiki"]
+
+
+def test_a_pass_routes_a_limited_number_and_the_most_severe_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(agenda, "ROUTED_MAX", 10)
+    storm, routed, route = Storm(many(100, severity=Severity.WARNING)), set(), routing.priority_of
+    monkeypatch.setattr(routing, "priority_of", lambda context, one: routed.add(one) or route(context, one))
+    storm.vote([*names(100), "shop"])
+    storm.run(STEP_S)
+    assert len(routed) == 10
+    assert STEP_S + storm.run(10, lambda: "shop" in storm.got("other")) <= USUAL_S
+    storm.run(10)
+    assert sorted(storm.got("chat")) == names(100)
+
+
+def test_passes_take_turns_at_many_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(groups_flushes, "EXAMINED_MAX", 10)
+    monkeypatch.setattr(groups_flushes, "FLUSHED_MAX", 5)
+    route = Route(match=(), notify=("chat",), group_by=(ALL_LABELS,), group_wait_s=5.0)
+    storm, asked, due_wall = Storm(replace(many(39), routes=(route,))), [], groups.due_wall
+    storm.vote(names(39))
+    storm.run(2)
+    monkeypatch.setattr(groups, "due_wall", lambda context, row: asked.append(row) or due_wall(context, row))
+    storm.run(4 * STEP_S)
+    assert len(asked) == len(set(asked)) == 39
+    storm.run(5, lambda: len(storm.book.state.held()) < 39)
+    assert len(storm.book.state.held()) == 34
+    storm.run(45)
+    assert sorted(storm.got("chat")) == names(39)
+
+
+def test_an_alert_is_queued_without_a_search_of_the_outbox(monkeypatch: pytest.MonkeyPatch) -> None:
+    storm, searched = Storm(many(20)), []
+    storm.vote(names(20))
+    storm.run(10)
+    monkeypatch.setattr(Table, "values", lambda table: searched.append(table) or dict.values(table))
+    storm.vote(["shop"])
+    storm.run(10, lambda: any(item.attempt for item in storm.book.state.queued()))
+    rows = storm.book.state.notifications
+    assert isinstance(rows, Table)
+    assert not any(table.keys() & rows for table in searched)
+
+
+def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the last one closes it."""
+    book, asked, is_open = current_book(), [], outbox.is_open
+    members = tuple(book.opened(name)[0].id for name in names(50))
+    draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
+    draft = replace(draft, notice=replace(draft.notice, page=outbox.digest_page(draft.id)))
+    book.must("a", c.Coalesce(epoch=1, draft=draft, members=members, at_wall=instant(0.0).wall))
+    (digest,) = book.state.queued()
+    book.claim(digest)
+    book.settle(digest, Outcome.ACCEPTED)
+    monkeypatch.setattr(outbox, "is_open", lambda state, item: asked.append(item) or is_open(state, item))
+    book.must("a", c.Batch(commands=tuple(map(book.closing, names(50)))))
+    assert [item.service for item in book.state.queued()] == names(50)[-1:]
+    assert len(asked) <= 4 * 50

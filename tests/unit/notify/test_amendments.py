@@ -23,10 +23,10 @@ from watchtower.core.model import (
 from watchtower.core.settings import ChannelTemplate
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 from watchtower.core.versions import DIGEST_ACKS_SINCE
-from watchtower.notify import amendments
+from watchtower.notify import amendment_queue, amendments
 from watchtower.notify.amendment_queue import INHERITED_S, LATE_S, AmendmentQueue
 from watchtower.notify.layout import layout_of
-from watchtower.notify.message import Message, Tone
+from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
 from watchtower.notify.recorder import Ending
 from watchtower.notify.slack.blocks import slack_payload
 from watchtower.notify.text_formats import plain
@@ -398,3 +398,36 @@ def test_a_page_that_another_peer_opened_without_a_majority_is_acknowledged() ->
         assert peer.run() == []
         acknowledge(book, number)
     assert [one.thread for one in peer.run()] == [alert.thread]
+
+
+def test_edits_that_wait_for_a_later_reading_say_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That holds even if the ledger prunes their incidents meanwhile."""
+    texts, names = [], ("web", "db", "shop")
+    for limit in (3, 1):
+        monkeypatch.setattr(amendment_queue, "DERIVED_MAX", limit)
+        book = Book()
+        for name in names:
+            deliver(book, book.opened(name)[0])
+        peer = Peer(book)
+        peer.run()
+        for name in names:
+            end(book, name)
+        sent = peer.run(1)
+        assert len(peer.queue._news) == 3 - limit
+        book.state = replace(book.state, incidents={})
+        texts.append(sorted((one.service, one.state, one.reason, one.at_wall) for one in sent + peer.run()))
+    assert texts[0] == texts[1]
+    assert len(texts[0]) == 3
+
+
+@pytest.mark.parametrize(("boot", "replies"), [(100.0, 3), (100.0 + INHERITED_S, 0)])
+def test_what_a_new_process_derives_late_may_have_been_sent(
+    boot: float, replies: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(amendment_queue, "DERIVED_MAX", 1)
+    book = Book()
+    for item in [deliver(book, book.opened(name)[0]) for name in ("web", "db", "shop")]:
+        acknowledge(book, item.incident)
+    peer = Peer(book, boot=boot)
+    assert sum(one.kind == ACKNOWLEDGED for one in peer.run(30)) == replies
+    assert all(peer.unsure)

@@ -2,6 +2,7 @@
 
 When thousands of services fail, encoding the ledger in one call takes as long as an election timeout, and no
 other thread runs meanwhile. A state never changes, so its encoding can be spread over any time.
+Decoding is divided too, so that the event loop runs meanwhile.
 """
 
 from __future__ import annotations
@@ -9,14 +10,31 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from msgspec import UNSET, Struct
-from msgspec.json import Encoder
+from msgspec import UNSET, Raw, Struct
+from msgspec.json import Decoder, Encoder
+from msgspec.structs import asdict
 
-from watchtower.core.model import PeerRow
+from watchtower.core.model import Incident, Notification, PeerRow, State
 
 PIECE_BYTES: Final = 8 * 2**20
 """Encoding this much takes about 20 ms, and writing it to a slow disk 100 ms."""
 _ROWS: Final = 500
+
+
+class RawState(State, frozen=True, kw_only=True):
+    """A state in which the rows of the large tables are still JSON."""
+
+    peers: dict[str, Raw] = {}  # type: ignore[assignment] # until they are decoded
+    incidents: dict[int, Raw] = {}  # type: ignore[assignment] # as above
+    notifications: dict[str, Raw] = {}  # type: ignore[assignment] # as above
+
+    def decoded(self) -> State:
+        """Decode row by row. Raises what msgspec does."""
+        fields = asdict(self)
+        for name, kind in (("peers", PeerRow), ("incidents", Incident), ("notifications", Notification)):
+            decode = Decoder(kind).decode
+            fields[name] = {key: decode(row) for key, row in fields[name].items()}
+        return State(**fields)
 
 
 def json_pieces(*values: object, is_sorted: bool = False) -> Iterator[tuple[bytes, bool]]:

@@ -18,7 +18,8 @@ from msgspec import Struct, field
 
 from watchtower.cluster.storage.disk import Disk
 from watchtower.cluster.storage.journal import BAD_JSON, DamageError, Journal, LogEntry, is_ours
-from watchtower.cluster.storage.pieces import json_pieces
+from watchtower.cluster.storage.pieces import RawState, json_pieces
+from watchtower.core.indexes import indexed
 from watchtower.core.model import State
 from watchtower.errors import ClusterError
 
@@ -139,7 +140,7 @@ def decode(raw: bytes, cluster: str) -> Content:
     if not newline or first != first_line(_MAGIC, FORMAT, body):
         _refuse(raw, first, body)
     try:
-        content = msgspec.json.decode(body, type=Content)
+        content = _decode_in_pieces(body)
     except BAD_JSON as error:
         raise ClusterError(f"is incompatible with this version of watchtower: {error}") from error
     if content.cluster != cluster:
@@ -148,6 +149,15 @@ def decode(raw: bytes, cluster: str) -> Content:
     if not is_ours(last) or not is_ours(before) or last[1] != before[1] + 1:
         raise DamageError("contains invalid entries")
     return content
+
+
+class _RawContent(Content, frozen=True):
+    state: RawState
+
+
+def _decode_in_pieces(body: memoryview) -> Content:
+    raw = msgspec.json.decode(body, type=_RawContent)
+    return Content(cluster=raw.cluster, last=raw.last, before=raw.before, state=indexed(raw.state.decoded()))
 
 
 def first_line(magic: bytes, version: int, body: bytes | memoryview) -> bytes:

@@ -162,7 +162,7 @@ def successors(context: Context) -> Iterator[Command]:
     if not recoveries:
         return
     known = {(outbox.transition_key(item, item.channel), outbox.extra_page_of(state, item)) for item in items}
-    closed = Transaction(state, {item.incident for item in recoveries})
+    closed = Transaction(state)
     for item in recoveries:
         incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
         for name, extra in _successors_of(context, item) if incident.closed_wall <= context.now.wall else ():

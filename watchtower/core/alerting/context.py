@@ -42,7 +42,7 @@ class Context(Struct, frozen=True):
 
     The rules for incidents are applied only to `subjects`; None means all. The `sources` of inhibition are
     recomputed unless they are given. Without a majority, `own_votes` has this peer's failing and suspect
-    votes.
+    votes. `turn` counts the passes of an agenda.
     """
 
     state: State
@@ -52,6 +52,7 @@ class Context(Struct, frozen=True):
     subjects: AbstractSet[str] | None = None
     sources: Sources | None = None
     own_votes: Mapping[str, Vote] | None = None
+    turn: int | None = None
     memo: dict[object, Any] = field(default_factory=dict)
 
     def enqueue(self, incident: int, draft: Draft) -> Enqueue:
@@ -79,7 +80,7 @@ def per_pass(function: Callable[[Context, *_Args], _T]) -> Callable[[Context, *_
 @per_pass
 def queued(context: Context) -> list[Notification]:
     """The unfinished messages that do not wait for their group, oldest first."""
-    return sorted(context.state.queued(), key=lambda item: item.order)
+    return context.state.queued()
 
 
 @per_pass
@@ -137,11 +138,11 @@ def severity_now(context: Context, subject: str, level: Level) -> Severity:
     """Like `severity`, but not lowered for a partial outage in which no voter sees the service up."""
     if alert := (context.state.alerts or {}).get(subject):
         return alert_severity(alert)
-    held, service = context.view.held_verdicts.get(subject), context.settings.services.get(subject)
-    counts = held.verdict.counts if held else {}
-    is_seen_up = counts.get(Opinion.UP, 0) > 0
-    if service and level is Level.PARTIAL and counts.get(Opinion.DOWN, 0) and not is_seen_up:
-        return service.severity
+    if level is Level.PARTIAL:
+        held, service = context.view.held_verdicts.get(subject), context.settings.services.get(subject)
+        counts = held.verdict.counts if held else {}
+        if service and counts.get(Opinion.DOWN) and not counts.get(Opinion.UP):
+            return service.severity
     return severity(subject, level, context.settings)
 
 

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import can_split
@@ -512,15 +513,15 @@ def unknown(state: State, now_wall: float) -> frozenset[int]:
 
 
 def _undelivered_after_failure(state: State) -> list[Notification]:
-    """Like `undelivered`, but empty if no message has failed. This keeps status requests and scrapes fast."""
-    return undelivered(state) if has_any_failed(state) else []
+    """Like `undelivered`, but only for the subjects of messages that have failed."""
+    subjects = {item.service for item in outbox.with_members(state, failed_messages(state))}
+    return undelivered(outbox.narrowed(state, subjects)) if subjects else []
 
 
-def has_any_failed(state: State) -> bool:
-    """True if a message that is still to be sent has failed, or one was given up."""
-    dead = Stage.DEAD
-    failed = [item for item in state.notifications.values() if item.failures or item.stage is dead]
-    return any(item.stage is dead or not item.stage.finished for item in failed)
+def failed_messages(state: State) -> list[Notification]:
+    """The messages that are still to be sent after a failure, and those that were given up."""
+    retried = [item for item in indexes.failed(state) if not item.stage.finished]
+    return retried + state.messages_in(Stage.DEAD)
 
 
 def _is_refused(state: State, item: Notification) -> bool:

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.alerting import muting, queue, routing
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import (
@@ -181,9 +182,9 @@ def _by_page(
     state = context.state
     if not channel.is_pager or not joining:
         return [("", joining)] if joining else []
-    mine = outbox.narrowed(narrowed(context), {item.service for item in joining})
-    ahead = {item.lane for item in mine.notifications.values() if _is_ahead(state, item, known)}
-    pages = Pages(mine) if state.gate >= DIGEST_PAGES_SINCE else None
+    mine = indexes.of_subjects(state, {item.service for item in joining})
+    ahead = {item.lane for item in mine if _is_ahead(state, item, known)}
+    pages = Pages(state) if state.gate >= DIGEST_PAGES_SINCE else None
     found: dict[str, list[Notification]] = {"": []}
     waiting = lanes(state, known) if known else set()
     of_lane = dict.fromkeys(waiting, _existing_page(known)) if known else {}
@@ -271,8 +272,8 @@ def _joinable(context: Context, channel: ChannelState, items: list[Notification]
 
 @per_pass
 def _first_held(context: Context) -> dict[str, int]:
-    """By lane, the `order` of the oldest notification that waits for its group."""
-    return {item.lane: item.order for item in sorted(context.state.held(), key=lambda item: -item.order)}
+    """By lane of this pass, the `order` of the oldest notification that waits for its group."""
+    return {item.lane: item.order for item in reversed(narrowed(context).held())}
 
 
 def _without_first(joining: list[Notification], count: int) -> list[Notification]:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Final
 
 import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.alerting import muting, routing
 from watchtower.core.alerting.context import Context, notifications_of, open_incidents, per_pass
 from watchtower.core.alerting.muting import Silences
@@ -29,6 +30,7 @@ from watchtower.core.model import (
     State,
     zero_if_future,
 )
+from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules import matching
 from watchtower.core.rules.matching import Facts
 from watchtower.core.schema.routes import ALL_LABELS, Route
@@ -41,6 +43,7 @@ GATHER_MAX_S: Final = 10.0
 """A group that is due at once waits for a pause between new members, because a pass queues only some."""
 BEHIND_S: Final = 2.0
 """An alert that was posted this long before a message is missing from it only because of a storm."""
+_NEWS: Final = frozenset(kind for kind in NoticeKind if kind.is_alert and not kind.is_follow_up)
 
 
 def key_of(route: Route | None, subject: str, facts: Facts, settings: Settings) -> str:
@@ -96,11 +99,9 @@ def still_firing(state: State, key: str, channel: str, silences: Silences) -> li
 
     Only the alerter marks an incident as muted, so during a failover a new silence is not yet on it.
     """
-    mine = (
-        item for item in state.notifications.values() if item.notice.group == key and item.channel == channel
-    )
+    mine = indexes.of_group(state, key, channel)
     sent = (item for item in mine if outbox.is_open(state, item) and outbox.has_left(state, item))
-    latest = {item.incident: item for item in sorted(sent, key=lambda item: item.order)}
+    latest = {item.incident: item for item in sent}
     return [
         item
         for number, item in latest.items()
@@ -116,19 +117,15 @@ def still_firing(state: State, key: str, channel: str, silences: Silences) -> li
 def held(context: Context) -> dict[str, list[Notification]]:
     """The held notifications of each group, oldest first, keyed by `row_of`."""
     found: dict[str, list[Notification]] = {}
-    for item in sorted(context.state.held(), key=lambda item: item.order):
+    for item in context.state.held():
         found.setdefault(row_of(item), []).append(item)
     return found
 
 
-@per_pass
-def flushed(context: Context) -> dict[str, list[Notification]]:
-    """The flushed alerts of each group, keyed by `row_of`."""
-    found: dict[str, list[Notification]] = {}
-    for item in context.state.notifications.values():
-        if item.flush and item.kind.is_alert:
-            found.setdefault(row_of(item), []).append(item)
-    return found
+def flushed(state: State, member: Notification) -> Iterator[Notification]:
+    """The flushed alerts of the member's group on its channel, newest first."""
+    items = indexes.of_group(state, member.notice.group or "", member.channel)
+    return (item for item in reversed(items) if item.flush and item.kind.is_alert)
 
 
 @per_pass
@@ -139,16 +136,18 @@ def due_wall(context: Context, row: str) -> float:
     route = route_of(key, context.settings)
     if route is None or channel not in context.settings.alert_channels:
         return now_wall
-    if not context.settings.is_pager(channel) and any(item.kind is NoticeKind.REMINDER for item in items):
+    kinds = {item.kind for item in items}
+    if not context.settings.is_pager(channel) and NoticeKind.REMINDER in kinds:
         return now_wall  # its message names the whole group
-    walls = [zero_if_future(item.created_wall, now_wall) for item in items]
+    walls = [zero_if_future(wall, now_wall) for wall in sorted({item.created_wall for item in items})]
     sent_wall = flushed_wall(state, key, channel, now_wall)
     tick_wall = next_tick_wall(sent_wall, min(walls), route.group_interval_s)
     is_active = _has_fired_since(context, row, tick_wall - route.group_interval_s)
     regular_wall = scheduled_wall(route, sent_wall, min(walls), is_active=is_active)
-    is_late = is_active and any(_was_left_out(state, item, sent_wall) for item in items)
-    is_late |= any(_is_from_loss(context, item, route) for item in items)
-    if is_late or any(item.kind.is_follow_up or item.kind is NoticeKind.WORSENED for item in items):
+    posted = [item for item in items if is_posted(item.service)]
+    is_late = is_active and any(_was_left_out(state, item, sent_wall) for item in posted)
+    is_late |= any(_is_from_loss(context, item, route) for item in posted)
+    if is_late or any(kind.is_follow_up or kind is NoticeKind.WORSENED for kind in kinds):
         return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
     return regular_wall
 
@@ -156,8 +155,7 @@ def due_wall(context: Context, row: str) -> float:
 @per_pass
 def held_subjects(context: Context) -> frozenset[str]:
     """The subjects with an alert that waits for its group. Reminders and escalation steps do not count."""
-    alerts = (item for items in held(context).values() for item in items if item.kind.is_alert)
-    return frozenset(item.service for item in alerts if not item.kind.is_follow_up)
+    return frozenset(item.service for items in held(context).values() for item in items if item.kind in _NEWS)
 
 
 def overdue_causes(context: Context, waiting: Container[str]) -> frozenset[str]:
@@ -222,7 +220,9 @@ def _has_fired_since(context: Context, row: str, since_wall: float) -> bool:
     """False if the group has been empty since that time, and so starts over."""
     if row not in (context.state.groups or {}):
         return False
-    members = (context.state.incidents.get(item.incident) for item in flushed(context).get(row, ()))
+    members = (
+        context.state.incidents.get(item.incident) for item in flushed(context.state, held(context)[row][0])
+    )
     return any(one.is_open or one.closed_wall >= since_wall for one in members if one)
 
 

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.alerting import digests, groups, muting
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context, per_pass, queued
@@ -19,20 +22,27 @@ from watchtower.core.alerting.pagers import may_be_acknowledged
 from watchtower.core.commands import Command, Flush
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.digests import MEMBERS_MAX
-from watchtower.core.ledger.groups import flushed_wall, row_of
+from watchtower.core.ledger.groups import flushed_wall
 from watchtower.core.model import NoticeKind, Notification
 
 QUEUED_MAX: Final = 300
 """At this queue length, a channel's groups stay held so that they do not fill the outbox."""
+EXAMINED_MAX: Final = 4_000
+"""If more groups than this are waiting, the passes take turns at them."""
+FLUSHED_MAX: Final = 1_000
+"""A pass begins no further group once it has flushed this many notifications."""
 
 
 def flushes(context: Context) -> Iterator[Command]:
     """Flush the groups that are due, the most severe first."""
-    due = [items for row, items in groups.held(context).items() if _is_due(context, row, items)]
+    due = [items for row, items in _examined(context) if _is_due(context, row, items)]
     due.sort(key=lambda items: min(item.notice.severity.rank for item in items))
     lengths = Counter(item.channel for item in queued(context))
     expected = lengths + Counter(items[0].channel for items in due)
+    flushed = 0
     for items in due:
+        if flushed >= FLUSHED_MAX:
+            return
         name = items[0].channel
         if name not in context.settings.channels:  # the rules for removed channels handle them
             yield _flush(context, items[:QUEUED_MAX])
@@ -43,7 +53,16 @@ def flushes(context: Context) -> Iterator[Command]:
         for command in _of_group(context, items, is_crowded=is_crowded):
             if isinstance(command, Flush):
                 lengths[name] += 1 if command.digest else len(command.members)
+                flushed += len(command.members)
             yield command
+
+
+def _examined(context: Context) -> Iterator[tuple[str, list[Notification]]]:
+    held = groups.held(context)
+    if context.turn is None:
+        return iter(held.items())
+    turns = len(held) // EXAMINED_MAX + 1
+    return islice(held.items(), context.turn % turns, None, turns)
 
 
 def _has_room(context: Context, channel: str, lengths: Counter[str]) -> bool:
@@ -57,13 +76,11 @@ def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
     """True if the group is due, or delays an alert that it mutes or that another route put in its lanes."""
     if groups.due_wall(context, row) <= context.now.wall:
         return True
-    if any(item.kind.is_alert and item.service in _overdue_causes(context) for item in items):
+    overdue = _overdue_causes(context)
+    if overdue and any(item.service in overdue and item.kind.is_alert for item in items):
         return True
-    lanes = _lanes(context)
-    return any(
-        lanes[item.lane][-1].notice.group != item.notice.group or not lanes[item.lane][-1].is_held
-        for item in items
-    )
+    latest, group = _latest_in_lanes(context), items[0].notice.group
+    return any(not (last := latest[item.lane]).is_held or last.notice.group != group for item in items)
 
 
 @per_pass
@@ -72,12 +89,17 @@ def _overdue_causes(context: Context) -> frozenset[str]:
 
 
 @per_pass
-def _lanes(context: Context) -> dict[str, list[Notification]]:
-    """The unfinished notifications of each lane, oldest first."""
-    found: dict[str, list[Notification]] = {}
-    for item in sorted(outbox.unfinished(context.state), key=lambda item: item.order):
-        found.setdefault(item.lane, []).append(item)
-    return found
+def _latest_in_lanes(context: Context) -> dict[str, Notification]:
+    """The latest unfinished notification of each lane."""
+    return {item.lane: item for item in sorted(outbox.unfinished(context.state), key=attrgetter("order"))}
+
+
+def _lane(context: Context, item: Notification) -> list[Notification]:
+    """The unfinished notifications in the item's lane."""
+    others = indexes.of_subjects(context.state, (item.service,))
+    return [
+        other for other in others if other.lane == item.lane and outbox.is_unfinished(context.state, other)
+    ]
 
 
 def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) -> Iterator[Command]:
@@ -87,15 +109,17 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
             yield context.drop(item, reason)
         elif not _page_sharers(context, item):
             wanted.append(item)
+        if len(wanted) == MEMBERS_MAX:
+            break
     if not wanted:
         return
     if is_crowded:
         yield _flush(context, wanted[:QUEUED_MAX])
     elif context.settings.is_pager_to_all(wanted[0].channel, context.state.gate):
-        for page, some in _by_page(context, wanted[:MEMBERS_MAX]).items():
+        for page, some in _by_page(context, wanted).items():
             yield from _combined(context, some, page) if page else (_flush(context, some),)
     else:
-        yield from _combined(context, wanted[:MEMBERS_MAX])
+        yield from _combined(context, wanted)
 
 
 def _drop_reason(context: Context, item: Notification) -> str:
@@ -116,10 +140,10 @@ def _drop_reason(context: Context, item: Notification) -> str:
 
 def _combined(context: Context, items: list[Notification], page: str = "") -> Iterator[Flush]:
     """Flush the items as one digest, except those that wait for an older message and would block it."""
-    ids, lanes = {item.id for item in items}, _lanes(context)
+    ids = {item.id for item in items}
     free, alone = list[Notification](), list[Notification]()
     for item in items:
-        older = (other for other in lanes[item.lane] if other.order < item.order and not other.digest)
+        older = (other for other in _lane(context, item) if other.order < item.order and not other.digest)
         (free if item.kind.is_of_incident and all(item.id in ids for item in older) else alone).append(item)
     if len(free) < 2:
         yield _flush(context, items, page)
@@ -147,9 +171,7 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
     found, new = dict[str, list[Notification]](), []
     for item in items:
         opened = _pages(context).all_opened(item.incident, item.channel)
-        follows = any(
-            other.incident == item.incident and not other.is_held for other in _lanes(context)[item.lane]
-        )
+        follows = any(other.incident == item.incident and not other.is_held for other in _lane(context, item))
         extra = outbox.extra_page_of(context.state, item)
         if not item.kind.is_alert or (item.notice.page and not extra) or follows:
             found.setdefault("", []).append(item)
@@ -165,15 +187,15 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
 
 def _is_sent_apart(context: Context, item: Notification) -> bool:
     """True if the item and its incident's first alert wait for an older message, and so are not combined."""
-    older = {other.incident for other in _lanes(context)[item.lane] if other.order < item.order}
+    older = {other.incident for other in _lane(context, item) if other.order < item.order}
     return older > {item.incident}
 
 
 def _page_to_join(context: Context, new: list[Notification]) -> str:
     state, first, rank = context.state, new[0], min(item.notice.severity.rank for item in new)
-    earlier = sorted(groups.flushed(context).get(row_of(first), ()), key=lambda item: -item.order)
+    earlier = groups.flushed(state, first)
     for page in dict.fromkeys(item.notice.page or "" for item in earlier):
-        alerts = _on_pages(context).get((first.channel, page), ())
+        alerts = _on_page(context, first.channel, page)
         is_as_severe = any(
             outbox.has_arrived(state, item) and item.notice.severity.rank <= rank for item in alerts
         )
@@ -186,26 +208,18 @@ def _page_sharers(context: Context, item: Notification) -> list[Notification]:
     """The alerts whose page this recovery would close. The recovery waits to see whether they arrive."""
     if item.kind is not NoticeKind.RESOLVED or not context.settings.is_pager(item.channel):
         return []
-    return _on_pages(context).get((item.channel, _pages(context).key(item)), [])
+    return _on_page(context, item.channel, _pages(context).key(item))
 
 
 @per_pass
 def _pages(context: Context) -> pagers.Pages:
-    held = {item.service for items in groups.held(context).values() for item in items}
-    return pagers.Pages(outbox.narrowed(context.state, held))
+    return pagers.Pages(context.state)
 
 
 @per_pass
-def _on_pages(context: Context) -> dict[tuple[str, str], list[Notification]]:
-    """The sent or queued alerts of open incidents, by channel and group page."""
-    state, found = context.state, dict[tuple[str, str], list[Notification]]()
-    for item in state.notifications.values():
-        page = item.notice.page or ""
-        if (
-            page
-            and pagers.is_of_group(page)
-            and outbox.is_open(state, item)
-            and pagers.opening_key(state, [item]) == page
-        ):
-            found.setdefault((item.channel, page), []).append(item)
-    return found
+def _on_page(context: Context, channel: str, page: str) -> list[Notification]:
+    """The sent or queued alerts of open incidents on a group's page."""
+    state = context.state
+    items = indexes.with_page(state, page) if pagers.is_of_group(page) else ()
+    opened = (item for item in items if item.channel == channel and outbox.is_open(state, item))
+    return [item for item in opened if pagers.opening_key(state, [item]) == page]

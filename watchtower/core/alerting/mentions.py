@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
+from watchtower.core import indexes
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.ledger import outbox
@@ -39,8 +40,7 @@ def of_notification(
     alerts = _still_firing(item, state) if item.kind is NoticeKind.DIGEST else [item]
     copies = {
         (other.incident, other.kind, other.notice.at_wall, other.channel): other.notice.instead_of
-        for other in state.notifications.values()
-        if other.notice.instead_of
+        for other in indexes.copies(state)
     }
     named = (who for alert in alerts for who in _of_alert(alert, state, settings, copies))
     return resolved(named, settings, state.swaps, now_wall or item.notice.at_wall)

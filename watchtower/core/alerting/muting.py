@@ -564,7 +564,7 @@ def _acknowledged_causes(context: Context, severity: Severity) -> Causes:
 def undeliverable_causes(context: Context) -> frozenset[int]:
     """The incidents of needed services that nobody can be notified of."""
     needed = context.settings.graph.dependents
-    if not needed or not delivery.has_any_failed(context.state):
+    if not needed or not delivery.failed_messages(context.state):
         return frozenset()
     return delivery.unknown(outbox.narrowed(context.state, needed), context.now.wall)
 

@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
 from watchtower.core.ledger import outbox, pagers, timeline
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage
@@ -205,21 +206,21 @@ def _may_share_account(context: Context, one: str, other: str) -> bool:
 
 def _extra_page(context: Context, first: str, channel: str, occasion: str, used: set[str]) -> str:
     """The key of an extra page. All incidents of the `first` page get the same, until it is spent."""
-    spent = _spent_pages(context) if pagers.is_shared(first) else set()
     keys = (outbox.extra_page(first, channel, f"{occasion}-{number}") for number in count(1))
-    return next(key for key in keys if key not in used and key not in spent)
+    return next(
+        key for key in keys if key not in used and not (pagers.is_shared(first) and _is_spent(context, key))
+    )
 
 
 @per_pass
-def _spent_pages(context: Context) -> set[str]:
-    """The extra pages that are closed or about to be, or have an incident that somebody has acknowledged."""
+def _is_spent(context: Context, key: str) -> bool:
+    """True if an extra page is closed or about to be, or has an incident that somebody has acknowledged."""
     state = context.state
-    return {
-        outbox.extra_page_of(state, item)
-        for item in state.notifications.values()
-        if item.is_retracted or item.kind is NoticeKind.RESOLVED or may_be_acknowledged(context, item)
-        if item.stage is not Stage.CANCELLED
-    }
+    return any(
+        item.is_retracted or item.kind is NoticeKind.RESOLVED or may_be_acknowledged(context, item)
+        for item in outbox.with_members(state, indexes.with_page(state, key))
+        if item.stage is not Stage.CANCELLED and outbox.extra_page_of(state, item) == key
+    )
 
 
 def _own_key(context: Context, incident: Incident, items: list[Notification]) -> str:

@@ -13,16 +13,21 @@ from typing import Final
 from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pagers import Pages
-from watchtower.core.model import ChannelRow, NoticeKind, Notification, Stage, State
+from watchtower.core.model import ChannelRow, NoticeKind, Notification, Severity, Stage, State
 from watchtower.core.rules.priority import SHARE, Priority, by_priority, priority
 from watchtower.core.settings import Settings
 
 _CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.MISSED, NoticeKind.REMINDER)
+_RANKS: Final = {
+    (severity, kind): priority(severity, (), can_wait=kind in _CAN_WAIT)[0]
+    for severity in Severity
+    for kind in NoticeKind
+}
 
 
 def priority_of(item: Notification) -> Priority:
     """The item's own priority, regardless of what waits behind it."""
-    return priority(item.notice.severity, (item.channel,), can_wait=item.kind in _CAN_WAIT)
+    return _RANKS[item.notice.severity, item.kind], (item.channel,)
 
 
 def most_urgent(items: list[Notification], count: int) -> list[Notification]:
@@ -64,7 +69,7 @@ def _is_owed_a_turn(item: Notification, row: ChannelRow) -> bool:
 def _lane_ranks(items: Iterable[Notification]) -> dict[str, int]:
     ranks: dict[str, int] = {}
     for item in items:
-        rank = priority_of(item)[0]
+        rank = _RANKS[item.notice.severity, item.kind]
         ranks[item.lane] = min(rank, ranks.get(item.lane, rank))
     return ranks
 
@@ -104,6 +109,6 @@ def _blocked_recoveries(state: State, queued: list[Notification]) -> set[str]:
     ends = [item for item in queued if item.kind is NoticeKind.RESOLVED and item.channel in busy]
     if not ends:
         return set()
-    known = Pages(outbox.narrowed(state, {item.service for item in (*claimed, *ends)}))
+    known = Pages(state)
     keys = {(item.channel, known.key(item) if item.incident else item.notice.page) for item in claimed}
     return {item.id for item in ends if (item.channel, known.key(item)) in keys}

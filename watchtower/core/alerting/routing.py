@@ -7,7 +7,7 @@ A service's own `alert:` wins. Otherwise the first matching route applies, and l
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,6 +28,7 @@ from watchtower.core.settings import CHANNEL_PREFIX, Service, Settings
 from watchtower.core.verdicts import selfcheck
 
 _T = TypeVar("_T")
+_NOT_FAILING: Final = (Level.UP, Level.UNKNOWN)
 
 
 class Recipient(Struct, frozen=True, kw_only=True):
@@ -100,14 +101,10 @@ def audience(
     at_wall: float,
     alert: Alert | None = None,
     swaps: Swaps = (),
-    broken: Collection[str] = (),
     index: matching.Index | None = None,
 ) -> Audience:
-    """The audience of an incident of `subject` at `at_wall`.
-
-    Alerts about a channel avoid `broken` channels.
-    """
-    named = by_subject(subject, settings, broken)
+    """The audience of an incident of `subject` at `at_wall`."""
+    named = by_subject(subject, settings)
     if named is None:
         named = by_routes(matching.facts(subject, level, severity, settings, alert), settings, at_wall, index)
     return resolved(named, settings, swaps, at_wall)
@@ -221,17 +218,20 @@ def of(context: Context, incident: Incident) -> Audience:
 
 @per_pass
 def _audience_now(context: Context, subject: str, level: Level, severity: Severity) -> Audience:
-    return audience(
-        subject,
-        level,
-        severity,
-        settings=context.settings,
-        at_wall=context.now.wall,
-        alert=(context.state.alerts or {}).get(subject),
-        swaps=context.state.swaps,
-        broken=broken_channels(context),
-        index=route_index(context),
-    )
+    """The current `audience`. Alerts about a channel avoid the broken channels."""
+    state, settings, now_wall = context.state, context.settings, context.now.wall
+    named = by_subject(subject, settings, broken_channels(context))
+    if named is not None:
+        return resolved(named, settings, state.swaps, now_wall)
+    found = matching.facts(subject, level, severity, settings, (state.alerts or {}).get(subject))
+    applying = fitting(found, settings, now_wall, route_index(context)) if settings.routes else ()
+    return _of_routes(context, tuple(number - 1 for number, _ in applying))
+
+
+@per_pass
+def _of_routes(context: Context, places: tuple[int, ...]) -> Audience:
+    settings, now_wall = context.settings, context.now.wall
+    return resolved(among(places, settings, now_wall), settings, context.state.swaps, now_wall)
 
 
 @per_pass
@@ -254,13 +254,23 @@ def channels(context: Context, incident: Incident) -> tuple[str, ...]:
 @per_pass
 def priority_of(context: Context, subject: str) -> Priority:
     """The priority of the alert that the subject's status calls for, or else that of its recovery."""
+    level, severity, can_wait = _next_message(context, subject)
+    return priority(severity, _audience_now(context, subject, level, severity).at_once, can_wait=can_wait)
+
+
+def rank_of(context: Context, subject: str) -> int:
+    """The rank in `priority_of`, which is known without routing."""
+    _, severity, can_wait = _next_message(context, subject)
+    return priority(severity, (), can_wait=can_wait)[0]
+
+
+def _next_message(context: Context, subject: str) -> tuple[Level, Severity, bool]:
+    """The status and severity by which the subject's next message is routed, and whether that can wait."""
     held, state = context.view.held_verdicts.get(subject), context.state
-    incident = state.incidents.get(state.service(subject).incident)
     level = held.level if held else Level.UP
-    if incident is not None and level in (Level.UP, Level.UNKNOWN):
-        return priority(incident.severity, channels(context, incident), can_wait=level is Level.UP)
-    severity = severity_now(context, subject, level)
-    return priority(severity, _audience_now(context, subject, level, severity).at_once)
+    if level in _NOT_FAILING and (incident := state.incidents.get(state.service(subject).incident)):
+        return incident.level, incident.severity, level is Level.UP
+    return level, severity_now(context, subject, level), False
 
 
 def in_order(context: Context, work: Mapping[str, _T]) -> Iterator[_T]:

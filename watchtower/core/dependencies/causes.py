@@ -101,7 +101,8 @@ def _is_unknown(held: HeldVerdict | None) -> bool:
 
 def dependencies_of(settings: Settings, *names: str) -> tuple[str, ...]:
     """Everything that one of `names` needs, directly or not, the nearest first."""
-    graph, found, ring = settings.graph, dict[str, None](), dict.fromkeys(names)
+    graph, found = settings.graph, dict[str, None]()
+    ring = dict.fromkeys(filter(None, map(graph.alike.get, names)))
     while ring:
         ring = {n: None for one in ring for n in names_in(graph.needs.get(one, ())) if n not in found}
         found.update(ring)

@@ -18,7 +18,8 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core.changes import written
+from watchtower.core import indexes
+from watchtower.core.changes import changed, written
 from watchtower.core.commands import AddNote, ForArchive
 from watchtower.core.history.spans import DAY_S, PAGE_SPANS, Cursor
 from watchtower.core.model import NOTES_MAX, Incident, Level, MuteReason, Notification, Severity, Stage, State
@@ -307,13 +308,18 @@ def changed_records(before: State, after: State, archive: Archive) -> Iterator[R
 
     `archive` must already have taken the `for_archive` items of the entries in between.
     """
-    ended = [n for n in written(before.incidents, after.incidents) if after.incidents[n].closed_wall]
-    if before.incidents is not after.incidents:
-        ended += [n for n, one in before.incidents.items() if n not in after.incidents and one.is_open]
+    ended = [
+        number
+        for number in changed(before.incidents, after.incidents)
+        if (
+            not after.incidents[number].is_open
+            if number in after.incidents
+            else before.incidents[number].is_open
+        )
+    ]
     found: dict[int, list[Notification]] = {number: [] for number in ended}
-    for item in before.notifications.values() if found else ():
-        if item.incident in found:
-            found[item.incident].append(item)
+    for item in indexes.of_incidents(before, found):
+        found[item.incident].append(item)
     for key in written(before.notifications, after.notifications):
         item = after.notifications[key]
         if item.stage.finished:

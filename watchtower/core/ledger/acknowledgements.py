@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
+from watchtower.core import indexes
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import (
@@ -24,6 +25,7 @@ from watchtower.core.model import (
     finding_of,
     proven,
 )
+from watchtower.core.tables import Table
 from watchtower.core.versions import DIGEST_ACKS_SINCE
 
 ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
@@ -75,9 +77,8 @@ def members_of(state: State, digest: Notification) -> Members:
     finding, or was announced as such in the meantime, is `worsened`. So is a new one of the same subject.
     """
     sent = _latest(outbox.worth_sending(state, digest))
-    news = _latest(
-        one for one in state.notifications.values() if one.kind in (NoticeKind.WORSENED, NoticeKind.CHANGED)
-    )
+    kinds = NoticeKind.WORSENED, NoticeKind.CHANGED
+    news = _latest(one for one in indexes.of_incidents(state, sent) if one.kind in kinds)
     members = Members(forgotten=sum(name not in state.notifications for name in digest.members))
     for number, item in sent.items():
         incident, later = state.open_incident(item.service), news.get(number, item)
@@ -119,7 +120,7 @@ def _with_ack(
 ) -> State:
     line = timeline.ACKNOWLEDGED + ack.by if ack else timeline.WITHDRAWN + by[:AUTHOR_MAX]
     note = f": {ack.note}" if ack and ack.note else ""
-    rows, drill = dict(state.incidents), state.drill
+    rows, drill = Table(state.incidents), state.drill
     for incident in wanted:
         rows[incident.number] = incidents.noted(replace(incident, ack=ack), at_wall, line + note)
         if ack and incident.service.startswith(DRILL_PREFIX):

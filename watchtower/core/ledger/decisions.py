@@ -19,13 +19,16 @@ def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
     if isinstance(command, c.Batch) and state.gate < BATCHES_SINCE:
         return state, refuse(f"command version {BATCHES_SINCE} is not in force")
     commands = command.commands if isinstance(command, c.Batch) else (command,)
-    transaction = Transaction(state, {one.incident for one in commands if isinstance(one, c.Close)})
+    transaction = Transaction(state)
     applied, refusal = set[type](), "the batch is empty"
     for one in commands:
         if not (refusal := _apply_one(transaction, entry, one)):
             applied.add(type(one))
     if not applied:
         return state, refuse(refusal)
+    closed = {one.incident for one in commands if isinstance(one, c.Close)}
+    if c.Close in applied and pruning.can_wait_after_closing(transaction.state, closed):
+        return pruning.cancel_obsolete(transaction.state, closed), DONE
     state = pruning.tidy(transaction.state) if applied & {c.Close, c.Drop} else transaction.state
     if c.Close not in applied:
         return state, DONE

@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
+from watchtower.core import indexes
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT, enqueue, is_waiting, worth_sending
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import NoticeKind, Notification, Stage, State
@@ -33,7 +34,7 @@ def coalesce(state: State, command: c.Coalesce) -> Applied:
         return state, refuse(refusal)
     if known is None:
         state = enqueue(state, 0, DIGEST_SUBJECT, (draft,), command.at_wall)
-    rows = dict(state.notifications)
+    rows = indexes.writable(state.notifications)
     digest = rows[draft.id]
     names = dict.fromkeys((*digest.members, *(item.id for item in members)))
     # A digest has waited as long as its oldest member.
@@ -65,7 +66,7 @@ def _refusal(
 
 
 def _is_youngest(state: State, digest: Notification) -> bool:
-    digests = (item for item in state.notifications.values() if item.lane == digest.lane)
+    digests = (item for item in indexes.of_incidents(state, (0,)) if item.lane == digest.lane)
     return all(item.order <= digest.order for item in digests)
 
 
@@ -117,9 +118,10 @@ def split(state: State, command: c.Split) -> Applied:
     if is_divided or not are_new or kinds != {(NoticeKind.DIGEST, digest.channel, SPLIT)}:
         return state, refuse("the parts must be new digests of its channel, with whole lanes")
     state = enqueue(state, 0, DIGEST_SUBJECT, parts, digest.created_wall)
-    rows = state.notifications | {one.id: replace(one, digest=part_of[one.id]) for one in members}
+    rows = indexes.writable(state.notifications)
+    rows.update({one.id: replace(one, digest=part_of[one.id]) for one in members})
     # A possible delivery is never forgotten.
-    rows |= {part.id: replace(rows[part.id], arrival=digest.arrival) for part in parts}
+    rows.update({part.id: replace(rows[part.id], arrival=digest.arrival) for part in parts})
     stage = Stage.CANCELLED if is_waiting(digest) else Stage.SUPERSEDED
     rows[digest.id] = replace(digest, stage=stage, members=(), dropped="it is sent in parts")
     return replace(state, notifications=rows), DONE

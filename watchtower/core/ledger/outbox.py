@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final
 
@@ -17,10 +17,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
-from watchtower.core import model
+from watchtower.core import indexes, model
 from watchtower.core.commands import Draft, Entry
 from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, refuse
-from watchtower.core.ledger.transaction import Transaction
+from watchtower.core.ledger.transaction import Transaction, with_notifications
 from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
@@ -241,7 +241,7 @@ def _recorded(state: State, item: Notification, entry: Entry, command: c.Settle)
 
 
 def _put(state: State, item: Notification) -> State:
-    return replace(state, notifications={**state.notifications, item.id: item})
+    return with_notifications(state, (item,))
 
 
 def drop(transaction: Transaction, command: c.Drop) -> str:
@@ -311,7 +311,7 @@ def is_unfinished(state: State, item: Notification) -> bool:
 
 def unfinished(state: State) -> list[Notification]:
     """All unfinished notifications, including the members of unfinished digests."""
-    return with_members(state, [item for item in state.notifications.values() if item.stage in UNFINISHED])
+    return with_members(state, state.messages_in(*UNFINISHED))
 
 
 def with_members(state: State, messages: list[Notification]) -> list[Notification]:
@@ -326,11 +326,11 @@ def carried_by(state: State, message: Notification) -> Iterator[Notification]:
     return (item for item in known if item.digest == message.id and item.stage is Stage.DIGESTED)
 
 
-def narrowed(state: State, subjects: Container[str]) -> State:
+def narrowed(state: State, subjects: Iterable[str]) -> State:
     """The state without the notifications about incidents of other subjects, for rules about these alone."""
-    items = state.notifications.values()
-    kept = {item.id: item for item in items if item.service in subjects or not item.incident}
-    return replace(state, notifications=kept)
+    return replace(
+        state, notifications={item.id: item for item in indexes.of_subjects(state, {"", *subjects})}
+    )
 
 
 def is_full(queued: Counter[str], channel: str, gate: int) -> bool:
@@ -426,8 +426,7 @@ def is_open(state: State, item: Notification) -> bool:
 def fallback_deliveries(state: State) -> dict[TransitionKey, str]:
     """The transitions delivered by a fallback, or by its fallback in turn, each with that channel."""
     notified: dict[TransitionKey, str] = {}
-    copies = [item for item in state.notifications.values() if item.notice.instead_of]
-    for item in sorted(copies, key=lambda item: -item.order):
+    for item in reversed(indexes.copies(state)):
         by = item.channel if has_arrived(state, item) else notified.get(transition_key(item, item.channel))
         if by:
             notified[transition_key(item, item.notice.instead_of)] = by
@@ -451,7 +450,7 @@ def undelivered_parts(
 
 def ended_unsent(state: State) -> list[Notification]:
     """The alerts that are not known to have arrived, and were withdrawn because their incident ended."""
-    messages = [item for item in state.notifications.values() if item.stage in _WITHDRAWN]
+    messages = state.messages_in(*_WITHDRAWN)
     withdrawn = (
         (item, state.incidents.get(item.incident), message_of(state, item).stage)
         for item in with_members(state, messages)
@@ -470,12 +469,11 @@ def unmentioned(state: State) -> list[Notification]:
     unsent = ended_unsent(state) if state.gate >= STORMS_SINCE else []
     if not unsent:
         return []
-    items = state.notifications.values()
     summaries = [item for item in summaries_of(state) if not is_withdrawn(state, item)]
     listed = {name for item in summaries for name in item.members}
     queued = {name for item in summaries if not item.stage.finished for name in item.members}
     ended = {item.incident for item in unsent}
-    alerts = (item for item in items if item.incident in ended and item.kind.is_alert)
+    alerts = (item for item in indexes.of_incidents(state, ended) if item.kind.is_alert)
     known = {item.incident for item in alerts if has_arrived(state, item)}
     known |= {item.incident for item in unsent if item.id in listed}
     since_wall = max(one.closed_wall for one in state.incidents.values()) - MISSED_KEPT_S
@@ -500,7 +498,7 @@ def is_summarized(state: State, summary: Draft) -> bool:
 
 def summaries_of(state: State) -> list[Notification]:
     """The summaries of missed alerts."""
-    return [item for item in state.notifications.values() if item.members and item.kind is NoticeKind.MISSED]
+    return [item for item in indexes.of_kinds(state, (NoticeKind.MISSED,)) if item.members]
 
 
 def replaced(state: State, items: Iterable[Notification]) -> set[str]:
@@ -551,23 +549,13 @@ def has_current_mark(state: State, item: Notification) -> bool:
 
 def mark_of(state: State, incident: int) -> str:
     """The mark of the incident's first notification, which may be ""; without any, the current one."""
-    items = [item for item in state.notifications.values() if item.incident == incident]
-    if not items:
-        return _mark(state)
-    return min(items, key=lambda item: item.order).id[:-_PLAIN_CHARS]
+    items = indexes.of_incidents(state, (incident,))
+    return items[0].id[:-_PLAIN_CHARS] if items else _mark(state)
 
 
 def incident_key(state: State, incident: int) -> str:
     """The key that joins all messages about `incident` in mail threads and pagers."""
-    return _key(incident, mark_of(state, incident))
-
-
-def key_by_first(first: Notification) -> str:
-    """The `incident_key`, from the incident's first notification."""
-    return _key(first.incident, first.id[:-_PLAIN_CHARS])
-
-
-def _key(incident: int, mark: str) -> str:
+    mark = mark_of(state, incident)
     return f"incident-{incident}-{mark}" if mark else f"incident-{incident}"
 
 

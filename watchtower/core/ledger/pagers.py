@@ -10,24 +10,28 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
+from watchtower.core import indexes
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import Arrival, NoticeKind, Notification, State
 
 
 class Pages:
-    """The pages of all incidents in one state."""
+    """The pages of all incidents in one state. Those of each are derived when they are first asked for."""
 
     def __init__(self, state: State) -> None:
-        self._state = state
+        self._state = indexes.indexed(state)
         self._own: dict[int, str] = {}
         self._keys: dict[tuple[int, str], str] = {}
         self._open: set[tuple[int, str]] = set()
         self._extra: dict[tuple[int, str], list[str]] = {}
-        for item in sorted(state.notifications.values(), key=lambda item: item.order):
-            if item.incident:
-                self._own.setdefault(item.incident, outbox.key_by_first(item))
-        for item in outbox.openers(state, state.notifications.values()):
+
+    def _derive(self, incident: int) -> None:
+        if incident in self._own:
+            return
+        state = self._state
+        self._own[incident] = outbox.incident_key(state, incident)
+        for item in outbox.openers(state, indexes.of_incidents(state, (incident,))):
             place = item.incident, item.channel
             if extra := outbox.extra_page_of(state, item):
                 self._extra.setdefault(place, []).extend(() if item.is_retracted else (extra,))
@@ -38,6 +42,7 @@ class Pages:
 
     def opened(self, incident: int, channel: str) -> str:
         """The key of the page, other than an extra one, that the incident may have on the channel, or ""."""
+        self._derive(incident)
         return self._keys[incident, channel] if (incident, channel) in self._open else ""
 
     def all_opened(self, incident: int, channel: str) -> list[str]:
@@ -48,8 +53,7 @@ class Pages:
         """The key under which a notification about one incident is sent."""
         if extra := outbox.extra_page_of(self._state, item):
             return extra
-        key = self.opened(item.incident, item.channel) or item.notice.page or self._own.get(item.incident)
-        return key or outbox.incident_key(self._state, item.incident)
+        return self.opened(item.incident, item.channel) or item.notice.page or self._own[item.incident]
 
 
 def stays_open(transaction: Transaction, incident: int, channel: str) -> bool:
@@ -57,7 +61,7 @@ def stays_open(transaction: Transaction, incident: int, channel: str) -> bool:
     state = transaction.state
     mine = (item for item in transaction.notifications_of(incident) if item.channel == channel)
     keys = filter(None, (shared_key(state, item) for item in mine))
-    return any(one.channel == channel for key in keys for one in _sharing(transaction, key))
+    return any(_is_in_use(transaction, channel, key) for key in keys)
 
 
 def extra_to_close(transaction: Transaction, incident: int) -> list[tuple[str, str]]:
@@ -75,14 +79,34 @@ def is_overtaken(state: State, item: Notification) -> bool:
 
 
 def _is_in_use(transaction: Transaction, channel: str, key: str) -> bool:
-    """True if an open incident is on the extra page. One whose alert may yet fail would never close it."""
-    state = transaction.state
-    return is_shared(key) and any(
-        outbox.is_open(state, item) and outbox.has_left(state, item) and written_key(state, item) == key
-        for one in transaction.with_page(key)
-        if one.channel == channel and one.arrival is not Arrival.NO
-        for item in chain((one,), outbox.carried_by(state, one))
-    )
+    """True if an open incident is on a page that several may share.
+
+    A batch sends nothing and reopens no incident, so an alert that does not keep the page open now will not
+    later in the batch. Each search therefore continues where the previous one has stopped.
+    """
+    state, searches = transaction.state, transaction.open_on_page
+    alerts = searches.setdefault((channel, key), _keeping_open(state, channel, key))
+    found = next((item for item in alerts if outbox.is_open(state, item)), None)
+    if found is not None:
+        searches[channel, key] = chain((found,), alerts)
+    return found is not None
+
+
+def _keeping_open(state: State, channel: str, key: str) -> Iterator[Notification]:
+    """The alerts of open incidents on a shared page, from the latest message on."""
+    for one in reversed(indexes.with_page(state, key) if is_shared(key) else ()):
+        for item in chain((one,), outbox.carried_by(state, one)) if one.channel == channel else ():
+            if outbox.is_open(state, item) and _has_joined(state, item, one, key):
+                yield item
+
+
+def _has_joined(state: State, item: Notification, message: Notification, key: str) -> bool:
+    """Whether the alert counts for the page. One that never arrives gets no recovery to close it with."""
+    if outbox.is_extra_page(key):
+        has_arrived = message.arrival is not Arrival.NO and outbox.has_left(state, item)
+        return has_arrived and written_key(state, item) == key
+    # The flush of a group's recovery waits for the outcome of an alert that is still being sent.
+    return shared_key(state, item) == key and not (is_of_group(key) and outbox.is_unfinished(state, item))
 
 
 def shared_key(state: State, item: Notification) -> str:
@@ -113,16 +137,6 @@ def group_page(first_id: str) -> str:
 def is_of_group(key: str) -> bool:
     """True for a `group_page`."""
     return key.startswith(group_page(""))
-
-
-def _sharing(transaction: Transaction, key: str) -> Iterator[Notification]:
-    state, messages = transaction.state, transaction.with_page(key)
-    items = (item for one in messages for item in chain((one,), outbox.carried_by(state, one)))
-    if is_of_group(key):
-        # An alert that is still being sent may never arrive, and then gets no recovery. The flush waits for
-        # its outcome.
-        items = (item for item in items if not outbox.is_unfinished(state, item))
-    return (item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key)
 
 
 def written_key(state: State, item: Notification) -> str:

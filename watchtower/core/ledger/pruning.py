@@ -1,18 +1,22 @@
 """Cancels the notifications that have become obsolete, and forgets old notifications and incidents.
 
-This runs after settlements and after every entry that closes incidents. So the loops over whole tables only
+This runs after settlements and after entries that close incidents. So the loops over whole tables only
 test a field, and the rules are applied to what those find.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
+from itertools import islice
 from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.ledger import groups, outbox
+from watchtower.core.ledger.transaction import with_notifications
 from watchtower.core.model import (
     UNFINISHED,
     Incident,
@@ -21,47 +25,67 @@ from watchtower.core.model import (
     Stage,
     State,
 )
-from watchtower.core.versions import LAZY_PRUNING_SINCE, PAGE_OPENERS_SINCE, STORMS_SINCE
+from watchtower.core.tables import Table
+from watchtower.core.versions import LAZY_PRUNING_SINCE, PAGE_OPENERS_SINCE, RARE_PRUNING_SINCE, STORMS_SINCE
 
 FINISHED_KEPT: Final = 300
 CLOSED_KEPT: Final = 200
 LARGE: Final = 1_000
 DELIVERIES_PER_PRUNING: Final = 16
+CLOSINGS_PER_PRUNING: Final = 1_000
 
 
 def can_wait(state: State) -> bool:
     """True if pruning may be skipped after this delivery.
 
     With many channels there are many deliveries a second, so a large outbox is pruned only after some of
-    them, and after the last.
+    them, and after the last unless the outage goes on.
     """
     if state.gate < LAZY_PRUNING_SINCE or len(state.notifications) < LARGE:
         return False
     sent = sum(row.hour_sent for row in state.channels.values())
-    return sent % DELIVERIES_PER_PRUNING > 0 and bool(state.queued())
+    return sent % DELIVERIES_PER_PRUNING > 0 and (bool(state.queued()) or _is_large_outage(state))
+
+
+def can_wait_after_closing(state: State, numbers: Collection[int]) -> bool:
+    """True if it is enough to `cancel_obsolete` for the incidents that an entry closes."""
+    return all(number % CLOSINGS_PER_PRUNING for number in numbers) and _is_large_outage(state)
+
+
+def _is_large_outage(state: State) -> bool:
+    """True while more than LARGE incidents are open. The entries that close the last of them all prune."""
+    opened = (one for one in reversed(state.incidents.values()) if not one.closed_wall)
+    return state.gate >= RARE_PRUNING_SINCE and any(islice(opened, LARGE, None))
 
 
 def tidy(state: State) -> State:
-    """Cancel obsolete unsent notifications, also within unsent digests, and digests that become empty."""
-    cancelled = _obsolete(state)
-    if not cancelled:
-        return _pruned(state)
+    """Cancel all obsolete notifications, and prune."""
+    waiting = [item for item in state.messages_in(Stage.PENDING) if outbox.is_waiting(item)]
+    return _pruned(_cancel_among(state, outbox.with_members(state, waiting)))
+
+
+def cancel_obsolete(state: State, numbers: Collection[int]) -> State:
+    """Cancel the obsolete notifications of these incidents."""
+    items = indexes.of_incidents(state, numbers)
+    return _cancel_among(state, [item for item in items if outbox.never_left(state, item)])
+
+
+def _cancel_among(state: State, unsent: list[Notification]) -> State:
+    """Cancel the obsolete ones, also within digests, and digests that become empty."""
+    cancelled = _obsolete(state, [item for item in unsent if item.kind.is_of_incident])
     rows, gone = state.notifications, {item.id: replace(item, stage=Stage.CANCELLED) for item in cancelled}
-    notifications = rows | gone
+    digests = []
     for key in dict.fromkeys(item.digest for item in cancelled if item.stage is Stage.DIGESTED):
         left = tuple(member for member in rows[key].members if member not in gone)
-        stage = rows[key].stage if left else Stage.CANCELLED
-        notifications[key] = replace(rows[key], members=left, stage=stage)
-    return _pruned(replace(state, notifications=notifications))
+        digests.append(replace(rows[key], members=left, stage=rows[key].stage if left else Stage.CANCELLED))
+    return with_notifications(state, (*gone.values(), *digests))
 
 
-def _obsolete(state: State) -> list[Notification]:
-    waiting = [item for item in (*state.queued(), *state.held()) if outbox.is_waiting(item)]
-    unsent = [item for item in outbox.with_members(state, waiting) if item.kind.is_of_incident]
+def _obsolete(state: State, unsent: list[Notification]) -> list[Notification]:
     ended = {item.incident for item in unsent if item.kind is NoticeKind.RESOLVED}
     notified: dict[tuple[int, str], set[str]] = {}
-    for item in state.notifications.values() if ended else ():
-        if item.incident in ended and outbox.has_left(state, item):
+    for item in indexes.of_incidents(state, ended):
+        if outbox.has_left(state, item):
             notified.setdefault((item.incident, item.channel), set()).add(outbox.extra_page_of(state, item))
     return [item for item in unsent if _is_obsolete(state, item, notified)]
 
@@ -104,7 +128,7 @@ def _pruned(state: State) -> State:
 def _without(state: State, ids: set[str]) -> State:
     if not ids:
         return state
-    rows = dict(state.notifications)
+    rows = indexes.writable(state.notifications)
     for key in ids:
         del rows[key]
     return replace(state, notifications=rows)
@@ -121,7 +145,7 @@ def _outdated(state: State) -> set[str]:
     A notification that opened a page stays, because the page's key is read from it. A fallback copy stays as
     long as its original, which would otherwise be copied again.
     """
-    items = [one for one in state.notifications.values() if one.kind in outbox.REPEATED]
+    items = indexes.of_kinds(state, outbox.REPEATED)
     counts = Counter(map(attrgetter("incident", "channel", "kind"), items))
     incidents = {key[0] for key, count in counts.items() if count > 1}
     items = [one for one in items if one.incident in incidents] if incidents else []
@@ -131,7 +155,7 @@ def _outdated(state: State) -> set[str]:
     )
     if not outdated or state.gate < PAGE_OPENERS_SINCE:
         return outdated
-    related = (one for one in state.notifications.values() if one.incident in incidents)
+    related = indexes.of_incidents(state, {state.notifications[key].incident for key in outdated})
     outdated -= {one.id for one in outbox.openers(state, related)}
     kept: set[outbox.TransitionKey] = set()
     for one in sorted(items, key=lambda one: one.order):  # a copy comes after its original, and may have one
@@ -148,6 +172,6 @@ def without_old_incidents(state: State) -> tuple[State, tuple[Incident, ...]]:
     drop = set(ended[:-CLOSED_KEPT]) - _awaited(state) if len(ended) > CLOSED_KEPT else set()
     if not drop:
         return state, ()
-    incidents = dict(state.incidents)
+    incidents = Table(state.incidents)
     dropped = tuple(incidents.pop(number) for number in sorted(drop))
     return replace(state, incidents=incidents), dropped

@@ -39,7 +39,7 @@ from watchtower.core.ledger.peers import (
     proposer_refusal,
     refuse,
 )
-from watchtower.core.ledger.transaction import queue_lengths
+from watchtower.core.ledger.transaction import queue_lengths, with_notifications
 from watchtower.core.model import (
     AUTHOR_MAX,
     MATCHERS_MAX,
@@ -200,9 +200,7 @@ def retract(state: State, command: c.Retract) -> Applied:
         number: incidents.retracted(state, state.incidents[number], ended_wall.get(number, at_wall), at_wall)
         for number in numbers
     }
-    state = replace(
-        state, notifications={**state.notifications, **items}, incidents={**state.incidents, **changed}
-    )
+    state = replace(with_notifications(state, items.values()), incidents={**state.incidents, **changed})
     return _policy_changed(pruning.tidy(state)), DONE
 
 

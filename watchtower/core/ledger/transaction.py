@@ -7,28 +7,23 @@ then writes to its own copy. Nobody else may see its `state` before the last wri
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
-from collections.abc import Set as AbstractSet
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.model import UNFINISHED, Incident, NoticeKind, Notification, ServiceRow, State
+from watchtower.core.tables import Table
 
 
 class Transaction:
-    """A series of writes to the state.
+    """A series of writes to the state."""
 
-    `closing` are the incidents that it may close. Their notifications are found in a single search.
-    """
-
-    def __init__(self, state: State, closing: AbstractSet[int] = frozenset()) -> None:
+    def __init__(self, state: State) -> None:
         self.state = self._before = state
-        self._by_page: dict[str, list[Notification]] | None = None
+        self.open_on_page: dict[tuple[str, str], Iterator[Notification]] = {}
+        """By channel and key, the rest of the search for an alert that keeps a page open (pagers.py)."""
         self._queued: Counter[str] | None = None
-        self._ids: dict[int, list[str]] = {number: [] for number in closing}
-        for item in state.notifications.values() if closing else ():
-            if item.incident in closing:
-                self._ids[item.incident].append(item.id)
 
     @property
     def queued(self) -> Counter[str]:
@@ -37,42 +32,39 @@ class Transaction:
             self._queued = queue_lengths(self.state.queued())
         return self._queued
 
-    def with_page(self, page: str) -> list[Notification]:
-        """The messages with this page key. Only unsent ones can be outdated: a batch sends nothing."""
-        if self._by_page is None:
-            self._by_page = {}
-            for item in self.state.notifications.values():
-                if item.notice.page:
-                    self._by_page.setdefault(item.notice.page, []).append(item)
-        return self._by_page.get(page, [])
-
     def notifications_of(self, incident: int) -> list[Notification]:
-        """The notifications of an incident in `closing`."""
-        return [self.state.notifications[key] for key in self._ids[incident]]
+        """The notifications of an incident."""
+        return indexes.of_incidents(self.state, (incident,))
 
     def put_incident(self, incident: Incident) -> None:
         """Add or replace an incident."""
         if self.state.incidents is self._before.incidents:
-            self.state = replace(self.state, incidents=dict(self.state.incidents))
+            self.state = replace(self.state, incidents=Table(self.state.incidents))
         self.state.incidents[incident.number] = incident
 
     def put_service(self, name: str, row: ServiceRow) -> None:
         """Add or replace the row of a service."""
         if self.state.services is self._before.services:
-            self.state = replace(self.state, services=dict(self.state.services))
+            self.state = replace(self.state, services=Table(self.state.services))
         self.state.services[name] = row
 
     def put_notification(self, item: Notification) -> None:
         """Add or replace a notification."""
         if self.state.notifications is self._before.notifications:
-            self.state = replace(self.state, notifications=dict(self.state.notifications))
+            self.state = replace(self.state, notifications=indexes.writable(self.state.notifications))
         old = self.state.notifications.get(item.id)
         self.state.notifications[item.id] = item
-        if old is None and item.incident in self._ids:
-            self._ids[item.incident].append(item.id)
         if self._queued is not None and item.kind is not NoticeKind.TEST:
             was_queued = old is not None and old.stage in UNFINISHED and not old.is_held
             self._queued[item.channel] += (item.stage in UNFINISHED and not item.is_held) - was_queued
+
+
+def with_notifications(state: State, items: Iterable[Notification]) -> State:
+    """The state with these notifications added or replaced."""
+    transaction = Transaction(state)
+    for item in items:
+        transaction.put_notification(item)
+    return transaction.state
 
 
 def queue_lengths(queued: Iterable[Notification]) -> Counter[str]:

@@ -15,8 +15,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import dropwhile
 from typing import Final
 
-from msgspec.structs import replace
-
+from watchtower.core import indexes
 from watchtower.core.commands import StartDrill
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import outsider
@@ -63,10 +62,6 @@ WAITED_MAX_S: Final = 300.0
 def channel_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[tuple[str, Verdict]]:
     """The statuses of the channels that fail or have an open incident."""
     stuck = _stuck(state, now)
-    # Search once for all channels: the rules below read only failed notifications.
-    state = replace(
-        state, notifications={one.id: one for one in state.notifications.values() if one.failures}
-    )
     for name in settings.channels:
         subject, trouble = f"{CHANNEL_PREFIX}{name}", _trouble(name, state, settings, stuck, now)
         if trouble is not None:
@@ -136,8 +131,8 @@ def _unreachable_since(name: str, state: State, now: Instant) -> tuple[str, floa
     since_wall = max(last_accepted_wall(state.channels, name, now.wall), now.wall - CUT_REMEMBERED_S)
     failed = [
         (item, attempt)
-        for item in state.notifications.values()
-        if item.channel == name and item.failures and item.kind is not NoticeKind.TEST
+        for item in indexes.failed(state)
+        if item.channel == name and item.kind is not NoticeKind.TEST
         for attempt in item.attempts
         if attempt.outcome in _UNREACHED and attempt.detail != TOO_LATE
         if since_wall < attempt.at_wall <= now.wall

@@ -17,7 +17,7 @@ from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.core.versions import EXTRA_PAGES_SINCE
-from watchtower.notify import acknowledged_pages
+from watchtower.notify.acknowledged_pages import LedgerPages
 from watchtower.notify.render import SHARED_NOTE
 
 NAMES = tuple(f"s{number}" for number in range(1, 8))
@@ -280,10 +280,19 @@ class Acknowledging(OnCall):
         text = self.text.replace("fallback: spare", "fallback: spare, acknowledge: true")
         self.load(re.sub(r": (jira://\S+)", r': {url: "\1", acknowledge: true}', text))
         self.acknowledged: set[str] = set()
+        self._followed = LedgerPages(self.settings.channels)
 
     def escalating(self) -> int:
         """Send the acknowledgements that are due, and count the pages that have had none."""
-        due = {one.page for one in acknowledged_pages.of_ledger(self.book.state, self.settings.channels)}
+        fresh = LedgerPages(self.settings.channels)
+        for pages in (fresh, self._followed):
+            pages.follow(self.book.state, limit=1)
+            while pages.is_behind:
+                pages.follow(self.book.state, limit=1)
+        due = {one.page for one in fresh.amendments()}
+        assert {one.id: one for one in self._followed.amendments()} == {
+            one.id: one for one in fresh.amendments()
+        }
         opened = {key for _, key in self.pages}
         assert due <= opened
         self.acknowledged |= due

@@ -12,7 +12,7 @@ from watchtower.core.ledger import outbox, pruning
 from watchtower.core.model import HOUR_S, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.settings import Rate
 from watchtower.core.verdicts.selfcheck import channel_verdicts
-from watchtower.core.versions import MARKED_IDS_SINCE
+from watchtower.core.versions import MARKED_IDS_SINCE, RARE_PRUNING_SINCE
 
 BASE_S = HOUR_S - WALL % HOUR_S
 """When an hour begins."""
@@ -166,3 +166,26 @@ def test_a_failing_channel_stays_so_when_its_alerts_become_a_digest() -> None:
     digest_of(book, items)
     (verdict,) = (one for _, one in channel_verdicts(book.state, config, instant(301.0)))
     assert verdict.level is Level.DOWN
+
+
+@pytest.mark.parametrize(
+    ("gate", "pruning_ones"),
+    [(RARE_PRUNING_SINCE - 1, [*range(1, 11)]), (RARE_PRUNING_SINCE, [3, 6, 8, 9, 10])],
+)
+def test_in_a_large_outage_every_closing_cancels_and_only_some_prune(
+    gate: int, pruning_ones: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Half of the unsent alerts are in a digest."""
+    monkeypatch.setattr(pruning, "LARGE", 2)
+    monkeypatch.setattr(pruning, "CLOSINGS_PER_PRUNING", 3)
+    book, pruned_by, prune = Book(), [], pruning._pruned
+    book.state = replace(book.state, gate=gate)
+    items = [book.opened(f"s{number}")[0] for number in range(10)]
+    digest = digest_of(book, items[:5])
+    monkeypatch.setattr(pruning, "_pruned", lambda state: pruned_by.append(item.incident) or prune(state))
+    for item in items:
+        book.closed(item.service)
+        assert [one.stage for one in book.items(item.incident)] == [Stage.CANCELLED]
+        assert book.item(digest).members == digest.members[item.incident :]
+    assert book.state.queued() == []
+    assert pruned_by == pruning_ones
