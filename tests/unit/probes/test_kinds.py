@@ -17,7 +17,7 @@ from watchtower.config.loader import load
 from watchtower.config.schema import json_schema
 from watchtower.probes import kinds
 from watchtower.probes.prober import Prober
-from watchtower.probes.worker import Frames, Reload, decode_request, frame
+from watchtower.probes.worker import Frames, Start, decode_request, frame
 
 
 @pytest.mark.parametrize("name", kinds.REGISTRY)
@@ -96,7 +96,7 @@ def test_the_documented_kind_works(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setitem(kinds.REGISTRY, "spool", "spool.KIND")
     path = tmp_path / "watchtower.yaml"
     path.write_text(f"services: {{mail: {{spool: '{tmp_path}', pattern: '*.yaml', expect: files == 0}}}}")
-    (body,) = Frames().feed(frame(Reload(load(path, peer=None, environ={}))))
+    (body,) = Frames().feed(frame(Start(load(path, peer=None, environ={}))))
 
     async def probe():
         clock = SystemClock()
