@@ -143,7 +143,9 @@ def test_an_edit_gives_the_same_text_and_shows_the_same(now, name, keys, copied)
     assert outcome(unmasked, mask(old), old, parser) == outcome(unmask, mask(old), old)
     for edit in (keys, service_entry(old, copied, "").keys):
         found = outcome(lambda edit: unmasked(with_service(old, name, edit, parser), old, parser), edit)
-        assert found == outcome(lambda edit: unmask(with_service(old, name, edit), old), edit)
+        wanted = outcome(lambda edit: unmask(with_service(old, name, edit), old), edit)
+        # An edit of an alias masks all that it reads, which puts a secret block text in quotes.
+        assert found == wanted or ("|+" in found and "*" in now[name] and not changes(found, wanted))
         assert outcome(changes, old, found, parser.folded) == outcome(changes, old, found)
 
 
@@ -156,6 +158,12 @@ def test_a_value_stays_hidden_that_only_other_services_use_as_a_secret(tmp_path)
     assert "hunter2" not in report + str(
         service_entry(file.parser.abridged(file.text(), {"s1"}).text, "s1", "")
     )
+
+
+def test_a_whole_tree_comes_back_from_its_parts(monkeypatch):
+    monkeypatch.setattr(document, "_PACKED_AT_ONCE", 4)
+    parser, text = FoldingParser(), "\n" * 1000 + written(dict(zip(NAMES, VALID, strict=False)))
+    assert repr(parser.whole(text)) == repr(parser.whole(text)) == repr(parse(text))
 
 
 def test_known_services_within_a_quoted_value_are_text():
@@ -175,12 +183,13 @@ def test_folded_services_count_towards_the_limits(monkeypatch, limit):
     assert parse(text)[1]
 
 
-def test_the_services_of_old_texts_are_forgotten(monkeypatch):
+def test_the_services_of_old_texts_are_forgotten_but_not_those_of_the_local_file(monkeypatch):
     monkeypatch.setattr(folding, "_CHARACTERS_KEPT_MIN", 0)
     parser = FoldingParser()
+    parser.folded("services:\n  a: in\n  z: x\n", 1)
     for number in range(10, 40):
         parser.folded(f"services:\n  a: {number}\n  z: x\n")
-    assert len(parser._layouts) == len(parser._pieces) == folding.TEXTS_KEPT
+    assert sorted(parser._pieces) == [f"  a: {one}" for one in (35, 36, 37, 38, 39, "in")]
 
 
 @pytest.mark.parametrize("entry", [VALID[at] for at in (0, 1, 3, 8, 13)])

@@ -9,12 +9,13 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.config.chaos_grammar import ActionType
 from watchtower.config.document import Table, as_content
@@ -77,26 +78,33 @@ class Allowance:
     def __init__(
         self, local: Table, environ: Mapping[str, str], folders: list[Path], running: Mapping[str, str] | None
     ) -> None:
-        expansion = Expansion(environ, folders, running=running)
-        self._local = expansion.expand_table(local)
+        self._local = local
+        self._expansion = Expansion(environ, folders, running=running)
         self._folder = folders[0]
         self._identity = cache(_identity)
-        inserted = [(at, self._identity(source)) for at, source in expansion.inserted]
-        self._inserted = {source for at, source in inserted if not is_local(at)}
+        sections = {key: one for key, one in local.entries.items() if key in ("cluster", "allow")}
+        lists = self._expansion.expand_table(replace(local, entries=sections)).entries.get("allow")
         # A revision could send the secret anywhere, and whoever has it can act as a peer.
-        self._secret = {source for at, source in inserted if at[:2] == ("cluster", "secret")}
-        lists = self._local.entries.get("allow")
+        self._secret = {
+            self._identity(one) for at, one in self._expansion.inserted if at[:2] == ("cluster", "secret")
+        }
         self._lists = ALLOW.read(
             as_content(lists.value, expanded=True) if lists else {}, (), []
         ) or ALLOW.read({}, (), [])
+
+    @cached_property
+    def _expanded(self) -> tuple[Table, set[Path | str]]:
+        """The whole local file, and what it inserts. It matters only for what `allow:` does not list."""
+        tree = self._expansion.expand_table(self._local)
+        return tree, {self._identity(one) for at, one in self._expansion.inserted if not is_local(at)}
 
     def check_insertion(self, source: Path | str) -> None:
         """Raises InvalidValue unless `${}` may insert this file or variable."""
         identity = self._identity(source)
         if identity in self._secret:
             raise InvalidValue(*SECRET_NOT_ALLOWED)
-        is_new_file = isinstance(source, Path) and identity not in self._inserted
-        if is_new_file and not self._is_listed("files", str(Path(source).absolute())):
+        is_unlisted_file = isinstance(source, Path) and not self._is_listed("files", str(source.absolute()))
+        if is_unlisted_file and identity not in self._expanded[1]:
             raise InvalidValue(*_FILE_NOT_ALLOWED)
 
     def faults(self, wanted: Iterable[Use], uses_of: Callable[[Any], Iterable[Use]]) -> list[Fault]:
@@ -109,7 +117,9 @@ class Allowance:
                 errors[key] = self._error(use)
             if error := errors[key]:
                 unlisted.append((use, error))
-        own = {use.exactly for use in uses_of(as_content(self._local, expanded=True))} if unlisted else ()
+        own = (
+            {use.exactly for use in uses_of(as_content(self._expanded[0], expanded=True))} if unlisted else ()
+        )
         return [Fault(use.at, error) for use, error in unlisted if use.exactly not in own]
 
     def _error(self, use: Use) -> InvalidValue | None:

@@ -13,11 +13,13 @@ import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from itertools import islice
+from typing import Any, Final, cast
 
 from cachetools import LRUCache
 from isal import isal_zlib
 from msgspec import Struct, msgpack
+from msgspec.structs import replace
 from yaml import (
     AliasEvent,
     DocumentStartEvent,
@@ -133,6 +135,7 @@ Tree = Scalar | Sequence | Table
 Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
 """The function `parse`, or a method of a TreeCache or a FoldingParser."""
 _PACKED_BYTES_MAX: Final = 20 * 2**20
+_PACKED_AT_ONCE: Final = 1_000
 _PACKED_TEXT_MIN: Final = 1_000
 _PACKED_CHARACTERS_MAX: Final = 2**24
 
@@ -169,7 +172,9 @@ class TreeCache:
     """
 
     def __init__(self) -> None:
-        self._packed = LRUCache[tuple[bytes, int], bytes](_PACKED_BYTES_MAX, getsizeof=len)
+        self._packed = LRUCache[tuple[bytes, int], list[bytes]](
+            _PACKED_BYTES_MAX, getsizeof=lambda parts: sum(map(len, parts))
+        )
         self._lock = threading.Lock()
 
     def parse(self, text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
@@ -178,14 +183,35 @@ class TreeCache:
         with self._lock:
             packed = self._packed.get(key)
         if packed is not None:
-            return msgpack.decode(isal_zlib.decompress(packed), type=Tree), []
+            return _unpacked(packed), []
         tree, problems, aliased_characters = read(text, file)
         # Packing writes aliases out, so a short text could fill the memory.
-        if not problems and len(text) >= _PACKED_TEXT_MIN and aliased_characters <= _PACKED_CHARACTERS_MAX:
-            packed = isal_zlib.compress(msgpack.encode(tree), 1)
+        is_worth_it = len(text) >= _PACKED_TEXT_MIN and aliased_characters <= _PACKED_CHARACTERS_MAX
+        if is_worth_it and isinstance(tree, Table) and not problems:
+            packed = _packed(tree)
             with self._lock, suppress(ValueError):  # larger than the cache
                 self._packed[key] = packed
         return tree, problems
+
+
+def _packed(tree: Table) -> list[bytes]:
+    """The tree with empty sections, and then their entries in parts: no other thread runs during a part."""
+    sections, parts = dict(tree.entries), list[object]()
+    for key, section in tree.entries.items():
+        if isinstance(section.value, Table):
+            sections[key] = replace(section, value=replace(section.value, entries={}))
+            entries = iter(section.value.entries.items())
+            while part := dict(islice(entries, _PACKED_AT_ONCE)):
+                parts.append((key, part))
+    return [isal_zlib.compress(msgpack.encode(one), 1) for one in (replace(tree, entries=sections), *parts)]
+
+
+def _unpacked(parts: list[bytes]) -> Table:
+    tree = msgpack.decode(isal_zlib.decompress(parts[0]), type=Table)
+    for part in parts[1:]:
+        key, entries = msgpack.decode(isal_zlib.decompress(part), type=tuple[str, dict[str, Entry]])
+        cast("Table", tree.entries[key].value).entries.update(entries)
+    return tree
 
 
 def find(tree: Tree, path: KeyPath) -> Tree:

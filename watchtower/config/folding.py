@@ -114,6 +114,9 @@ class FoldingParser:
         self.whole = TreeCache().parse
         self._layouts: dict[str, _Layout] = {}
         self._pieces = WeakValueDictionary[object, _Piece]()
+        """A piece is known for as long as a layout has it."""
+        self._local: dict[int, _Layout] = {}
+        """The files after the first, by number. Every revision needs them, so no draft may displace them."""
         self._lock = threading.Lock()
 
     def folded(self, text: str, file: int = 0, *, unfolded: Collection[str] = ()) -> _Parsed:
@@ -156,6 +159,8 @@ class FoldingParser:
             layout = self._layouts.pop(text, None) or self._read(text, file)
             if isinstance(layout, _Layout):
                 self._layouts[text] = layout
+                if file:
+                    self._local[file] = layout
                 sizes = [one.characters for one in self._layouts.values()]
                 excess = sum(sizes) - max(TEXTS_KEPT * max(sizes), _CHARACTERS_KEPT_MIN)
                 while excess > 0:

@@ -11,6 +11,7 @@ import os
 import re
 import stat
 from collections.abc import Callable, Iterable, Mapping
+from functools import cache
 from glob import glob
 from pathlib import Path
 from typing import Final
@@ -291,7 +292,8 @@ class Expansion:
         """Each file is read once, so that all keys get the same value even while it is being replaced."""
         self.variables: dict[str, tuple[KeyPath, str]] = {}
         """The first use and the value of each variable."""
-        self._check = check
+        self._check = check and cache(check)  # thousands of services may name one file
+        self._path_of = cache(lambda folder, name: folder / at_home(name))
         self.inserted: list[tuple[KeyPath, Path | str]] = []
         """The files and variables that `${}` names."""
         self.values: list[tuple[KeyPath, str]] = []
@@ -373,7 +375,7 @@ class Expansion:
                 "`${` is not closed", "write ${VAR}; a literal ${ is $${", start=start, width=width
             )
         if inner.startswith("file:") and "\0" not in inner:
-            file = folder / at_home(inner.removeprefix("file:"))
+            file = self._path_of(folder, inner.removeprefix("file:"))
             self._admit(file, path, start, width)
             if file not in self.files:
                 kept = self._running.get(str(file))

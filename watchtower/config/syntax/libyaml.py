@@ -33,7 +33,7 @@ _BLOCK_HEADER: Final = re.compile(r"(?:[&!]\S+ +)*[|>][-+\d]*(?: +#.*| *)\n(?! +
 _COLON: Final = re.compile(r" *:\s")
 _NO_COLON: Final = re.compile(r"\s*[,}]")
 _KEY_MARK: Final = re.compile(r"^[^#\n]*\?", re.MULTILINE)
-_SUSPECT: Final = re.compile(r"[?:](?<![^\s\[{,].)|:(?<=[\"'\]}]:)\S")
+_SUSPECT: Final = re.compile(r"[?:](?:(?<![^\s\[{,].)|(?<=[\"'\]}]:)\S)")
 """Outside of scalars and comments, an explicit key, or a colon that may be part of a value in YAML 1.2."""
 _TAB_LINE: Final = re.compile(r"\n *\t[ \t]*(?=\n)")
 """A blank line with tabs, which editors leave behind and libyaml refuses.
