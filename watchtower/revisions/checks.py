@@ -120,7 +120,12 @@ class RevisionChecks:
             )
 
         def newly_missing() -> list[str]:
-            now, then = ({*missing_programs(one), *unreadable_files(one)} for one in (running, new))
+            changed = {
+                name: one for name, one in new.services.items() if one is not running.services.get(name)
+            }
+            before = {name: running.services[name] for name in changed if name in running.services}
+            sides = replace(running, services=before), replace(new, services=changed)
+            now, then = ({*missing_programs(one), *unreadable_files(one)} for one in sides)
             return sorted(then - now)
 
         if text is not None and (missing := await asyncio.to_thread(newly_missing)):

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import zlib
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from typing import Final
 
 import msgspec
+from isal import isal_zlib
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -48,6 +51,8 @@ class PartRequest(Struct, frozen=True, tag="part"):
 
     text_hash: str
     offset: int
+    compress: bool = False
+    """Ask for a part of the compressed text. An earlier release ignores this."""
 
 
 class RevisionTexts:
@@ -64,6 +69,7 @@ class RevisionTexts:
         self._calls = calls
         self._store = TextStore(settings())
         self._offered: list[tuple[str, bytes]] = []
+        self._compressed = lru_cache(maxsize=1)(isal_zlib.compress)
         self._exchanged: tuple[str, bytes] | None = None
         """The last text that was sent or received, by its hash. Each of its parts is a request, and the
         text of a plan is needed again for its revision."""
@@ -193,6 +199,8 @@ class RevisionTexts:
         if raw is None:
             return b""
         self._exchanged = request.text_hash, raw
+        if request.compress:
+            raw = await asyncio.to_thread(self._compressed, raw)
         return raw[request.offset : request.offset + PART_BYTES]
 
     async def fetch(self, text_hash: str, first: str) -> str:
@@ -243,12 +251,22 @@ class RevisionTexts:
     async def _download(self, peer: str, text_hash: str) -> bytes | None:
         raw = bytearray()
         while len(raw) <= TEXT_BYTES_MAX:
-            request = msgspec.json.encode(PartRequest(text_hash, len(raw)))
+            request = msgspec.json.encode(PartRequest(text_hash, len(raw), compress=True))
             part = await self._calls.call(peer, request, PART_TIMEOUT_S)
             raw += part
             if len(part) < PART_BYTES:
                 break
-        if hash_of_text(text := bytes(raw)) != text_hash:
-            return None
-        self._exchanged = text_hash, text
+        if (text := await asyncio.to_thread(_verified, bytes(raw), text_hash)) is not None:
+            self._exchanged = text_hash, text
         return text
+
+
+def _verified(received: bytes, text_hash: str) -> bytes | None:
+    """The text with this hash, whether it has come compressed or not."""
+    if hash_of_text(received) == text_hash:
+        return received
+    try:
+        text = zlib.decompressobj().decompress(received, TEXT_BYTES_MAX)
+    except zlib.error:
+        return None
+    return text if hash_of_text(text) == text_hash else None

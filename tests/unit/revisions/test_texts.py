@@ -1,0 +1,41 @@
+"""How a text travels between peers."""
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from watchtower.core.model import State
+from watchtower.revisions.host_file import HostFile
+from watchtower.revisions.texts import MissingTextError, PartRequest, RevisionTexts
+
+TEXT = "services:\n" + "".join(f"  service-{number}: https://shop.example.com/\n" for number in range(5_000))
+
+
+def peer(tmp_path, call=None):
+    (path := tmp_path / "w.yaml").write_text("services: {a: 'tcp://db:1'}")
+    file = HostFile(path=path, peer=None, environ={})
+    return RevisionTexts(
+        file, lambda: file.load(None), SimpleNamespace(state=State()), SimpleNamespace(call=call)
+    )
+
+
+@pytest.mark.parametrize(("is_earlier_release", "parts"), [(False, 1), (True, 4)])
+def test_a_text_is_fetched_once_for_its_plan_and_its_revision(tmp_path, is_earlier_release, parts):
+    async def answer(_peer, body, _timeout_s):
+        request = msgspec.json.decode(body, type=PartRequest)
+        return await sender.part(replace(request, compress=False) if is_earlier_release else request)
+
+    sender, receiver = peer(tmp_path), peer(tmp_path, call := AsyncMock(wraps=answer))
+    with sender.offering(TEXT) as text_hash:
+        assert [asyncio.run(receiver.fetch(text_hash, "b")) for _ in range(2)] == [TEXT] * 2
+    assert call.call_count == parts
+
+
+@pytest.mark.parametrize("reply", [b"", b"services: {}", b"x\x9cKL\x04"])
+def test_a_wrong_or_cut_reply_is_no_text(tmp_path, reply):
+    with pytest.raises(MissingTextError):
+        asyncio.run(peer(tmp_path, AsyncMock(return_value=reply)).fetch("0" * 64, "b"))
