@@ -81,14 +81,17 @@ def posted_alerts(run: Run) -> Iterator[Row]:
     """Half as many alerts as a storm has services, posted to a sole peer and to Alertmanager."""
     require(ALERTMANAGER)
     count = run.options.services // 2
-    old, new = run.both(partial(_post_to_peer, count))
-    yield Row(f"{count:,} alerts posted, until all are notified", "s", old, new, times=0.2)
     with (
         HttpSink(body_bytes_max=BODY_BYTES_MAX) as sink,
         alertmanager_alone(run.new_folder(), sink.url) as port,
     ):
         took_s = _post(port, count, sink)
-    yield Row("the same with Alertmanager (one group, sent every second)", "s", None, took_s)
+    yield Row(
+        f"{count:,} alerts posted to Alertmanager (one group), until all are notified", "s", None, took_s
+    )
+    # A digest has at most 1,000 members, so the default rate alone takes five seconds.
+    for work, keys in (("- to a peer", ""), ("- to a peer, without a rate limit", "rate: {every: 0s}")):
+        yield Row(work, "s", *run.both(partial(_post_to_peer, count, keys)), at_most=3 * took_s)
 
 
 def _rows(
@@ -395,9 +398,9 @@ def _repeating(work: Callable[[], None], every_s: float) -> Iterator[None]:
 # ---- Alerts that are posted
 
 
-def _post_to_peer(count: int, build: Build, folder: Path) -> float:
+def _post_to_peer(count: int, keys: str, build: Build, folder: Path) -> float:
     with HttpSink(body_bytes_max=BODY_BYTES_MAX) as sink:
-        notify = f"hook: json://127.0.0.1:{sink.port}/"
+        notify = f"hook: {{url: 'json://127.0.0.1:{sink.port}/', {keys}}}"
         cluster = Cluster(folder, services="{}", notify=notify, extra="prometheus: {}", names=PEERS[:1])
         with build.running(cluster):
             return _post(cluster.http[PEERS[0]], count, sink)

@@ -178,5 +178,6 @@ def _trace(record: logging.LogRecord) -> str:
 
 def _quoted(text: str) -> str:
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    visible = "".join(char if char.isprintable() else "?" for char in escaped)
-    return f'"{visible}"'
+    if not escaped.isprintable():
+        escaped = "".join(char if char.isprintable() else "?" for char in escaped)
+    return f'"{escaped}"'

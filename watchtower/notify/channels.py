@@ -451,7 +451,7 @@ class Redactor(logging.Filter):
 
     def redact(self, text: str) -> str:
         """`text` without known secrets, `user:password@` in URLs, and the codes of action links."""
-        text = _CREDENTIALS.sub(rf"\g<scheme>{MASK}@", text)
+        text = _CREDENTIALS.sub(rf"\g<scheme>{MASK}@", text) if "@" in text else text
         text = _ACTION_LINK.sub(rf"\g<path>{MASK}", text)
         return self._pattern.sub(MASK, text) if self._pattern else text
 

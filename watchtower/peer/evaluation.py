@@ -21,7 +21,7 @@ from watchtower.core.settings import (
     PEER_PREFIX,
 )
 from watchtower.core.status import Submit
-from watchtower.peer.pacing import debounce, pause_after_s
+from watchtower.peer.pacing import PAUSE_FACTOR, debounce, pause_after_s
 from watchtower.peer.parts import LocalState, Parts
 from watchtower.peer.shutdown import Shutdown
 from watchtower.supervision import TaskSupervisor
@@ -29,6 +29,8 @@ from watchtower.supervision import TaskSupervisor
 log = logging.getLogger("watchtower.peer")
 
 PASS_EVERY_S: Final = 0.25
+PROPOSING_PAUSE_FACTOR: Final = 0.5
+"""The next pass also waits for the commands of this one, which leaves the loop to other work."""
 STANDBY_PAUSE_FACTOR: Final = 10.0
 STANDBY_PAUSE_S_MAX: Final = 1.0
 
@@ -99,7 +101,8 @@ class EvaluationLoop:
         lease, now = self._parts.lease, self._clock.now()
         worked_s = now.boot - begun.boot
         if lease.is_held(now):
-            return pause_after_s(worked_s)
+            is_proposing = self._deciding is not None and not self._deciding.done()
+            return pause_after_s(worked_s, PROPOSING_PAUSE_FACTOR if is_proposing else PAUSE_FACTOR)
         longer_s = min(STANDBY_PAUSE_FACTOR * worked_s, STANDBY_PAUSE_S_MAX, lease.due_boot - now.boot)
         return max(pause_after_s(worked_s), longer_s)
 

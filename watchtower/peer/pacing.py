@@ -24,9 +24,9 @@ def report_gap_s(services: int, peers: int) -> float:
     return min(REPORT_GAP_S_PER_ROW * services * peers, PAUSE_S_MAX)
 
 
-def pause_after_s(worked_s: float) -> float:
+def pause_after_s(worked_s: float, factor: float = PAUSE_FACTOR) -> float:
     """The pause that follows a round which took `worked_s`."""
-    return max(GROUP_COMMIT_S, min(PAUSE_FACTOR * worked_s, PAUSE_S_MAX))
+    return max(GROUP_COMMIT_S, min(factor * worked_s, PAUSE_S_MAX))
 
 
 async def debounce(event: asyncio.Event, timeout_s: float, pause_s: float) -> None:

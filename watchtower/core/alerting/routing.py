@@ -223,8 +223,10 @@ def _audience_now(context: Context, subject: str, level: Level, severity: Severi
     named = by_subject(subject, settings, broken_channels(context))
     if named is not None:
         return resolved(named, settings, state.swaps, now_wall)
+    if not settings.routes:
+        return _of_routes(context, ())
     found = matching.facts(subject, level, severity, settings, (state.alerts or {}).get(subject))
-    applying = fitting(found, settings, now_wall, route_index(context)) if settings.routes else ()
+    applying = fitting(found, settings, now_wall, route_index(context))
     return _of_routes(context, tuple(number - 1 for number, _ in applying))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -92,8 +93,7 @@ def _put_at_limit(state: State, news: dict[str, Alert]) -> Applied:
 
 
 def _size_bytes(alerts: dict[str, Alert]) -> int:
-    """The total size of the alerts, which is that of their JSON list without brackets and commas."""
-    return len(msgspec.json.encode(list(alerts.values()))) - 1 - max(1, len(alerts))
+    return sum(map(attrgetter("size_bytes"), alerts.values()))
 
 
 def batches(alerts: dict[str, Alert]) -> Iterator[dict[str, Alert]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Final
 
 import msgspec
@@ -26,7 +27,7 @@ _NOT_IN_SUBJECT: Final = re.compile(r"[^\w.:/-]+")
 _IPV6: Final = re.compile(r"(?<=/)_([0-9a-fA-F]*:[0-9a-fA-F]*:[\w.:]*)_(?=$|[:/])")
 
 
-class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True, dict=True):
     """A stored alert. `received_wall` is when a peer got this copy; `url` links to the sender's graph.
 
     `slack_s`: resends that move the end by no more than this are not written, so it lasts that much longer.
@@ -56,7 +57,7 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """True if the sender said that it has ended."""
         return self.resolved_wall == self.ends_wall
 
-    @property
+    @cached_property
     def size_bytes(self) -> int:
         """Its size in the log and in the state."""
         return len(msgspec.json.encode(self))
