@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import pickle
+import statistics
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -37,6 +38,7 @@ _OTHERS = {
 class _Client(NamedTuple):
     pids: list[int]
     are_all_up: Callable[[], bool]
+    response_ms: Callable[[], float] | None = None
 
 
 def rows(run: Run) -> Iterator[Row]:
@@ -50,21 +52,22 @@ def rows(run: Run) -> Iterator[Row]:
 def _rows_inside(run: Run) -> Iterator[Row]:
     with serving(run.new_folder()) as sites:
         for check, keyword, cpu_times, rss_times in _CHECKS:
-            cpu_ms, rss_mb = _costs(run, sites, keyword)
+            cpu_ms, rss_mb, response_ms = _costs(run, sites, keyword)
             del rss_mb["libcurl"]
             yield from _compared(f"CPU per probe, {SITES} web sites {check}", "ms", cpu_ms, cpu_times)
             yield from _compared("memory of peer and worker there", "MiB", rss_mb, rss_times)
+            yield from _compared("median response time that the peer measures", "ms", response_ms, None)
 
 
-def _compared(work: str, unit: str, figures: dict[str, float], times: float) -> Iterator[Row]:
+def _compared(work: str, unit: str, figures: dict[str, float], times: float | None) -> Iterator[Row]:
     yield Row(work, unit, figures.get("old"), figures["now"], times=times)
     for name, label in _OTHERS.items():
         if name in figures:
             yield Row(f"the same, {label}", unit, None, figures[name])
 
 
-def _costs(run: Run, sites: Sites, keyword: str) -> tuple[dict[str, float], dict[str, float]]:
-    """CPU milliseconds per probe, and memory, of each client."""
+def _costs(run: Run, sites: Sites, keyword: str) -> tuple[dict[str, float], ...]:
+    """CPU milliseconds per probe and memory of each client, and the response times of the peers."""
     starts = {
         "prometheus": partial(_prometheus, run),
         **({"old": partial(_peer, run, run.baseline, "")} if run.baseline else {}),
@@ -88,7 +91,13 @@ def _costs(run: Run, sites: Sites, keyword: str) -> tuple[dict[str, float], dict
             rss_mb[name] = sum(map(tree_rss_mb, client.pids))
         for name, client in clients.items():
             wait_for(client.are_all_up, 1, f"{name} sees all sites up")
-    return cpu_ms, rss_mb
+        response_ms = {name: one.response_ms() for name, one in clients.items() if one.response_ms}
+    return cpu_ms, rss_mb, response_ms
+
+
+def _response_ms(cluster: Cluster) -> float:
+    docs = (cluster.get(PEER, f"/api/v1/services/s{number}") for number in range(SITES))
+    return statistics.median(doc["result"]["duration_ms"] for doc in docs)
 
 
 def _cpu_s(client: _Client) -> float:
@@ -106,7 +115,11 @@ def _peer(run: Run, build: Build, extra: str, hosts: list[str], keyword: str) ->
         notify = f"hook: json://127.0.0.1:{sink.port}/"
         cluster = Cluster(run.new_folder(), services=services, notify=notify, names=(PEER,), extra=extra)
         with build.running(cluster):
-            yield _Client([cluster.processes[PEER].pid], lambda: summary(cluster, PEER).get("up") == SITES)
+            yield _Client(
+                [cluster.processes[PEER].pid],
+                lambda: summary(cluster, PEER).get("up") == SITES,
+                partial(_response_ms, cluster),
+            )
 
 
 @contextlib.contextmanager

@@ -143,10 +143,8 @@ class ProbeRun:
         """The host being resolved and connected to is a proxy."""
         self.redirect_note = ""
         """`after a redirect to https://...` once a redirect was followed."""
-        self.has_cached_certificate = False
-        """A certificate was verified but not read, because it was in the cache."""
         self.has_missed_certificate = False
-        """That connection went to another address than the one whose certificate was in the cache."""
+        """A connection went to another address than the one whose certificate was in the cache."""
         self.ssl_object: ssl.SSLObject | None = None
         self.alpn: tuple[str, ...] = ("http/1.1",)
         """Protocols that the next handshake offers. Strict mail servers reject clients that offer HTTP."""

@@ -131,7 +131,8 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
         tools.resources.note_shortage(run.local_error, tools.clock.now().boot)
     if run.conditions and reachability.is_tested(service):
         observed = with_reachability(service, observed, run)
-    result = tools.certificates.checked(_result(service, observed, run), run)
+    result = _result(service, observed, run)
+    tools.certificates.note(result, run)
     if result.opinion is Opinion.UP or not (run.is_lookup_unanswered or run.lookup_s >= SLOW_LOOKUP_S):
         return result
     other = _without_lookup(service, observed, run, result)

@@ -137,23 +137,26 @@ def test_every_probe_verifies(world: World, fields: dict[str, Any], reason: str)
     assert days_left(world.probe()) == 90
 
 
-def test_a_condition_sees_each_change_at_once(world: World) -> None:
-    world.probe()  # before the condition was added
+@pytest.mark.parametrize("connection", ["fresh", "reuse"])
+def test_a_condition_sees_each_change_at_once(world: World, connection: str) -> None:
+    world.probe(connection=connection)  # before the condition was added
     for days, opinion in ((5, Opinion.DEGRADED), (90, Opinion.UP), (6, Opinion.DEGRADED)):
         world.site.install(ends_days=days)
-        result = world.probe(warn="cert.expires > 21d")
+        result = world.probe(warn="cert.expires > 21d", connection=connection)
         assert (result.opinion, days_left(result)) == (opinion, days)
 
 
-def test_a_failing_service_never_shows_an_old_certificate(world: World) -> None:
-    world.probe()
+@pytest.mark.parametrize("connection", ["fresh", "reuse"])
+def test_a_failing_service_reads_the_certificate_from_its_recheck_on(world: World, connection: str) -> None:
+    """The metric of the expiry has no gap, which would restart the `for` of a rule in Prometheus."""
+    world.probe(connection=connection)
     world.site.answer = http(503)
     seen = []
     for days in (40, 50, 60):
         world.site.install(ends_days=days)
-        seen.append(days_left(world.probe()))
+        seen.append(days_left(world.probe(connection=connection)))
         assert world.probe(name="healthy", expect="status == 503").opinion is Opinion.UP
-    assert seen == [None, 50, 60]
+    assert seen == [30, 50, 60]
 
 
 def test_a_renewal_in_the_last_minutes_is_seen_at_once(world: World) -> None:
@@ -171,7 +174,7 @@ def test_each_address_has_its_own_certificate(world: World) -> None:
         result = world.probe()
         assert (result.facts["ip"], days_left(result)) in (("127.0.0.1", 30), ("127.0.0.2", 60))
     world.stop(world.site)
-    assert [days_left(world.probe()) for _ in range(3)] == [None, 60, 60]
+    assert [days_left(world.probe()) for _ in range(3)] == [30, 60, 60]
 
 
 def test_a_reused_connection_is_replaced_in_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -188,3 +191,8 @@ def test_the_cache_is_limited(world: World, monkeypatch: pytest.MonkeyPatch) -> 
     world.probe(name="second")
     world.site.install(ends_days=90)
     assert [days_left(world.probe(name=name)) for name in ("second", "first")] == [30, 90]
+
+
+def test_a_slow_service_keeps_its_connection(world: World) -> None:
+    results = [world.probe(connection="reuse", warn="time > 1h") for _ in range(3)]
+    assert ({one.opinion for one in results}, world.site.handshakes) == ({Opinion.DEGRADED}, 1)

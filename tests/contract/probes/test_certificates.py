@@ -248,8 +248,6 @@ def test_every_host_in_a_redirect_chain_counts(authority: Authority) -> None:
 def test_a_kept_connection_keeps_the_facts_of_its_handshake(authority: Authority) -> None:
     """Later probes have a certificate as well, and a time for the phases that they skip."""
     wanted = (
-        condition("cert.expires > 1d", "cert.expires", ">", 86_400.0),
-        condition("cert.issuer ~ Test", "cert.issuer", "~", "Test"),
         condition("time.connect >= 0s", "time.connect", ">=", 0.0),
         condition("time.tls >= 0s", "time.tls", ">=", 0.0),
         condition("time.dns >= 0s", "time.dns", ">=", 0.0),
@@ -272,6 +270,7 @@ def test_a_kept_connection_keeps_the_facts_of_its_handshake(authority: Authority
 
     results, connections = asyncio.run(run())
     assert [one.text for one in results if one.opinion is not Opinion.UP] == []
+    assert len({one.facts["cert.expires_at"] for one in results}) == 1
     assert connections == 1
 
 

@@ -11,9 +11,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from msgspec.structs import replace
-
-from watchtower.core.model import Opinion, Result
+from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.settings import SERVICES_MAX, Service
 from watchtower.core.targets import Target
 from watchtower.probes.net.certificates import Certificate
@@ -33,6 +31,7 @@ class CertificateCache:
 
     def __init__(self) -> None:
         self._services: dict[str, dict[Server, tuple[float, Certificate]]] = {}
+        self._doubted: dict[str, None] = {}
 
     def get(self, server: Server, run: ProbeRun) -> Certificate | None:
         """The certificate that this probe may show without reading it, if any."""
@@ -42,8 +41,7 @@ class CertificateCache:
         read_boot, certificate = entry
         is_recent = run.begun.boot - read_boot < usable_for_s(service)
         is_valid = run.begun.wall + AGE_MAX_S < certificate.ends_wall
-        is_tested = any(one.field.startswith("cert.") for line in run.conditions for one in line.clauses)
-        return certificate if is_recent and is_valid and not is_tested else None
+        return certificate if is_recent and is_valid and not self.must_read(run) else None
 
     def put(self, server: Server, certificate: Certificate, run: ProbeRun) -> None:
         """Keep a certificate that this probe has read."""
@@ -53,20 +51,30 @@ class CertificateCache:
             _limit(servers, SERVERS_MAX)
             _limit(self._services, SERVICES_MAX)
 
-    def checked(self, result: Result, run: ProbeRun) -> Result:
-        """The result, without a cached certificate that is now in doubt. The next probe then reads it."""
-        if result.opinion is Opinion.UP and not run.has_missed_certificate:
-            return result
-        self._services.pop(result.service, None)
-        if not run.has_cached_certificate or "status" not in result.facts:  # no response: read by a diagnosis
-            return result
-        facts = {name: fact for name, fact in result.facts.items() if not name.startswith("cert.")}
-        return replace(result, facts=facts)
+    def note(self, result: Result, run: ProbeRun) -> None:
+        """Have the next probe read the certificate if this one has put it in doubt."""
+        self._doubted.pop(result.service, None)
+        if result.opinion is not Opinion.UP or run.has_missed_certificate:
+            self._services.pop(result.service, None)
+        # A service that reuses connections and fails by its response time would stay slow with handshakes.
+        may_be_slow = result.kind is ResultKind.CONDITION and _has_condition(run, "time")
+        if result.opinion is not Opinion.UP and not may_be_slow:
+            self._doubted[result.service] = None
+            _limit(self._doubted, SERVICES_MAX)
+
+    def must_read(self, run: ProbeRun) -> bool:
+        """Whether this probe needs the certificate of a handshake of its own."""
+        is_tested = _has_condition(run, "cert.")
+        return is_tested or (run.service is not None and run.service.name in self._doubted)
 
 
 def usable_for_s(service: Service) -> float:
     """For how long probes may rely on an earlier handshake, so that the next one still ends in time."""
     return AGE_MAX_S - service.interval_s - service.timeout_s
+
+
+def _has_condition(run: ProbeRun, prefix: str) -> bool:
+    return any(one.field.startswith(prefix) for line in run.conditions for one in line.clauses)
 
 
 def _brief(certificate: Certificate) -> Certificate:

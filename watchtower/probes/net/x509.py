@@ -1,4 +1,4 @@
-"""Reads the fields of an X.509 certificate (RFC 5280, 4.1) that results show.
+"""Reads the fields of an X.509 certificate (RFC 5280, 4.1) that results show, or that SCRAM needs.
 
 Nothing here decides whether a certificate is trusted; OpenSSL does. `cryptography` reads the same fields, and
 the tests compare with it, but it would add a fifth to the memory of a probe worker.
@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 _UNKNOWN: Final = "of an unknown kind"
 _OID_BYTES_MAX: Final = 64
+_NAME_BYTES_MAX: Final = 16_384
 
 # Tags of DER.
 _BIT_STRING: Final = 0x03
@@ -31,6 +32,7 @@ _ALTERNATIVE_NAMES: Final = "2.5.29.17"
 _AUTHORITY_KEY_ID: Final = "2.5.29.35"
 _RSA: Final = "1.2.840.113549.1.1.1"
 _RSA_PSS: Final = "1.2.840.113549.1.1.10"
+_DSA_SHA224: Final = "2.16.840.1.101.3.4.3.1"
 _DSA_SHA256: Final = "2.16.840.1.101.3.4.3.2"
 _EC: Final = "1.2.840.10045.2.1"
 _ATTRIBUTES: Final = {
@@ -52,13 +54,16 @@ _KEYS: Final = {
     "1.3.132.0.33": "EC secp224r1",
     "1.3.132.0.34": "EC secp384r1",
     "1.3.132.0.35": "EC secp521r1",
+    "1.3.36.3.3.2.8.1.1.7": "EC brainpoolP256r1",
+    "1.3.36.3.3.2.8.1.1.11": "EC brainpoolP384r1",
+    "1.3.36.3.3.2.8.1.1.13": "EC brainpoolP512r1",
     "1.3.101.112": "Ed25519",
     "1.3.101.113": "Ed448",
 }
 _HASHES: Final = {
     "md5": ("1.2.840.113549.1.1.4",),
     "sha1": ("1.2.840.113549.1.1.5", "1.2.840.10045.4.1", "1.2.840.10040.4.3", "1.3.14.3.2.29"),
-    "sha224": ("1.2.840.113549.1.1.14", "1.2.840.10045.4.3.1", "2.16.840.1.101.3.4.2.4"),
+    "sha224": ("1.2.840.113549.1.1.14", "1.2.840.10045.4.3.1", "2.16.840.1.101.3.4.2.4", _DSA_SHA224),
     "sha256": ("1.2.840.113549.1.1.11", "1.2.840.10045.4.3.2", "2.16.840.1.101.3.4.2.1", _DSA_SHA256),
     "sha384": ("1.2.840.113549.1.1.12", "1.2.840.10045.4.3.3", "2.16.840.1.101.3.4.2.2"),
     "sha512": ("1.2.840.113549.1.1.13", "1.2.840.10045.4.3.4", "2.16.840.1.101.3.4.2.3"),
@@ -93,6 +98,8 @@ def fields_of(der: bytes) -> Fields:
     signed, algorithm, _signature = _contents(_only(der))
     parts = [part for part in _elements(signed) if part[0] != _VERSION]
     _serial, _algorithm, issuer, validity, subject, key = (content for _, content in parts[:6])
+    if max(len(subject), len(issuer)) > _NAME_BYTES_MAX:
+        raise ValueError("a name is too long")
     begins, expires = _elements(validity)
     extensions = _extensions(dict(parts[6:]).get(_EXTENSIONS))
     alternatives = extensions.get(_ALTERNATIVE_NAMES)

@@ -102,7 +102,8 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
         str,
         Key(
             one_of("fresh", "reuse"),
-            "`fresh`: every probe opens a new connection; `reuse`: only one in ten does",
+            "`fresh`: every probe opens a new connection; `reuse`: one in ten does, and those that "
+            "[need the certificate](probes.md#certificates)",
         ),
     ] = "fresh"
     oauth2: OAuth2 | None = None

@@ -228,14 +228,16 @@ async def _exchange(
     target, address = request.target, await _resolve(request, easy, tools, run)
     if not request.is_tls:
         return await _transfer(request, easy, tools, run), None
-    if target.connection == "reuse" and run.service is not None:
+    if target.connection == "reuse" and tools.certificates.must_read(run):
+        easy.setopt(pycurl.FRESH_CONNECT, 1)
+        easy.setopt(pycurl.FORBID_REUSE, 1)
+    elif target.connection == "reuse" and run.service is not None:
         easy.setopt(pycurl.MAXLIFETIME_CONN, max(1, int(usable_for_s(run.service))))
     server = target, request.host, request.port, address
     cached = tools.certificates.get(server, run)
     easy.setopt(pycurl.OPT_CERTINFO, int(cached is None))
     is_whole = await _transfer(request, easy, tools, run)
     if cached is not None:
-        run.has_cached_certificate = True
         run.has_missed_certificate |= run.ip != address
         return is_whole, cached
     certificate = _certificate(request, easy, tools)
