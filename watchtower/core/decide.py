@@ -54,6 +54,8 @@ UNBATCHED_MAX: Final = 75
 """Replaces COMMANDS_MAX while a peer runs a release without batches."""
 FORGOTTEN_MAX: Final = 300
 """The limit of services in one Forget command, so that long names still fit into one entry."""
+SEARCHED_PER_PASS: Final = 2_000
+"""With more rows than this, only some passes search for removed services. No alert waits for that."""
 _STATE_FIELDS: Final = tuple(name for name in State.__struct_fields__ if name not in ("entries", "lease"))
 _LEASE_FIELDS: Final = ("epoch", "holder", "session", "released")
 
@@ -214,7 +216,8 @@ def _removed_services(context: Context) -> Iterator[Command]:
     A service with an open incident keeps its row.
     """
     state, known = context.state, context.view.held_verdicts
-    if not is_config_agreed(state):
+    turns = len(state.services) // SEARCHED_PER_PASS + 1
+    if (context.turn or 0) % turns or not is_config_agreed(state):
         return
     # A channel has a status only while it fails, but its row is needed for flap detection.
     channels = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings, view
 from support.core.storms import STEP_S, Storm
 
-from watchtower.core import agenda
+from watchtower.core import agenda, decide
 from watchtower.core import commands as c
 from watchtower.core.alerting import announce, digests, groups, groups_flushes, queue, routing
 from watchtower.core.alerting.context import Context
@@ -277,3 +277,12 @@ def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.M
     book.must("a", c.Batch(commands=tuple(map(book.closing, names(50)))))
     assert [item.service for item in book.state.queued()] == names(50)[-1:]
     assert len(asked) <= 4 * 50
+
+
+def test_among_many_rows_only_some_passes_look_for_removed_services(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(decide, "SEARCHED_PER_PASS", 2)
+    book = current_book()
+    for name in names(5):
+        book.fails(name)
+    passes = (Context(book.state, many(0), view(), instant(100.0), turn=turn) for turn in range(7))
+    assert [one.turn for one in passes if list(decide._removed_services(one))] == [0, 3, 6]
