@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import cache
 from random import Random
 from typing import Final, Protocol
@@ -34,6 +34,7 @@ from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
 from watchtower.notify.recorder import Ending, Exchange, Fenced, Found, Recorder, Trace
 from watchtower.notify.text_formats import plain
+from watchtower.notify.transport import Render
 
 SENDS_MAX: Final = 2
 FILTERED: Final = Ending(outcome=Outcome.REJECTED, detail="spam", is_permanent=True, is_about_content=True)
@@ -187,12 +188,9 @@ class SimTransport:
         """The channels that cannot accept another request now."""
         return frozenset(name for name, count in self._running.items() if count >= SENDS_MAX)
 
-    async def compose(self, render: Callable[[], Message]) -> Message:
-        """Render at once, without a thread."""
-        return render()
-
-    def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
+    def post(self, channel: Channel, render: Render, recorder: Recorder) -> asyncio.Future[Ending]:
         """Deliver one message: connect, check the claim, send, and wait for the response."""
+        message = render()
         future: asyncio.Future[Ending] = self._sender.loop.create_future()
         self._running[channel.name] += 1
         future.add_done_callback(lambda _done: self._running.subtract((channel.name,)))
@@ -215,11 +213,11 @@ class SimTransport:
         return future
 
     def amend(
-        self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
+        self, channel: Channel, render: Render, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
         """Deliver an amendment. Its delay is not random, so that a saved plan keeps its schedule."""
         future: asyncio.Future[Ending] = self._sender.loop.create_future()
-        attempt = _Attempt(self._channels[channel.name], message, recorder, future, [])
+        attempt = _Attempt(self._channels[channel.name], render(), recorder, future, [])
         wait_s = (0.01, 0.1, 0.4, 3.0 * self._sender.is_troubled)[int(self._time.now * 1_000) % 4]
         self._sender.loop.call_later(wait_s, self._amend, attempt, may_exist)
         return future

@@ -43,7 +43,7 @@ from watchtower.notify.message import NOTICE, Message, Tone, direct
 from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
 from watchtower.notify.render import opened, render
 from watchtower.notify.slack.channel import is_receipt
-from watchtower.notify.transport import SEARCH_BODY_MAX, Transport
+from watchtower.notify.transport import SEARCH_BODY_MAX, Render, Transport
 from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
@@ -190,7 +190,7 @@ class Dispatcher:
             return Ending(outcome=Outcome.NOT_SENT, detail="earlier tests are still waiting for an answer")
         with redacting(channel) as redactor:
             recorder = Recorder(lambda: True, redact=redactor.redact)
-            future = self._transport.post(replace(channel, name=_UNSAVED), message, recorder)
+            future = self._transport.post(replace(channel, name=_UNSAVED), lambda: message, recorder)
             ending = await self._within(min(hold_s(channel), TEST_MAX_S), future, recorder)
         return replace(ending, detail=redactor.redact(ending.detail))
 
@@ -249,8 +249,7 @@ class Dispatcher:
             ending = Ending(outcome=Outcome.NOT_SENT, detail=f"channel {name} {why}")
         else:
             recorder = Recorder(fence, redact=self.redactor.redact)
-            ends_boot = self._clock.now().boot + hold_s(channel)
-            ending = await self._attempt(ends_boot, channel, lambda: message, recorder)
+            ending = await self._attempt(hold_s(channel), channel, lambda: message, recorder)
         self._count(name, ending.outcome, ending)
         log.debug("message to %s %s (%s)", name, _outcome_text(ending.outcome), ending.detail)
         return ending
@@ -293,9 +292,7 @@ class Dispatcher:
 
         recorder = Recorder(fence, SEARCH_BODY_MAX, self.redactor.redact)
         try:
-            message = await self._transport.compose(
-                partial(amendments.describe, amendment, self._state, settings)
-            )
+            message = partial(amendments.describe, amendment, self._state, settings)
             future = self._transport.amend(channel, message, recorder, may_exist=job.may_exist)
             ending = await self._within(search_s + hold_s(channel), future, recorder)
         except Exception as error:  # the root of the attempt
@@ -377,7 +374,8 @@ class Dispatcher:
             self._stats.takeovers_total += 1
         recorder = Recorder(partial(self._may_send, order), redact=self.redactor.redact)
         message = partial(_message, order, self._state, self._settings, self._clock.now().wall)
-        ending = await self._attempt(order.ends_boot, order.channel, message, recorder)
+        left_s = order.ends_boot - self._clock.now().boot
+        ending = await self._attempt(left_s, order.channel, message, recorder)
         outcome = self._claims.ended(order, ending, self._clock.now())
         is_refused = ending.is_permanent and ending.outcome is Outcome.REJECTED
         if is_refused and order.channel.fallback:
@@ -393,14 +391,14 @@ class Dispatcher:
         return may and not self._has_lost_lease(now)
 
     async def _attempt(
-        self, ends_boot: float, channel: Channel, message: Callable[[], Message], recorder: Recorder
+        self, budget_s: float, channel: Channel, message: Render, recorder: Recorder
     ) -> Ending:
         """Send once. Never raises, because the claim must be settled with a reason in every case."""
         more_s = max(0.0, hold_s(channel) - HOLD_S)
         trip, seen = self.paths.begin(channel.name, self._clock.now(), more_s), None
         try:
-            future = self._transport.post(channel, await self._transport.compose(message), recorder)
-            ending = seen = await self._within(ends_boot - self._clock.now().boot, future, recorder)
+            future = self._transport.post(channel, message, recorder)
+            ending = seen = await self._within(budget_s, future, recorder)
         except Exception as error:  # the root of the attempt
             log.exception("internal error while sending to channel %s", channel.name)
             ending = recorder.abandon()

@@ -51,7 +51,7 @@ from watchtower.notify.sns import Sns
 from watchtower.notify.text_formats import plain
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler
-from watchtower.outbound.threads import NoThreadError, Threads
+from watchtower.outbound.threads import Threads
 
 log = logging.getLogger(__name__)
 
@@ -72,6 +72,8 @@ SEARCH_BODY_MAX: Final = 2_097_152
 _BROKEN: Final = Ending(outcome=Outcome.NOT_SENT, detail="blocked by the experiment break-channel")
 
 _T = TypeVar("_T")
+Render = Callable[[], Message]
+"""Makes the message in the thread that sends it, because one about thousands of services takes long."""
 
 
 class Transport(Protocol):
@@ -81,20 +83,17 @@ class Transport(Protocol):
     def full(self) -> frozenset[str]:
         """Names of channels that can take nothing more now, as when sends hang there."""
 
-    async def compose(self, render: Callable[[], Message]) -> Message:
-        """Call `render` outside the loop. A message about thousands of services takes up to seconds."""
-
-    def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
-        """Send `message` once. Channel failures raise neither here nor from the future.
+    def post(self, channel: Channel, render: Render, recorder: Recorder) -> asyncio.Future[Ending]:
+        """Send the message once. Channel failures raise neither here nor from the future.
 
         `recorder.pass_fence` is called right before the first byte; if it raises, nothing is sent. To give
         up, call `recorder.abandon` and cancel the future.
         """
 
     def amend(
-        self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
+        self, channel: Channel, render: Render, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
-        """Like `post`, to acknowledge a page, or for a Slack bot's reply to `message.opened` or its edit.
+        """Like `post`, to acknowledge a page, or for a Slack bot's reply to `Message.opened` or its edit.
 
         It never makes a channel `full`. With `may_exist`, the thread is read first, and an amendment that is
         already there counts as accepted.
@@ -123,34 +122,29 @@ class ThreadTransport:
         self._running: Counter[str] = Counter()
         self._threads = Threads("delivery")
         self._amending = Threads("amendment")
-        self._composing = Threads("rendering")
 
     @property
     def full(self) -> frozenset[str]:
         """Channels whose THREADS_MAX threads are all taken."""
         return frozenset(name for name, count in self._running.items() if count >= THREADS_MAX)
 
-    async def compose(self, render: Callable[[], Message]) -> Message:
-        """Render in a thread, or in the loop if the host has no thread left."""
-        try:
-            return await self._start("", render, self._composing)
-        except NoThreadError:
-            return render()
-
-    def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
+    def post(self, channel: Channel, render: Render, recorder: Recorder) -> asyncio.Future[Ending]:
         """One attempt in a thread. Raises DeliveryError when the hooks cannot be installed."""
         install()
         if self._is_broken(channel.name):
             return self._start(channel.name, lambda: _BROKEN)
-        return self._start(channel.name, partial(attempt, channel, message, recorder))
+        return self._start(channel.name, lambda: attempt(channel, render(), recorder))
 
     def amend(
-        self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
+        self, channel: Channel, render: Render, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
         """One attempt, in a thread that is not among those kept for alerts."""
         install()
-        work = partial(amend, channel, message, recorder, may_exist=may_exist)
-        return self._start("", (lambda: _BROKEN) if self._is_broken(channel.name) else work, self._amending)
+        if self._is_broken(channel.name):
+            return self._start("", lambda: _BROKEN, self._amending)
+        return self._start(
+            "", lambda: amend(channel, render(), recorder, may_exist=may_exist), self._amending
+        )
 
     def search(
         self, channel: Channel, delivery_id: str, since_wall: float, thread: str = ""

@@ -709,7 +709,7 @@ async def main():
                 while True:
                     os.dup(0)
         for channel in [*running.channels.values()] * 3:
-            print((await transport.post(channel, MESSAGE, Recorder(lambda: True))).outcome.value)
+            print((await transport.post(channel, lambda: MESSAGE, Recorder(lambda: True))).outcome.value)
 
 asyncio.run(main())
 """

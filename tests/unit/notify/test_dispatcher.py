@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
 import pytest
@@ -23,8 +23,7 @@ from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.plain_form import SUMMARY
 from watchtower.notify.recorder import Ending, Fenced, Found, Recorder, Trace, own_fault
-from watchtower.notify.transport import ThreadTransport
-from watchtower.outbound.threads import Threads
+from watchtower.notify.transport import Render, ThreadTransport
 
 REFUSED = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")
 
@@ -37,15 +36,11 @@ class Hands:
         self.posts: list[tuple[Message, Recorder, asyncio.Future[Ending]]] = []
         self.searches: list[tuple[str, float, asyncio.Future[Found]]] = []
 
-    async def compose(self, render: Callable[[], Message]) -> Message:
-        """Render at once, without a thread."""
-        return render()
-
-    def post(self, channel: Channel, message: Message, recorder: Recorder) -> asyncio.Future[Ending]:
+    def post(self, channel: Channel, render: Render, recorder: Recorder) -> asyncio.Future[Ending]:
         """One more send in progress."""
         assert channel.name == "chat"
         future: asyncio.Future[Ending] = asyncio.get_running_loop().create_future()
-        self.posts.append((message, recorder, future))
+        self.posts.append((render(), recorder, future))
         return future
 
     def search(
@@ -393,7 +388,15 @@ def test_blind_monitoring_mentions_like_a_critical_alert(
     asyncio.run(scenario())
 
 
-def test_a_message_is_rendered_outside_the_loop_if_there_is_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert asyncio.run(ThreadTransport().compose(threading.get_ident)) != threading.get_ident()
-    monkeypatch.setattr(Threads, "_start", lambda _: False)
-    assert asyncio.run(ThreadTransport().compose(threading.get_ident)) == threading.get_ident()
+def test_a_message_is_rendered_outside_the_loop() -> None:
+    def render() -> Message:
+        raise LookupError(threading.current_thread().name)
+
+    async def scenario() -> None:
+        transport, channel, recorder = ThreadTransport(), settings().channels["chat"], Recorder(lambda: True)
+        with pytest.raises(LookupError, match="delivery"):
+            await transport.post(channel, render, recorder)
+        with pytest.raises(LookupError, match="amendment"):
+            await transport.amend(channel, render, recorder, may_exist=False)
+
+    asyncio.run(scenario())
