@@ -26,6 +26,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.settings import ClusterSettings
+from watchtower.core.tables import Table
 from watchtower.core.versions import (
     CHAOS_HASHES_SINCE,
     KEPT_VOTES_SINCE,
@@ -156,7 +157,7 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
     if not command.full and command.config_hash != row.config_hash and not may_keep_votes(state, row):
         return state, refuse("a difference against another config")
     kept = {} if command.full else row.votes
-    merged = kept.copy() if command.votes else kept
+    merged = Table(kept) if command.votes else kept
     for name, vote in command.votes.items():
         if vote is None:
             merged.pop(name, None)
@@ -198,7 +199,7 @@ def _with_row(state: State, peer: str, row: PeerRow, named: Iterable[str] | None
     turned = [name for name in named if old.vote(name).opinion is not row.vote(name).opinion]
     if not turned:
         return replace(state, peers=peers)
-    services = state.services.copy()
+    services = Table(state.services)
     for name in turned:
         service = state.service(name)
         services[name] = replace(service, rev=service.rev + 1)

@@ -1,32 +1,37 @@
 """Keeps the statuses up to date by evaluating only the services and alerts that have changed or are due.
 
 The result is that of `evaluate.observe`, except for `held_boot` where a rule currently applies, and for the
-known outages that do not fit into a pass.
+services that do not fit into a pass.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import count, islice
 from typing import Final
 
 from msgspec.structs import replace
 
 from watchtower.core.changes import changed, written
-from watchtower.core.model import Instant, Level, Opinion, State
+from watchtower.core.model import Instant, Level, Opinion, State, Verdict
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
+from watchtower.core.tables import Table
 from watchtower.core.verdicts import evaluate, other_configs
 from watchtower.core.verdicts.deadlines import Deadlines
 from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
 from watchtower.core.view import HeldVerdict, View
 
-OUTAGES_MAX: Final = 4_000
+OUTAGES_MAX: Final = 2_000
 """The limit per pass for services whose outage is in the ledger. The others keep their status for now.
 
 All are due when a peer comes or goes, and 25,000 would block the event loop for a second.
 """
+CHANGING_MAX: Final = 3_000
+"""The limit per pass for the other services that fail or recover. Healthy ones share their evaluation."""
+_WAITING: Final = Verdict(level=None, reason="not evaluated yet")
 _OUTAGES: Final = frozenset((Level.DOWN, Level.DEGRADED))
 _NOT_FAILING: Final = frozenset((None, Opinion.UP, Opinion.UNKNOWN))
 
@@ -45,6 +50,7 @@ class Observer:
         self._own: list[str] = []
         self._outages: dict[str, None] = {}
         """The known outages that are due, oldest first."""
+        self._postponed: list[str] = []
 
     def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
         """The current status of every subject. `view.held_verdicts` must be the previous result."""
@@ -66,6 +72,7 @@ class Observer:
             view.has_quorum,
             self._deadlines.setbacks,
         )
+        self._passed_boot = self._passed_boot or now.boot
         alerts, held = state.alerts or {}, dict[str, HeldVerdict]()
         if known is not None and shared == self._shared:
             if settings is not known or configs != self._configs:
@@ -73,7 +80,7 @@ class Observer:
                 # Only these statuses depend on which of the known configurations a peer runs.
                 due += other_configs.differing(view) + self._differing
                 due += [service.name for service in settings.pinned if voters.missing]
-            names, held = dict.fromkeys((*due, *self._changed(state))), dict(view.held_verdicts)
+            names, held = dict.fromkeys((*due, *self._changed(state))), Table(view.held_verdicts)
         else:
             names = dict.fromkeys((*settings.services, *alerts))
         for name in (*names, *self._own):
@@ -96,12 +103,13 @@ class Observer:
 
     def _in_turn(
         self, names: Iterable[str], held: dict[str, HeldVerdict], state: State, settings: Settings, view: View
-    ) -> Iterator[Service]:
-        """The services to evaluate now. The statuses of known outages are copied to `held`.
+    ) -> list[Service]:
+        """The services to evaluate now. The others get a status in `held` that calls for no transition.
 
-        Such a status calls for no transition, so nothing wrong is decided while it is outdated.
+        So nothing wrong is decided while a status is outdated.
         """
-        for service in filter(None, map(settings.services.get, names)):
+        due: dict[str, Service] = {}
+        for service in filter(None, map(settings.services.get, (*names, *self._postponed))):
             name = service.name
             old, incident = view.held_verdicts.get(name), state.open_incident(name)
             if (
@@ -113,11 +121,25 @@ class Observer:
                 held[name], self._outages[name] = old, None
             else:
                 self._outages.pop(name, None)
-                yield service
+                due[name] = service
+        self._postponed = _beyond_limit(due, state, settings)
+        for name in self._postponed:
+            del due[name]
+            held[name] = self._undecided(view.held_verdicts.get(name))
         for name in list(islice(self._outages, OUTAGES_MAX)):
             del self._outages[name]
             if name in settings.services:
-                yield settings.services[name]
+                due[name] = settings.services[name]
+        return list(due.values())
+
+    def _undecided(self, old: HeldVerdict | None) -> HeldVerdict:
+        """The status as it is held while no rule applies."""
+        if old is None:
+            boot = self._passed_boot
+            return HeldVerdict(verdict=_WAITING, level=Level.UNKNOWN, since_boot=boot, held_boot=boot)
+        if old.verdict.level is None:
+            return old
+        return replace(old, verdict=replace(old.verdict, level=None), held_boot=self._passed_boot)
 
     def _of_services(
         self, services: Iterable[Service], voters: evaluate.Voters, state: State, view: View, now: Instant
@@ -166,3 +188,25 @@ class Observer:
         for peer, row in state.peers.items():
             names += changed(before.row(peer).votes, row.votes)
         return names
+
+
+def _beyond_limit(due: dict[str, Service], state: State, settings: Settings) -> list[str]:
+    """The failing and recovering services that do not fit into a pass. Causes and severe ones go first."""
+    if len(due) <= CHANGING_MAX:
+        return []
+    rows = state.peers.values()
+    failing = {name for row in rows for name, vote in row.votes.items() if vote.opinion not in _NOT_FAILING}
+    changing = [
+        service
+        for name, service in due.items()
+        if (name in failing or state.service(name).open) and evaluate.is_by_votes(service)
+    ]
+    turns = defaultdict[object, Iterator[int]](count)
+
+    def place(service: Service) -> tuple[bool, int, int]:
+        # Routing would cost as much as evaluating, so services that are declared alike count as one team.
+        team = service.severity, service.alert or (service.group, service.labels)
+        return service.name not in settings.graph.dependents, service.severity.rank, next(turns[team])
+
+    changing.sort(key=place)
+    return [service.name for service in changing[CHANGING_MAX:]]

@@ -1,4 +1,4 @@
-"""The limit on the known outages that one pass evaluates."""
+"""The limits on the services that one pass evaluates."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from support.core.builders import instant, service, settings, view
 from support.core.storms import Storm
 
-from watchtower.core.model import Level
+from watchtower.core.model import Level, Severity
 from watchtower.core.verdicts import observer
 
 
@@ -25,3 +25,19 @@ def test_known_outages_take_turns_and_a_new_one_does_not_wait(monkeypatch: pytes
         held = passes.observe(storm.book.state, storm.settings, replace(seen, held_verdicts=held), now)
         assert held["new"].level is Level.DOWN
         assert sum(held[name].level is Level.DOWN for name in known) == left
+
+
+def test_failures_beyond_the_limit_wait_undecided_behind_severe_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A status that waits may be outdated, so it must open no incident."""
+    monkeypatch.setattr(observer, "CHANGING_MAX", 4)
+    many = [service(f"s{number}", severity=Severity.WARNING) for number in range(10)]
+    storm = Storm(settings(*many, service("shop"), service("fine")))
+    passes, seen, now = observer.Observer(), view(boot=storm.boot), instant(storm.boot)
+    storm.vote([*(one.name for one in many), "shop"])
+    held = {}
+    for decided in (3, 7, 10, 3, 7, 10):
+        held = passes.observe(storm.book.state, storm.settings, replace(seen, held_verdicts=held), now)
+        assert (held["shop"].verdict.level, held["fine"].verdict.level) == (Level.DOWN, Level.UP)
+        assert sum(held[one.name].verdict.level is Level.DOWN for one in many) == decided
+        if decided == len(many):
+            storm.book.join("c", str(storm.book.state.entries))
