@@ -125,3 +125,21 @@ def test_a_logo_is_read_every_time(tmp_path):
     assert used.load()[0].cautions
     (tmp_path / "l.png").write_bytes(b"\x89PNG\r\n\x1a\n")
     assert not used.load()[0].cautions
+
+
+def test_a_secret_file_is_relative_to_the_included_file_that_names_it(tmp_path: Path) -> None:
+    (tmp_path / "team").mkdir()
+    text = "services:\n  shop: {url: 'https://shop', headers: {X-Key: '${file:token}'}}\n  db: tcp://db:1\n"
+    files = {
+        "main.yaml": "include: team/own.yaml",
+        "team/own.yaml": text,
+        "team/token": "right",
+        "token": "wrong",
+    }
+    for name, content in files.items():
+        (tmp_path / name).write_text(content)
+    folding = Loader(tmp_path / "main.yaml", peer=None, environ={}, parser=FoldingParser())
+    for revision in (None, text.replace("shop:", "store:").replace("file:", "file:team/")):
+        assert [one.value.reveal() for one in folding.load(revision)[0].insertions] == ["right"]
+    with pytest.raises(ConfigError, match="does not allow"):
+        folding.load(text)

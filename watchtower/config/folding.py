@@ -65,6 +65,7 @@ class _Piece(Struct, frozen=True, weakref=True):
     folded: Entry | None
     values: int
     characters: int
+    has_file: bool
     aliases: object
     """This is equal for pieces that have the same aliases at the same keys, and None without any."""
 
@@ -84,6 +85,7 @@ class _Layout(Struct, frozen=True):
     """A valid text, in which the services `always_kept` are never folded.
 
     They include the first for each way to use aliases, since a value is secret if any of its keys is.
+    Those `with_files` need their positions in an included file, to whose folder `${file:}` is relative.
     """
 
     frame: _Frame
@@ -92,6 +94,7 @@ class _Layout(Struct, frozen=True):
     pieces: list[_Piece]
     entries: dict[str, Any]
     always_kept: frozenset[str]
+    with_files: frozenset[str]
     characters: int
 
 
@@ -124,7 +127,7 @@ class FoldingParser:
         layout = self._layout(text, file)
         if not isinstance(layout, _Layout):
             return layout or self.whole(text, file)
-        kept = layout.always_kept.union(unfolded)
+        kept = layout.always_kept.union(unfolded, layout.with_files if file else ())
         texts = _in_place(layout.frame, layout.texts, [name in kept for name in layout.names])
         tree: Any = self.whole(layout.frame.around(texts), file)[0]
         section = tree.entries["services"]
@@ -210,6 +213,7 @@ class FoldingParser:
             always_kept=frozenset(one.name for one in pieces if one.folded is None).union(
                 first_uses.values()
             ),
+            with_files=frozenset(one.name for one in pieces if one.has_file),
             characters=max(characters, len(text)),
         )
 
@@ -223,7 +227,13 @@ class FoldingParser:
         folded = Entry(_NOWHERE, _folded(content, encoded)) if can_fold else None
         aliases = (key[0], *_ALIAS.findall(text), *_aliased(entry)) if isinstance(key, tuple) else None
         piece = _Piece(
-            name, text, folded, _values(encoded), len(encoded), shared.setdefault(aliases, aliases)
+            name,
+            text,
+            folded,
+            _values(encoded),
+            len(encoded),
+            "${file:" in encoded,
+            shared.setdefault(aliases, aliases),
         )
         if folded:
             self._pieces[key] = piece

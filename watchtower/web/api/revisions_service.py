@@ -241,7 +241,7 @@ class ServiceConfigApi(Resource):
             except ConfigError as error:
                 if self._is_outdated(base) and not isinstance(error, _CannotRunError):
                     # Many changes take longer to work out, and would always lose against single ones.
-                    first.shares_max = (first.shares_max + 1) // 2
+                    first.shares_max = ((len(batch) if batch[1:] else first.shares_max) + 1) // 2
                 elif batch[1:]:
                     _separate([one.waiting for one in batch], str(error))
                 else:
@@ -292,6 +292,8 @@ class ServiceConfigApi(Resource):
         batch.append(drafted)
         if self._snapshot().state.gate >= SHARED_REVISIONS_SINCE:
             await self._take_along(batch, editor, base)
+        if any(one.waiting.request.transport is None for one in batch):
+            return  # the next turn leaves out the change of the client that has left
         change, shares = ChangeBody(text=batch[-1].draft.text, base=base), tuple(one.share for one in batch)
         revision = await editor.propose(change, _authors(shares), shares=shares if shares[1:] else ())
         try:
