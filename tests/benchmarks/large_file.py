@@ -57,7 +57,7 @@ def adds(run: Run) -> Iterator[Row]:
     """Twenty commands at once, spread over the peers. The baseline is given up once the target has held."""
     with Targets(run.new_folder()).serving() as targets, HttpSink() as sink:
         notify = f"hook: json://127.0.0.1:{sink.port}/"
-        for size, times in ((10, 0.25), (run.options.services * 99 // 100, 0.1)):
+        for size, times in ((10, 0.25), (500, 0.25), (run.options.services * 99 // 100, 0.1)):
             services = "".join(_service(targets, number) for number in range(size))
             cluster = partial(Cluster, services=services, notify=notify)
             new = _adds_s(CURRENT, cluster(run.new_folder()), targets, ADDS_LIMIT_S)

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
+from secrets import token_urlsafe
 from typing import Any
 
 import pytest
@@ -143,6 +144,11 @@ def cluster(shared: Revised) -> Iterator[Revised]:
         assert ADMIN_TOKEN not in shared.log(peer)
 
 
+def noise(lines: int) -> str:
+    """Comments of 1,000 bytes each, which compression hardly shortens."""
+    return "".join(f"# é{token_urlsafe(746)}\n" for _ in range(lines))
+
+
 def test_a_file_that_is_edited_on_one_host_is_applied_to_all(cluster: Revised) -> None:
     """The diff is against what runs, and every peer keeps the text for its own user only."""
     cluster.file("a").write_text(cluster.text_with("checkout"))
@@ -246,7 +252,7 @@ def test_the_alerter_is_killed_in_the_middle(cluster: Revised) -> None:
 
 def test_a_wiped_peer_fetches_a_long_text_and_restarts_on_it_without_a_majority(cluster: Revised) -> None:
     """The text has several parts, and the peer's own copy is enough for a start."""
-    number = cluster.apply(cluster.text_with("long") + f"# {'é' * 99}\n" * 1_000)
+    number = cluster.apply(cluster.text_with("long") + noise(300))
     cluster.kill("c")
     cluster.wipe("c")
     cluster.start("c")
@@ -412,7 +418,7 @@ def test_a_new_base_path_waits_for_a_restart_and_locks_nobody_out(cluster: Revis
 def test_the_longest_text_causes_no_election(cluster: Revised, is_timed: bool) -> None:
     """Nearly 10 MiB cross the Raft links within one term."""
     term = cluster.get("a", "/api/v1/cluster")["term"]
-    cluster.apply(cluster.text_with("longest") + f"# {'x' * 997}\n" * 10_440)
+    cluster.apply(cluster.text_with("longest") + noise(10_440))
     if is_timed:
         assert cluster.get("a", "/api/v1/cluster")["term"] == term
 
