@@ -1,4 +1,4 @@
-"""The rows of the `speed` table on probes: CPU for each kind, memory, and the time to detect a failure.
+"""The rows of the `speed` table on probes: CPU for each kind, memory, detection and takeover.
 
 Both builds run at the same time, so that whatever else the machine does slows them alike.
 """
@@ -12,6 +12,7 @@ import re
 import statistics
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from unittest.mock import patch
 
@@ -47,6 +48,7 @@ def rows(run: Run) -> Iterator[Row]:
             if kind == "http":
                 yield _row("memory of that peer and its worker", "MB", rss_mb)
     yield _detection(run)
+    yield _takeover(run)
 
 
 def database_rows(run: Run) -> Iterator[Row]:
@@ -76,7 +78,7 @@ def _clusters(run: Run, lines: list[str], names: tuple[str, ...]) -> Iterator[di
         for build in filter(None, (run.baseline, CURRENT)):
             sink = stack.enter_context(HttpSink())
             notify = f"hook: json://127.0.0.1:{sink.port}/"
-            cluster = Cluster(run.new_folder(), services="\n".join(lines), notify=notify, names=names)
+            cluster = Cluster(run.new_folder(), services="\n".join(lines) or "{}", notify=notify, names=names)
             clusters[stack.enter_context(build.running(cluster))] = sink
         wait_for(lambda: all(summary(one, PEER).get("up", 0) >= len(lines) for one in clusters), 30, "up", 1)
         yield clusters
@@ -117,6 +119,26 @@ def _detection(run: Run) -> Row:
     return Row(
         "from a failure to its alert, three peers at 2 s", "s", old_s, means_s[-1], old_s and old_s + 0.1
     )
+
+
+def _takeover(run: Run) -> Row:
+    """The lease is renewed once a second, so the moment of each kill adds chance to the mean."""
+    with _clusters(run, [], PEERS) as clusters, ThreadPoolExecutor() as threads:
+        means_s = list(threads.map(_mean_takeover_s, clusters))
+    old_s = means_s[0] if run.baseline else None
+    return Row("from the death of the alerter to the next", "s", old_s, means_s[-1], old_s and old_s + 0.25)
+
+
+def _mean_takeover_s(cluster: Cluster) -> float:
+    total_s = 0.0
+    for _ in range(OUTAGES):
+        cluster.kill(lost := cluster.alerter())
+        began_s = time.monotonic()
+        cluster.alerter()
+        total_s += time.monotonic() - began_s
+        cluster.start(lost)
+        cluster.wait_ready()
+    return total_s / OUTAGES
 
 
 def _outage(target: Target, sinks: list[HttpSink]) -> list[float]:
