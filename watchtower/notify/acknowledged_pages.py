@@ -7,14 +7,13 @@ way there. That is never undone: when an acknowledgement ends, core/alerting/pag
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from itertools import islice
 
 from msgspec import Struct
 
 from watchtower.core import indexes
 from watchtower.core.changes import changed
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.pagers import Pages, written_key
+from watchtower.core.ledger.pagers import Pages, is_shared, written_key
 from watchtower.core.model import Arrival, Incident, NoticeKind, Notification, State
 from watchtower.core.status import UnconfirmedAlert
 from watchtower.notify.amendments import Amendment, Remark, acknowledged
@@ -52,7 +51,7 @@ class LedgerPages:
         """True if `follow` has left changes unread."""
 
     def follow(self, state: State, limit: int) -> None:
-        """Read up to `limit` of the incidents that have changed."""
+        """Read up to `limit` of the incidents that have changed, the acknowledged ones first."""
         if not self.channels:
             return
         before, self._state = self._state, state
@@ -66,14 +65,26 @@ class LedgerPages:
                 one.incident: None for one in outbox.with_members(version, items) if one.incident
             }
         pages = Pages(state)
-        for number in list(islice(self._unread, limit)):
+        for number in sorted(self._unread, key=self._is_acknowledged, reverse=True)[:limit]:
             self._put(number, dict(self._shares_of(number, pages)))
             del self._unread[number]
         self.is_behind = bool(self._unread)
 
+    def _is_acknowledged(self, number: int) -> bool:
+        incident = self._state.incidents.get(number)
+        return incident is not None and incident.ack is not None and incident.is_open
+
+    def may_be_outdated(self, amendment: Amendment) -> bool:
+        """True if an unread incident may be on the amendment's page. It may be called from any thread."""
+        if not (self.is_behind and amendment.page and isinstance(amendment.content, Remark)):
+            return False
+        incidents = amendment.content.incidents
+        return is_shared(amendment.page) or any(one.number in self._unread for one in incidents)
+
     def amendments(self) -> list[Amendment]:
-        """The acknowledgements, whether or not they have been sent. They are wrong while it `is_behind`."""
-        for page in self._changed:
+        """The acknowledgements, whether or not they have been sent. Some `may_be_outdated`."""
+        for page in [page for page in self._changed if not (self.is_behind and is_shared(page[1]))]:
+            del self._changed[page]
             self._due.pop(page, None)
             shares = self._shares.get(page, {}).values()
             if all(one.is_covered for one in shares) and (
@@ -81,7 +92,6 @@ class LedgerPages:
             ):
                 incidents = [one.incident for one in sorted(shares, key=lambda one: -one.order)]
                 self._due[page] = _amendment(*page, incidents, max(walls))
-        self._changed = {}
         return list(self._due.values())
 
     def _put(self, number: int, shares: dict[_Page, _Share]) -> None:

@@ -206,8 +206,7 @@ class AmendmentQueue:
         if pagers != self._pages.channels:
             self._pages = LedgerPages(pagers)
         self._pages.follow(state, DERIVED_MAX)
-        if not self._pages.is_behind:
-            due["pages"] = self._pages.amendments()
+        due["pages"] = self._pages.amendments()
         was_edited = self._edited()
         if has_other_zone or numbers or old.notifications is not state.notifications:
             self._note_news(numbers | state.incidents.keys() if has_other_zone else numbers, state)
@@ -292,7 +291,7 @@ class AmendmentQueue:
 
     def is_mine(self, job: Job, now: Instant) -> bool:
         """True if `job` is still due, and this process is to send it. It may be called from any thread."""
-        if job.amendment.page and self._pages.is_behind:
+        if self._pages.may_be_outdated(job.amendment):
             return False  # its page may have an incident that nobody has acknowledged
         is_sender = job.is_local or (job.amendment.channel in self._mine and self._is_in_touch(now))
         # An outdated edit is let through, or a message that keeps changing would never be edited.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -22,7 +23,7 @@ from watchtower.clock import wait_event
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.decide import is_as_before
 from watchtower.core.formatting import plural
-from watchtower.core.model import Instant, NoticeKind, Notification, Outcome, State
+from watchtower.core.model import TOO_LATE, Instant, NoticeKind, Notification, Outcome, State
 from watchtower.core.revisions.editing import ChannelTest
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import (
@@ -40,8 +41,17 @@ from watchtower.notify.amendment_queue import AmendmentQueue, Job, amended_chann
 from watchtower.notify.channels import Redactor, build, is_unconfirmed, redacting, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
 from watchtower.notify.message import NOTICE, Message, Tone, direct
-from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
-from watchtower.notify.render import opened, render
+from watchtower.notify.recorder import (
+    DETAIL_MAX,
+    Ending,
+    Fenced,
+    Found,
+    Recorder,
+    Trace,
+    is_own_fault,
+    own_fault,
+)
+from watchtower.notify.render import is_large, opened, render
 from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.transport import SEARCH_BODY_MAX, Render, Transport
 from watchtower.supervision import TaskSupervisor
@@ -85,6 +95,7 @@ class Dispatcher:
         self._submit = submit
         self._new_id = new_id
         self._claims = Claims(me, new_id)
+        self._rendering = threading.Lock()
         self._amendments = AmendmentQueue(me)
         self._transport = transport
         self._has_lost_lease = has_lost_lease
@@ -373,7 +384,7 @@ class Dispatcher:
         if order.is_takeover:
             self._stats.takeovers_total += 1
         recorder = Recorder(partial(self._may_send, order), redact=self.redactor.redact)
-        message = partial(_message, order, self._state, self._settings, self._clock.now().wall)
+        message = partial(self._render, order, self._state, self._settings, self._clock.now().wall)
         left_s = order.ends_boot - self._clock.now().boot
         ending = await self._attempt(left_s, order.channel, message, recorder)
         outcome = self._claims.ended(order, ending, self._clock.now())
@@ -383,6 +394,15 @@ class Dispatcher:
         self._count(order.channel.name, outcome, ending)
         self._log(order, outcome, ending)
         self._changed.set()
+
+    def _render(self, order: Sending, state: State, settings: Settings, now_wall: float) -> Message:
+        """Runs in a channel's thread. Large messages take turns: together they could all miss BEGIN_S."""
+        if not is_large(order.item, state, settings):
+            return _message(order, state, settings, now_wall)
+        with self._rendering:
+            if not self._may_send(order):  # rendering it would make the next one late too
+                raise Fenced(TOO_LATE)
+            return _message(order, state, settings, now_wall)
 
     def _may_send(self, order: Sending) -> bool:
         """Check the fence. This runs in a channel's thread, so it reads only atomically replaced values."""
@@ -399,6 +419,8 @@ class Dispatcher:
         try:
             future = self._transport.post(channel, message, recorder)
             ending = seen = await self._within(budget_s, future, recorder)
+        except Fenced:
+            ending = Ending(outcome=Outcome.NOT_SENT, detail=TOO_LATE, is_fenced=True)
         except Exception as error:  # the root of the attempt
             log.exception("internal error while sending to channel %s", channel.name)
             ending = recorder.abandon()

@@ -46,6 +46,7 @@ from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Open
 from watchtower.notify.statuspage import public_message
 from watchtower.notify.wording import NAME_MAX, links, name_of, overview, subject_line
 
+LARGE: Final = 500
 TONES: Final = {
     Level.DOWN: Tone.FAILURE,
     Level.DEGRADED: Tone.WARNING,
@@ -119,6 +120,13 @@ def render(
     elif notice.group:
         message = digests.with_rest_of_group(message, notification, state, settings, silences)
     return wording.with_alert(message, state.incidents.get(notification.incident))
+
+
+def is_large(item: Notification, state: State, settings: Settings) -> bool:
+    """True if the message may name more than LARGE members, dependents and other alerts of its group."""
+    subjects = [one.service for one in outbox.with_members(state, [item])]
+    group = indexes.of_group(state, item.notice.group, item.channel) if item.notice.group else ()
+    return len(subjects) + len(group) + len(causes.dependents_of(settings, *subjects)) > LARGE
 
 
 def thread_of(item: Notification, state: State, settings: Settings) -> str:

@@ -431,3 +431,17 @@ def test_what_a_new_process_derives_late_may_have_been_sent(
     peer = Peer(book, boot=boot)
     assert sum(one.kind == ACKNOWLEDGED for one in peer.run(30)) == replies
     assert all(peer.unsure)
+
+
+def test_a_page_of_its_own_is_acknowledged_while_a_storm_is_unread(monkeypatch: pytest.MonkeyPatch) -> None:
+    """But not if the acknowledgement was withdrawn, which is unread too."""
+    monkeypatch.setattr(amendment_queue, "DERIVED_MAX", 1)
+    peer = pager(book := Book())
+    for number in range(1, 31):
+        deliver(book, *book.opened(f"s{number}"), receipt="")
+    acknowledge(book, 30)
+    assert [one.incident for one in peer.run(1)] == [30]
+    acknowledge(book, 29)
+    assert len(peer.run(1, Ending(outcome=Outcome.NOT_SENT, detail=""))) == 1
+    withdraw(book, 29)
+    assert peer.run(40) == []

@@ -18,7 +18,7 @@ from watchtower.core.model import Instant, Outcome, Severity, Stage
 from watchtower.core.schema.routes import Mention
 from watchtower.core.settings import BreakerSettings, Channel
 from watchtower.core.status import Content
-from watchtower.notify.claims import BUDGET_S, HOLD_S
+from watchtower.notify.claims import BEGIN_S, BUDGET_S, HOLD_S
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.plain_form import SUMMARY
@@ -110,9 +110,9 @@ class Table:
 
 
 @asynccontextmanager
-async def working() -> AsyncIterator[Table]:
+async def working(table: Table | None = None) -> AsyncIterator[Table]:
     """A dispatcher at work with one notification claimed and its send in progress."""
-    table = Table()
+    table = table or Table()
     running = asyncio.create_task(table.dispatcher.run())
     table.book.opened()
     table.spread()
@@ -398,5 +398,31 @@ def test_a_message_is_rendered_outside_the_loop() -> None:
             await transport.post(channel, render, recorder)
         with pytest.raises(LookupError, match="amendment"):
             await transport.amend(channel, render, recorder, may_exist=False)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("large", "has_expired", "locked"), [(1, False, [False]), (0, False, [True]), (0, True, [])]
+)
+def test_large_messages_are_rendered_in_turn_unless_it_is_too_late(
+    large: int, has_expired: bool, locked: list[bool], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    table, seen = Table(), []
+
+    def post(channel: Channel, message: Render, recorder: Recorder) -> asyncio.Future[Ending]:
+        table.boot += (BEGIN_S + 1) * has_expired
+        return Hands.post(table.hands, channel, message, recorder)
+
+    monkeypatch.setattr(table.hands, "post", post)
+    monkeypatch.setattr("watchtower.notify.render.LARGE", large)
+    monkeypatch.setattr(
+        "watchtower.notify.dispatcher._message", lambda *_: seen.append(table.dispatcher._rendering.locked())
+    )
+
+    async def scenario() -> None:
+        async with working(table):
+            assert seen == locked
+            assert table.dispatcher._stats.fenced_total == has_expired
 
     asyncio.run(scenario())

@@ -285,16 +285,18 @@ class Acknowledging(OnCall):
     def escalating(self) -> int:
         """Send the acknowledgements that are due, and count the pages that have had none."""
         fresh = LedgerPages(self.settings.channels)
+        early = set()
         for pages in (fresh, self._followed):
             pages.follow(self.book.state, limit=1)
             while pages.is_behind:
+                early |= {one.page for one in pages.amendments() if not pages.may_be_outdated(one)}
                 pages.follow(self.book.state, limit=1)
         due = {one.page for one in fresh.amendments()}
         assert {one.id: one for one in self._followed.amendments()} == {
             one.id: one for one in fresh.amendments()
         }
         opened = {key for _, key in self.pages}
-        assert due <= opened
+        assert early <= due <= opened
         self.acknowledged |= due
         return len(opened - self.acknowledged)
 
