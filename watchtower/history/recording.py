@@ -13,7 +13,7 @@ from watchtower.core.alerting import holds, muting
 from watchtower.core.changes import changed
 from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.model import Incident, Level, Matcher, MuteReason
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import STILL_S, HeldVerdict
@@ -61,7 +61,7 @@ class Recorder:
         """The time that this process has observed in the last day."""
         self._seen_version = 0
         self._rules: tuple[tuple[Matcher, ...], ...] = ()
-        self._settings: Settings | None = None
+        self._configured: Mapping[str, Service] = {}
         self._in_maintenance: dict[str, Layer] = {}
         self._by_cause: dict[str, Layer] = {}
         self._verdicts: Mapping[str, HeldVerdict] = {}
@@ -77,25 +77,35 @@ class Recorder:
             return
         settings = snap.settings
         rules = muting.maintenance_rules(snap.state, settings, snap.now.wall)
-        if rules != self._rules or settings is not self._settings:
-            self._rules, self._settings = rules, settings
-            self._in_maintenance = dict.fromkeys(muting.muted_if_down(rules, settings), Layer.MAINTENANCE)
-            self._verdicts, self._troubled = {}, {}
-        self._follow_verdicts(snap.view.held_verdicts, settings.services)
+        self._follow_settings(settings, rules)
+        verdicts = snap.view.held_verdicts
+        names, self._verdicts = changed(self._verdicts, verdicts), verdicts
+        self._follow_verdicts(names)
         if snap.state.incidents is not self._incidents:
             self._incidents = snap.state.incidents
             self._follow_causes(snap)
         troubled = self._troubled | self._in_maintenance | self._by_cause
         self.record(int(snap.now.wall), settings.services, troubled)
 
-    def _follow_verdicts(self, verdicts: Mapping[str, HeldVerdict], services: Collection[str]) -> None:
-        for name in changed(self._verdicts, verdicts):
-            held = verdicts.get(name)
-            if held is not None and held.level is not Level.UP and name in services:
+    def _follow_settings(self, settings: Settings, rules: tuple[tuple[Matcher, ...], ...]) -> None:
+        names, self._configured = changed(self._configured, settings.services), settings.services
+        self._follow_verdicts(names)
+        if rules != self._rules:
+            self._rules, self._in_maintenance, names = rules, {}, list(settings.services)
+        for name in names:
+            self._in_maintenance.pop(name, None)
+        if present := [name for name in names if name in settings.services]:
+            self._in_maintenance |= dict.fromkeys(
+                muting.muted_if_down(rules, settings, present), Layer.MAINTENANCE
+            )
+
+    def _follow_verdicts(self, names: list[str]) -> None:
+        for name in names:
+            held = self._verdicts.get(name)
+            if held is not None and held.level is not Level.UP and name in self._configured:
                 self._troubled[name] = _LAYERS[held.level]
             else:
                 self._troubled.pop(name, None)
-        self._verdicts = verdicts
 
     def _follow_causes(self, snap: Snapshot) -> None:
         """Count outages caused by maintenance as maintenance, including the waits before and after."""
@@ -148,7 +158,7 @@ class Recorder:
 
         One that leaves the configuration before then is marked as removed for the rest of the time.
         """
-        is_reloaded = services is not self._services
+        is_reloaded = services is not self._services and set(services) != set(self._services)
         if is_reloaded:
             self._write(second)
             for name in services:
@@ -156,8 +166,9 @@ class Recorder:
                     self._spans.add(Layer.REMOVED, name, self._watched_without(name))
             self._left = {name: at for name, at in self._left.items() if at > second - DAY_S}
             self._left.update((name, second) for name in self._services if name not in services)
+        self._services = services
         if is_reloaded or second + GAP_MAX_S > self._configured_until:
-            self._services, self._configured_until = services, ((second + GAP_MAX_S) // DAY_S + 1) * DAY_S
+            self._configured_until = ((second + GAP_MAX_S) // DAY_S + 1) * DAY_S
             self._removed, self._seen_version = set(), 0
             for name in services:
                 self._spans.add(Layer.CONFIGURED, name, [(second, self._configured_until)])

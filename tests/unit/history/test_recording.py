@@ -11,6 +11,7 @@ from support.web.world import BOOT, NOW, World, http_service, world
 from watchtower.core.history.spans import CLUSTER, DAY_S, Cursor, Layer, Spans
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Incident, Instant, Level, Muted, MuteReason, ServiceRow
+from watchtower.core.rules import matching
 from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Window
 from watchtower.history.recording import Recorder
@@ -142,3 +143,21 @@ def test_many_pages_have_each_change_once(monkeypatch: pytest.MonkeyPatch) -> No
             more, cursor = spans.page(cursor, 2)
             rows += more
         assert [row.name for row in rows] == sorted(names)
+
+
+def test_a_revision_costs_only_the_services_that_it_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A new label moves one into a maintenance window, and its removal out of it."""
+    made = world(http_service("shop"), http_service("www"))
+    window = Window(match=read_text("team=shop"), start_wall=NOW - 1, end_wall=NOW + 99)
+    settings, spans, seen = replace(made.snap.settings, maintenance=(window,)), Spans(), set()
+    recorder, facts, add = Recorder(spans), matching.facts, Spans.add
+    recorder.observe(replace(made.snap, settings=settings))
+    monkeypatch.setattr(matching, "facts", lambda name, *rest: seen.add(name) or facts(name, *rest))
+    monkeypatch.setattr(Spans, "add", lambda *given: seen.add(given[2]) or add(*given))
+    for second, labels in ((2, (("team", "shop"),)), (5, ()), (9, ())):
+        services = settings.services | {"shop": replace(settings.services["shop"], labels=labels)}
+        now = Instant(wall=NOW + second, boot=BOOT)
+        recorder.observe(replace(made.snap, settings=replace(settings, services=services), now=now))
+    recorder.flush()
+    assert seen == {"shop", CLUSTER}
+    assert Uptime(spans, NOW + 9).window("shop", 9).maintenance_s == 3

@@ -132,12 +132,15 @@ def active_matchers(
     return tuple(rule.matchers for rule in _active_rules(state, settings, kind, now_wall))
 
 
-def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) -> list[str]:
+def muted_if_down(
+    rules: tuple[tuple[Matcher, ...], ...], settings: Settings, among: list[str] | None = None
+) -> list[str]:
     """The services whose outage one of `rules` would match."""
+    names = settings.services if among is None else among
     index, down = Index(rules), Level.DOWN
     return [
         name
-        for name in (settings.services if rules else ())
+        for name in (names if rules else ())
         if list(index.fitting(matching.facts(name, down, severity(name, down, settings), settings)))
     ]
 
