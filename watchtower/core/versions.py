@@ -123,4 +123,4 @@ KEPT_VOTES_SINCE: Final = 18
 SHARED_REVISIONS_SINCE: Final = 18
 """A revision records the author of each of the changes that share it."""
 RARE_PRUNING_SINCE: Final = 18
-"""While many incidents are open, only some closings and deliveries prune the ledger."""
+"""While many incidents are open, only some closings, withdrawals and deliveries prune the ledger."""

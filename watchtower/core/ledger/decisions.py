@@ -29,6 +29,11 @@ def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
     closed = {one.incident for one in commands if isinstance(one, c.Close)}
     if c.Close in applied and pruning.can_wait_after_closing(transaction.state, closed):
         return pruning.cancel_obsolete(transaction.state, closed), DONE
+    if applied & {c.Close, c.Drop} == {c.Drop}:
+        ids = (one.id for one in commands if isinstance(one, c.Drop))
+        items = list(filter(None, map(transaction.state.notifications.get, ids)))
+        if pruning.can_wait_after_dropping(transaction.state, items):
+            return pruning.cancel_obsolete(transaction.state, {item.incident for item in items}), DONE
     state = pruning.tidy(transaction.state) if applied & {c.Close, c.Drop} else transaction.state
     if c.Close not in applied:
         return state, DONE

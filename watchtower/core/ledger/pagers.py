@@ -85,10 +85,10 @@ def _is_in_use(transaction: Transaction, channel: str, key: str) -> bool:
     later in the batch. Each search therefore continues where the previous one has stopped.
     """
     state, searches = transaction.state, transaction.open_on_page
-    alerts = searches.setdefault((channel, key), _keeping_open(state, channel, key))
-    found = next((item for item in alerts if outbox.is_open(state, item)), None)
-    if found is not None:
-        searches[channel, key] = chain((found,), alerts)
+    found, rest = searches.get((channel, key)) or (None, _keeping_open(state, channel, key))
+    if found is None or not outbox.is_open(state, found):
+        found = next((item for item in rest if outbox.is_open(state, item)), None)
+        searches[channel, key] = found, rest
     return found is not None
 
 

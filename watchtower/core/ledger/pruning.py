@@ -33,6 +33,8 @@ CLOSED_KEPT: Final = 200
 LARGE: Final = 1_000
 DELIVERIES_PER_PRUNING: Final = 16
 CLOSINGS_PER_PRUNING: Final = 1_000
+DROPS_PER_PRUNING: Final = 4_999
+"""A prime, because the orders of one channel may all be odd."""
 
 
 def can_wait(state: State) -> bool:
@@ -50,6 +52,14 @@ def can_wait(state: State) -> bool:
 def can_wait_after_closing(state: State, numbers: Collection[int]) -> bool:
     """True if it is enough to `cancel_obsolete` for the incidents that an entry closes."""
     return all(number % CLOSINGS_PER_PRUNING for number in numbers) and _is_large_outage(state)
+
+
+def can_wait_after_dropping(state: State, items: Collection[Notification]) -> bool:
+    """The same for the incidents whose notifications an entry withdraws, also while many wait for groups."""
+    is_due = any(not item.incident or item.order % DROPS_PER_PRUNING == 0 for item in items)
+    if is_due or state.gate < RARE_PRUNING_SINCE:
+        return False
+    return _is_large_outage(state) or len(state.held()) > LARGE
 
 
 def _is_large_outage(state: State) -> bool:

@@ -21,8 +21,8 @@ class Transaction:
 
     def __init__(self, state: State) -> None:
         self.state = self._before = state
-        self.open_on_page: dict[tuple[str, str], Iterator[Notification]] = {}
-        """By channel and key, the rest of the search for an alert that keeps a page open (pagers.py)."""
+        self.open_on_page: dict[tuple[str, str], tuple[Notification | None, Iterator[Notification]]] = {}
+        """By channel and key, an alert that kept a page open, and the rest of the search (pagers.py)."""
         self._queued: Counter[str] | None = None
 
     @property

@@ -189,3 +189,18 @@ def test_in_a_large_outage_every_closing_cancels_and_only_some_prune(
         assert book.item(digest).members == digest.members[item.incident :]
     assert book.state.queued() == []
     assert pruned_by == pruning_ones
+
+
+@pytest.mark.parametrize(("gate", "prunings"), [(RARE_PRUNING_SINCE - 1, 9), (RARE_PRUNING_SINCE, 3)])
+def test_in_a_large_outage_only_some_withdrawals_prune(
+    gate: int, prunings: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pruning, "LARGE", 2)
+    monkeypatch.setattr(pruning, "DROPS_PER_PRUNING", 3)
+    book, pruned, prune = Book(), [], pruning._pruned
+    book.state = replace(book.state, gate=gate)
+    monkeypatch.setattr(pruning, "_pruned", lambda state: pruned.append(state) or prune(state))
+    for item in [book.opened(f"s{number}")[0] for number in range(9)]:
+        book.must("a", c.Drop(epoch=1, id=item.id, reason="silenced", policy_rev=book.state.policy_rev))
+    assert book.state.queued() == []
+    assert len(pruned) == prunings
