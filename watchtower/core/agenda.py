@@ -25,7 +25,7 @@ from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant, Level, MuteReason, Notification, State
 from watchtower.core.rules import matching, oncall, schedules
-from watchtower.core.rules.priority import Priority, SubjectQueue, causes_first
+from watchtower.core.rules.priority import Priority, SubjectQueue
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
@@ -49,8 +49,8 @@ CHANGED_MAX: Final = 200
 """The limit for other subjects whose own rows have changed."""
 REST_MAX: Final = 200
 """The limit for the remaining subjects, most of which need nothing."""
-ROUTED_MAX: Final = 2_000
-"""The limit per pass for subjects that must be routed to find their place. After a takeover all must be."""
+ROUTED_MAX: Final = 1_000
+"""The limit per pass and queue for subjects that are routed to find their place, as all after a takeover."""
 ALL_EVERY_S: Final = 300.0
 """All subjects are revisited this often, so that a bug here would delay an alert and not lose it."""
 _OF_SERVICES: Final = ("services", "paused", "paused_services", "unpaused_needs", "parts")
@@ -71,8 +71,8 @@ class Agenda:
             SubjectQueue() for _ in range(4)
         ]
         """Each subject is only in the first queue that applies to it."""
-        self._unrouted: dict[SubjectQueue, dict[str, int]] = {queue: {} for queue in self._queues}
-        """The subjects that have yet to get their place in a queue, each with the rank of its priority."""
+        self._unrouted = {queue: SubjectQueue() for queue in self._queues}
+        """The subjects that have yet to get their place in a queue, by their provisional priority."""
         self._sources: Sources | None = None
         self._again: list[str] = []
         self._turn = 0
@@ -210,17 +210,13 @@ class Agenda:
         if subject in self._priorities:
             self._place(subject, wanted, self._priorities[subject])
         else:
-            self._unrouted[wanted][subject] = routing.rank_of(context, subject)
+            self._unrouted[wanted].add(subject, routing.provisional_priority(context, subject))
 
     def _route(self, context: Context) -> None:
-        """Give up to ROUTED_MAX subjects their places, the most urgent first."""
-        room = ROUTED_MAX
-        for queue, ranks in self._unrouted.items():
-            order = causes_first(sorted(ranks, key=ranks.__getitem__), ranks.keys(), queue.needs)
-            for subject in list(islice(order, room)):
-                del ranks[subject]
+        for queue, unrouted in self._unrouted.items():
+            unrouted.needs = queue.needs
+            for subject in islice(unrouted.drain(), ROUTED_MAX):
                 self._place(subject, queue, self._priority(context, subject))
-                room -= 1
 
     def _place(self, subject: str, wanted: SubjectQueue, key: Priority) -> None:
         for queue in self._queues:

@@ -11,10 +11,11 @@ from support.core.storms import STEP_S, Storm
 
 from watchtower.core import agenda, decide
 from watchtower.core import commands as c
-from watchtower.core.alerting import announce, digests, groups, groups_flushes, queue, routing
+from watchtower.core.alerting import announce, delivery, digests, groups, groups_flushes, queue, routing
 from watchtower.core.alerting.context import Context
-from watchtower.core.ledger import outbox
-from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome, Severity
+from watchtower.core.ledger import outbox, pagers
+from watchtower.core.ledger.transaction import Transaction
+from watchtower.core.model import COMMAND_VERSION, Matcher, NoticeKind, Outcome, Severity
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.routes import ALL_LABELS, Route
 from watchtower.core.settings import EscalationStep, Rate, Settings
@@ -235,6 +236,76 @@ def test_a_pass_routes_a_limited_number_and_the_most_severe_first(monkeypatch: p
     assert sorted(storm.got("chat")) == names(100)
 
 
+@pytest.mark.parametrize("label", ["", "team", "group", "service"])
+def test_another_team_is_routed_beside_a_critical_storm(label: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(agenda, "ROUTED_MAX", 4)
+    config = many(100)
+    if label:
+        shop = service("shop", labels=(("team", "shop"),), group="shop")
+        route = Route(match=(Matcher(label=label, patterns=("sh*",)),), notify=("other",))
+        config = replace(config, services=config.services | {"shop": shop}, routes=(route,))
+    storm = Storm(config)
+    storm.vote([*names(100), "shop"])
+    assert storm.run(10, lambda: "shop" in storm.got("other")) <= USUAL_S
+
+
+def test_an_escalation_is_on_time_after_a_takeover_in_a_storm(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(agenda, "ROUTED_MAX", 10)
+    storm = Storm(many(100, severity=Severity.WARNING, shop="ladder"))
+    storm.vote(["shop"])
+    storm.run(9.5)
+    storm.vote(names(100))
+    storm.run(0.5)
+    storm._agenda = agenda.Agenda()
+    storm.run(5, lambda: bool(storm.got("boss", NoticeKind.ESCALATION)))
+    assert storm.got("boss", NoticeKind.ESCALATION)["shop"] - storm.got("other")["shop"] == 10.0
+
+
+def test_a_critical_group_has_every_turn_and_no_group_loses_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One of the oldest groups leaves before each pass."""
+    route = Route(match=(), notify=("chat",), group_by=(ALL_LABELS,), group_wait_s=20.0)
+    storm = Storm(replace(many(42, severity=Severity.WARNING), routes=(route,)))
+    storm.vote([*names(42), "db"])
+    storm.run(2)
+    monkeypatch.setattr(groups_flushes, "EXAMINED_MAX", 20)
+    state, seen = storm.book.state, []
+    for turn in range(8):
+        rows = {key: item for key, item in state.notifications.items() if item.service not in names(turn)}
+        context = Context(replace(state, notifications=rows), storm.settings, view(), instant(0.0), turn=turn)
+        seen += [items[0].service for _, items in groups_flushes._examined(context)]
+    assert seen.count("db") == 8
+    assert set(seen) >= set(names(42)[8:])
+
+
+def recovering(seconds: int) -> Storm:
+    """Services have failed for 70 s, eight in a second, and have been recovering at that pace."""
+    storm = Storm(many(560))
+    for is_down, steps in ((True, 140), (False, 2 * seconds)):
+        for step in range(steps):
+            storm.vote(names(560)[4 * step : 4 * step + 4], is_down=is_down)
+            storm.run(0.5)
+    return storm
+
+
+def test_a_long_storm_and_its_recovery_stay_within_the_hourly_limit() -> None:
+    storm = recovering(70)
+    storm.run(delivery.GATHER_S + USUAL_S)
+    assert sorted(storm.got("chat", NoticeKind.RESOLVED)) == names(560)
+    assert storm.messages < 100
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_an_alert_does_not_wait_behind_a_gathered_recovery(*, is_alone: bool) -> None:
+    storm = recovering(0)
+    storm.run(2)
+    storm.vote(names(1 if is_alone else 9), is_down=False)
+    storm.run(USUAL_S)
+    assert not storm.got("chat", NoticeKind.RESOLVED)
+    storm.sent.clear()
+    storm.vote(["s0000"])
+    assert storm.run(10, lambda: "s0000" in storm.got("chat")) <= USUAL_S + STEP_S
+
+
 def test_passes_take_turns_at_many_groups(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(groups_flushes, "EXAMINED_MAX", 10)
     monkeypatch.setattr(groups_flushes, "FLUSHED_MAX", 5)
@@ -273,6 +344,11 @@ def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.M
     (digest,) = book.state.queued()
     book.claim(digest)
     book.settle(digest, Outcome.ACCEPTED)
+    transaction = Transaction(book.state)
+    assert pagers.stays_open(transaction, 1, "chat")
+    searches = dict(transaction.open_on_page)
+    assert pagers.stays_open(transaction, 1, "chat")
+    assert transaction.open_on_page == searches, "asking again must not make the search longer"
     monkeypatch.setattr(outbox, "is_open", lambda state, item: asked.append(item) or is_open(state, item))
     book.must("a", c.Batch(commands=tuple(map(book.closing, names(50)))))
     assert [item.service for item in book.state.queued()] == names(50)[-1:]

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from watchtower.core import indexes
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.digests import can_split
+from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -65,6 +65,9 @@ FALLBACK_AFTER_S: Final = {Severity.CRITICAL: 55.0, Severity.WARNING: 300.0, Sev
 """The deadlines leave the fallback a few seconds to deliver a critical alert within a minute."""
 SLOWED_S: Final = {Severity.CRITICAL: 45.0, Severity.WARNING: 290.0, Severity.INFO: 290.0}
 """The pause between messages beyond the hourly limit; shorter than FALLBACK_AFTER_S."""
+GATHER_S: Final = 5.0
+BUSY_PER_MINUTE: Final = 10
+"""Recoveries are gathered for GATHER_S on a channel that is this busy and has used half its hourly limit."""
 
 
 class NextAttempt(Struct, frozen=True, kw_only=True):
@@ -92,7 +95,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     are spaced out, or ""; `latest_wall`: the end of the latest attempt. `stuck`: lanes with failures;
     `elsewhere`: ids already copied to the fallback. `dead`: ids given up, or refused for their content.
     `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
-    pager.
+    pager. `is_near_limit`: a storm is using up its hourly limit.
     """
 
     name: str
@@ -102,6 +105,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     repair: Delay = Delay(0.0, "")
     ceiling: Delay = Delay(0.0, "")
     slowed: str = ""
+    is_near_limit: bool = False
     latest_wall: float = 0.0
     trouble: str = ""
     fallback: str = ""
@@ -125,6 +129,9 @@ def next_attempt(item: Notification, channel: ChannelState, now_wall: float) -> 
     if item.kind is not NoticeKind.CEILING:
         gates.append(channel.ceiling)
         gates.append(_pause(item, channel))
+    if is_gathered(item, channel):
+        since_wall = min(item.created_wall, channel.latest_wall)
+        gates.append(Delay(since_wall + GATHER_S, "the channel is near its hourly limit"))
     latest = max(gates, key=lambda gate: gate.at_wall)
     why = _fallback_reason(item, channel, latest, now_wall)
     if why:
@@ -240,6 +247,24 @@ def _pause(item: Notification, channel: ChannelState) -> Delay:
     # A summary can cover alerts of any severity.
     severity = Severity.CRITICAL if item.kind is NoticeKind.MISSED else item.notice.severity
     return Delay(since_wall + SLOWED_S[severity], channel.slowed)
+
+
+def _is_near_limit(row: ChannelRow, rate: Rate, now_wall: float) -> bool:
+    if row.hour != int(now_wall // HOUR_S) or 2 * row.hour_sent < rate.hour:
+        return False
+    return sum(now_wall - wall < 60 for wall in row.recent) >= BUSY_PER_MINUTE
+
+
+def is_gathered(item: Notification, channel: ChannelState) -> bool:
+    """True for a recovery, or a digest of them, that waits for more so that the hourly limit lasts.
+
+    Only a message that later ones can join waits. An alert behind it does so, and thereby ends the wait.
+    """
+    if not channel.is_near_limit or channel.is_pager or item.attempt or item.notice.group or _is_drill(item):
+        return False
+    if item.kind is NoticeKind.DIGEST:
+        return item.notice.level is Level.UP and len(item.members) < MEMBERS_MAX and not is_part(item)
+    return item.kind is NoticeKind.RESOLVED
 
 
 def is_hopeless(item: Notification, row: ChannelRow) -> bool:
@@ -377,6 +402,7 @@ def channel_state(
         repair=_repair_gate(row, has_fallback=channel is not None and bool(channel.fallback)),
         ceiling=Delay(next_hour_wall, used_up) if used_up and rate.is_hard else Delay(0.0, ""),
         slowed="" if rate.is_hard or is_program else used_up,
+        is_near_limit=not is_program and _is_near_limit(row, rate, now_wall),
         latest_wall=max(row.recent, default=0.0),
         trouble=row.trouble,
         is_pager=channel is not None and channel.is_pager,

@@ -23,7 +23,7 @@ from watchtower.core.alerting.context import (
     per_pass,
     queued,
 )
-from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState, is_filtered
+from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState, is_filtered, is_gathered
 from watchtower.core.commands import Coalesce, Command, Draft, Split
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, SPLIT, can_split, is_part, lanes
@@ -299,7 +299,7 @@ def _is_storm(
     """True if the channel is busy and many alerts wait, or several that its fallback has already."""
     is_in_flight = any(item.stage in (Stage.CLAIMED, Stage.UNCERTAIN) for item in items)
     fails = any(item.failures for item in items)
-    if channel.slowed:
+    if channel.slowed or any(is_gathered(item, channel) for item in joining):
         return len(joining) > 1
     if not (is_in_flight or fails or channel.opens_wall(now_wall) > now_wall):
         return False

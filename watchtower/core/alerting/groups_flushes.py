@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import islice
 from operator import attrgetter
 from typing import Final
+from zlib import crc32
 
 from msgspec.structs import replace
 
@@ -24,6 +24,7 @@ from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.digests import MEMBERS_MAX
 from watchtower.core.ledger.groups import flushed_wall
 from watchtower.core.model import NoticeKind, Notification
+from watchtower.core.rules.priority import Priority, by_priority
 
 QUEUED_MAX: Final = 300
 """At this queue length, a channel's groups stay held so that they do not fill the outbox."""
@@ -34,13 +35,12 @@ FLUSHED_MAX: Final = 1_000
 
 
 def flushes(context: Context) -> Iterator[Command]:
-    """Flush the groups that are due, the most severe first."""
+    """Flush the groups that are due, in the order of rules/priority.py."""
     due = [items for row, items in _examined(context) if _is_due(context, row, items)]
-    due.sort(key=lambda items: min(item.notice.severity.rank for item in items))
     lengths = Counter(item.channel for item in queued(context))
     expected = lengths + Counter(items[0].channel for items in due)
     flushed = 0
-    for items in due:
+    for items in by_priority(due, _priority):
         if flushed >= FLUSHED_MAX:
             return
         name = items[0].channel
@@ -57,12 +57,26 @@ def flushes(context: Context) -> Iterator[Command]:
             yield command
 
 
+def _priority(items: list[Notification]) -> Priority:
+    return min([item.notice.severity.rank for item in items]), (items[0].channel,)
+
+
 def _examined(context: Context) -> Iterator[tuple[str, list[Notification]]]:
+    """The groups of this pass. Each priority has an equal share, beyond which its groups take turns.
+
+    A group's turn follows from its name, and the number of turns is a power of two. So no group waits for
+    longer than the longest round, however many others come and go.
+    """
     held = groups.held(context)
-    if context.turn is None:
-        return iter(held.items())
-    turns = len(held) // EXAMINED_MAX + 1
-    return islice(held.items(), context.turn % turns, None, turns)
+    if context.turn is None or len(held) <= EXAMINED_MAX:
+        yield from held.items()
+        return
+    alike: dict[Priority, list[str]] = {}
+    for row, items in held.items():
+        alike.setdefault(_priority(items), []).append(row)
+    for rows in alike.values():
+        turns = 1 << (len(rows) * len(alike) // EXAMINED_MAX).bit_length()
+        yield from ((row, held[row]) for row in rows if (crc32(row.encode()) + context.turn) % turns == 0)
 
 
 def _has_room(context: Context, channel: str, lengths: Counter[str]) -> bool:

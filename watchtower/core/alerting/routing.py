@@ -260,10 +260,33 @@ def priority_of(context: Context, subject: str) -> Priority:
     return priority(severity, _audience_now(context, subject, level, severity).at_once, can_wait=can_wait)
 
 
-def rank_of(context: Context, subject: str) -> int:
-    """The rank in `priority_of`, which is known without routing."""
-    _, severity, can_wait = _next_message(context, subject)
-    return priority(severity, (), can_wait=can_wait)[0]
+def provisional_priority(context: Context, subject: str) -> Priority:
+    """Like `priority_of`, but much cheaper: what the routes would read stands in for the channels."""
+    level, severity, can_wait = _next_message(context, subject)
+    return priority(severity, (level, *_routed_by(context, subject)), can_wait=can_wait)
+
+
+def _routed_by(context: Context, subject: str) -> Iterable[str]:
+    labels: Iterable[tuple[str, str]]
+    if service := context.settings.services.get(subject):
+        if service.alert is not None or not context.settings.routes:
+            return service.alert or ()
+        labels = (*service.labels, ("group", service.group))
+    elif alert := (context.state.alerts or {}).get(subject):
+        labels = alert.labels.items()
+    else:
+        return subject.split("/")[:1]
+    read, names = _read_by_routes(context)
+    values = [value for label, value in labels if label in read]
+    return [*values, str(names.candidates({"service": subject}))] if "service" in read else values
+
+
+@per_pass
+def _read_by_routes(context: Context) -> tuple[set[str], matching.Index]:
+    """The labels that routes test, and their patterns for names. A name itself is unlike every other."""
+    matchers = [one for route in context.settings.routes for one in route.match]
+    names = matching.Index((replace(one, is_not=False),) for one in matchers if one.label == "service")
+    return {one.label for one in matchers}, names
 
 
 def _next_message(context: Context, subject: str) -> tuple[Level, Severity, bool]:

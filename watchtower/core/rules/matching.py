@@ -197,6 +197,10 @@ class Index:
 
     def fitting(self, found: Facts) -> list[int]:
         """The positions of the matching rows, in order."""
+        return [position for position in self.candidates(found) if fits(self._rows[position], found)]
+
+    def candidates(self, found: Facts) -> list[int]:
+        """The positions of the rows that may match, in order."""
         candidates = set(self._always)
         for label, edges in self._edges.items():
             for value, (length, rows) in product(_values(label, found), edges.items()):
@@ -209,7 +213,7 @@ class Index:
         for label, sieve in self._sieves.items():
             if value := as_sent(label, found)[0]:
                 candidates.update(*(self._regexes[label][one] for one in sieve(value)))
-        return [position for position in sorted(candidates) if fits(self._rows[position], found)]
+        return sorted(candidates)
 
     def _put(self, position: int, row: tuple[Matcher, ...]) -> None:
         """Index the row by a positive matcher: an expression, or patterns with a prefix or suffix."""

@@ -84,8 +84,10 @@ class SubjectQueue:
         if self._key_of.get(name) != key:
             self.discard(name)
             self._key_of[name] = key
-            self._queues.setdefault(key, OrderedDict())[name] = None
-            self._turns.add(key)
+            if key not in self._queues:
+                self._queues[key] = OrderedDict()
+                self._turns.add(key)
+            self._queues[key][name] = None
 
     def discard(self, name: str) -> None:
         """Remove a subject, if it waits."""
