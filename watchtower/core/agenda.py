@@ -51,6 +51,8 @@ REST_MAX: Final = 200
 """The limit for the remaining subjects, most of which need nothing."""
 ROUTED_MAX: Final = 1_000
 """The limit per pass and queue for subjects that are routed to find their place, as all after a takeover."""
+INDEXED_MAX: Final = 2_000
+"""The limit for incidents outside the pass that are indexed as targets of inhibitions."""
 ALL_EVERY_S: Final = 300.0
 """All subjects are revisited this often, so that a bug here would delay an alert and not lose it."""
 _OF_SERVICES: Final = ("services", "paused", "paused_services", "unpaused_needs", "parts")
@@ -74,6 +76,8 @@ class Agenda:
         self._unrouted = {queue: SubjectQueue() for queue in self._queues}
         """The subjects that have yet to get their place in a queue, by their provisional priority."""
         self._sources: Sources | None = None
+        self._unindexed: dict[str, None] = {}
+        """Targets that may be outdated in `_sources`. Those that are, stay on the agenda until indexed."""
         self._again: list[str] = []
         self._turn = 0
         self._priorities: dict[str, Priority] = {}
@@ -90,6 +94,7 @@ class Agenda:
         self._route(context)
         self._turn += 1
         chosen = list(self._take(context))
+        self._index_targets(context, filter(self._unindexed.__contains__, chosen))
         self.is_behind = any(self._queues) or any(self._unrouted.values())
         context = Context(state, settings, view, now, frozenset(chosen), self._sources, turn=self._turn)
         commands, is_complete = decide.reconcile(context)
@@ -132,7 +137,7 @@ class Agenda:
         state, settings = context.state, context.settings
         self._urgent.needs = settings.graph.needs
         if before is None or not _has_same_rules(before.settings, settings):
-            self._priorities = {}
+            self._priorities, self._unindexed = {}, {}
             self._sources = Sources(settings, {}) if settings.inhibitions else None
             before = Context(State(), settings, replace(context.view, held_verdicts={}), context.now)
         judged, written = (
@@ -162,7 +167,7 @@ class Agenda:
             rest += [one.service for one in state.incidents.values()]
             # A digest waits until its members that are muted now have been withdrawn.
             written |= {item.service: None for item in outbox.unfinished(state) if item.incident}
-        for subject in (*written, *inhibited, *self._again):
+        for subject in dict.fromkeys((*written, *inhibited, *self._again)):
             self._add(context, subject, self._queue_after_change(context, subject))
         for subject in filterfalse(written.__contains__, dict.fromkeys(rest)):
             self._add(context, subject, self._rest)
@@ -174,14 +179,19 @@ class Agenda:
         self._sources.settings = context.settings
         if muting.is_starting(before) != muting.is_starting(context):
             subjects = [*subjects, *context.settings.services]
-        incidents = {subject: context.state.open_incident(subject) for subject in subjects}
-        return self._sources.update(
-            {subject: muting.source_facts(context, subject) for subject in incidents},
-            {
-                name: matching.incident_facts(one, context.settings) if one else None
-                for name, one in incidents.items()
-            },
-        )
+        distinct = dict.fromkeys(subjects)
+        self._unindexed |= distinct
+        self._index_targets(context, islice(self._unindexed, INDEXED_MAX))
+        return self._sources.update({one: muting.source_facts(context, one) for one in distinct}, {})
+
+    def _index_targets(self, context: Context, subjects: Iterable[str]) -> None:
+        targets = {}
+        for subject in list(subjects):
+            del self._unindexed[subject]
+            incident = context.state.open_incident(subject)
+            targets[subject] = matching.incident_facts(incident, context.settings) if incident else None
+        if self._sources is not None:
+            self._sources.update({}, targets)
 
     def _inhibited_by_waiting(self, context: Context, written: Iterable[str]) -> list[str]:
         """What these subjects inhibit, directly or not, if an alert that waits for its group may be why."""
@@ -251,7 +261,7 @@ def _reconfigured(before: Context, context: Context) -> Iterator[str]:
     """The changed services, and the incidents that another configuration in force ends."""
     yield from changed(before.settings.services, context.settings.services)
     old, new = ((one.config, decide.is_config_agreed(one)) for one in (before.state, context.state))
-    if old != new:
+    if old != new and before.state.incidents:  # otherwise all are new to the agenda
         opened = (one for one in context.state.incidents.values() if one.is_open)
         yield from (one.service for one in opened if orphan_reason(context, one))
 

@@ -16,8 +16,9 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import COMMAND_VERSION, Matcher, NoticeKind, Outcome, Severity
+from watchtower.core.rules.matching import read_text
 from watchtower.core.schema.parts import Need
-from watchtower.core.schema.routes import ALL_LABELS, Route
+from watchtower.core.schema.routes import ALL_LABELS, Inhibition, Route
 from watchtower.core.settings import EscalationStep, Rate, Settings
 from watchtower.core.tables import Table
 from watchtower.core.verdicts import evaluate
@@ -259,6 +260,23 @@ def test_an_escalation_is_on_time_after_a_takeover_in_a_storm(monkeypatch: pytes
     storm._agenda = agenda.Agenda()
     storm.run(5, lambda: bool(storm.got("boss", NoticeKind.ESCALATION)))
     assert storm.got("boss", NoticeKind.ESCALATION)["shop"] - storm.got("other")["shop"] == 10.0
+
+
+def test_an_inhibition_ends_for_targets_that_were_indexed_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    rule = Inhibition(source=read_text("service=db"), target=read_text("service=s0*"), probes=True)
+    storm = Storm(replace(many(30), inhibitions=(rule,)))
+    storm.vote([*names(30), "db"])
+    storm.run(5)
+    monkeypatch.setattr(agenda, "INDEXED_MAX", 0)
+    monkeypatch.setattr(agenda, "CHANGED_MAX", 5)
+    storm._agenda = agenda.Agenda()
+    storm.run(STEP_S)
+    assert len(storm._agenda._sources._targets.places) <= 5
+    storm.run(60)
+    assert list(storm.got("chat")) == ["db"]
+    storm.vote(["db"], is_down=False)
+    storm.run(45)
+    assert sorted(storm.got("chat")) == ["db", *names(30)]
 
 
 def test_a_critical_group_has_every_turn_and_no_group_loses_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
