@@ -16,7 +16,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from benchmarks import idle_peers, large_file, outage, probe_costs, sites, storm
+from benchmarks import idle_peers, large_file, outage, probe_costs, quorum_loss, sites, storm
 from benchmarks.figures import machine
 from benchmarks.table import BASELINE, CURRENT, Build, Row, Run
 
@@ -28,6 +28,7 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     "alerts": storm.posted_alerts,
     "outage": outage.plain,
     "outage-related": outage.related,
+    "no-majority": quorum_loss.rows,
     # Large files.
     "large-file": large_file.rows,
     "adds": large_file.adds,

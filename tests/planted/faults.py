@@ -1429,7 +1429,11 @@ def _(patch):
 @fault("keeps-no-alerts", PlanFile("posted-without-a-majority"))
 def _(patch):
     """Alerts that are posted without a majority are dropped."""
-    patch(notices.QuorumLossNotices, "keep", lambda *_: True)
+
+    async def keep(*_: object) -> bool:
+        return True
+
+    patch(notices.QuorumLossNotices, "keep", keep)
 
 
 @fault("retracts-nothing", PlanFile("fails-again-during-the-loss"))

@@ -72,11 +72,11 @@ class Prometheus:
             return
         news = {name: one for name, one in sent.items() if merged((snap.state.alerts or {}).get(name), one)}
         if not snap.cluster.can_write:
-            process.peer.keep_alerts(sent)
+            process.loop.create_task(process.peer.keep_alerts(sent))
         elif news:
             process.loop.create_task(_write(process, news, sent))
 
 
 async def _write(process: Process, news: dict[str, Alert], sent: dict[str, Alert]) -> None:
     if await process.cluster.submit(PutAlerts(alerts=news)) is None:
-        process.peer.keep_alerts(sent)
+        await process.peer.keep_alerts(sent)

@@ -174,7 +174,8 @@ class Dispatcher:
 
     async def send_notice(self, channel: str, title: str, lines: tuple[str, ...]) -> str:
         """Send a notice outside the ledger to test a channel. Returns "" if accepted, else the reason."""
-        ending = await self._direct(channel, self._notice(title, lines))
+        notice = self._notice(title, lines)
+        ending = await self._direct(channel, lambda: notice)
         return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
 
     async def send_test(self, channel: Channel) -> ChannelTest:
@@ -239,28 +240,30 @@ class Dispatcher:
                 self._amendments.notified(name, outgoing, found.receipt, self._clock.now())
                 return Outcome.ACCEPTED
             may_repeat = found.trace is Trace.UNKNOWN
-        now_wall = self._clock.now().wall
-        try:
-            message = quorum_loss.describe(
-                outgoing, self._settings, now_wall, may_repeat=may_repeat, channel=name
-            )
-            message = replace(message, opened=self._amendments.first_message(name, outgoing))
-        except Exception:  # an alert without its details is better than none
-            log.exception(_UNRENDERED, outgoing.id)
-            message = plain_form.of_outgoing(outgoing, self._settings, now_wall, may_repeat=may_repeat)
+        settings, now_wall = self._settings, self._clock.now().wall
+        first = self._amendments.first_message(name, outgoing)
+
+        def message() -> Message:
+            try:
+                full = quorum_loss.describe(outgoing, settings, now_wall, may_repeat=may_repeat, channel=name)
+            except Exception:  # an alert without its details is better than none
+                log.exception(_UNRENDERED, outgoing.id)
+                return plain_form.of_outgoing(outgoing, settings, now_wall, may_repeat=may_repeat)
+            return replace(full, opened=first)
+
         ending = await self._direct(name, message, fence)
         if ending.outcome is Outcome.ACCEPTED:
             self._amendments.notified(name, outgoing, ending.receipt, self._clock.now())
         return ending.outcome
 
-    async def _direct(self, name: str, message: Message, fence: Callable[[], bool] = lambda: True) -> Ending:
+    async def _direct(self, name: str, message: Render, fence: Callable[[], bool] = lambda: True) -> Ending:
         channel = self._settings.alert_channels.get(name)
         if channel is None or name in self._transport.full:
             why = "is not configured" if channel is None else "is still busy with stalled deliveries"
             ending = Ending(outcome=Outcome.NOT_SENT, detail=f"channel {name} {why}")
         else:
             recorder = Recorder(fence, redact=self.redactor.redact)
-            ending = await self._attempt(hold_s(channel), channel, lambda: message, recorder)
+            ending = await self._attempt(hold_s(channel), channel, message, recorder)
         self._count(name, ending.outcome, ending)
         log.debug("message to %s %s (%s)", name, _outcome_text(ending.outcome), ending.detail)
         return ending

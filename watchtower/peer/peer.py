@@ -273,9 +273,9 @@ class Peer:
         self._reports.wake.set()
         return await self._shutdown.undrain()
 
-    def keep_alerts(self, sent: dict[str, Alert]) -> bool:
+    async def keep_alerts(self, sent: dict[str, Alert]) -> bool:
         """Buffer alerts from Prometheus that could not be written. Returns False if some did not fit."""
-        return self._notices.keep(sent)
+        return await self._notices.keep(sent)
 
     # ---- Startup and shutdown
 

@@ -14,8 +14,9 @@ import math
 import socket
 import zlib
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar, TypeVarTuple
 
 import aiohttp
 import msgspec
@@ -34,6 +35,7 @@ from watchtower.core.commands import PutAlerts, Retract
 from watchtower.core.formatting import clean, listed
 from watchtower.core.ledger.prometheus import batches
 from watchtower.core.model import Instant, Level, Outcome, Severity
+from watchtower.core.quorum_loss.progress import PAUSED_S
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
@@ -44,7 +46,9 @@ from watchtower.core.status import (
     EXCHANGE_PATH,
     PADDING_BYTES,
     Clock,
+    ClusterStatus,
     Content,
+    Notified,
     Outgoing,
     OwnVotes,
     PeerState,
@@ -74,7 +78,7 @@ _CONTENT: Final = {
 STEP_EVERY_S: Final = 1.0
 STEPS_SHARE: Final = 0.25
 STEP_EVERY_S_MAX: Final = 2.5
-"""A step goes over all outages. With thousands, steps are spread out so that the peer still answers."""
+"""A step goes over all outages. With thousands, steps are spread out to leave time for probe results."""
 NEXT_GROUP_S: Final = 0.05
 PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
@@ -90,9 +94,26 @@ SHARED_BYTES_MAX: Final = 750_000
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}", "Accept-Encoding": "identity"}
 _STATUS: Final = {200: "pass", 503: "fail"}
 
+_Args = TypeVarTuple("_Args")
+_T = TypeVar("_T")
+
+
+class _Due(Struct, frozen=True, kw_only=True):
+    """The tasks that a step begins."""
+
+    messages: tuple[Outgoing, ...]
+    must_save: bool
+    must_ask: bool
+    must_write: bool
+    retraction: Retract | None
+
 
 class QuorumLossNotices:
-    """Drives QuorumLossSender for one peer. The `sealed` attributes are served at `/quorum`."""
+    """Drives QuorumLossSender for one peer. The `sealed` attributes are served at `/quorum`.
+
+    The sender needs seconds for thousands of outages, so it works in a thread, on immutable inputs. Only the
+    holder of `_lock` may use it. The public attributes need no lock, because each is replaced as a whole.
+    """
 
     def __init__(
         self,
@@ -121,10 +142,16 @@ class QuorumLossNotices:
         self._others = others
         self._file = file
         self._loss = QuorumLossSender(settings().me, new_id)
+        self._lock = asyncio.Lock()
+        # Loading the file starts the thread, because the host may have none left when the majority is lost.
+        self._thread = ThreadPoolExecutor(1, "quorum-loss")
+        self._notified: Notified | None = None
+        self._unrecorded = 0
+        """How many messages have ended without the sender knowing it yet."""
         self._seal = Seal(settings().cluster)
         self._answer = PeerState(has_quorum=False)
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
-        self._is_asking = self._is_retracting = self._is_writing = False
+        self._is_stepping = self._is_asking = self._is_retracting = self._is_writing = False
         self._only_small: frozenset[str] = frozenset()
         self._awaited: set[str] = set()
         self._probed_boot = 0.0
@@ -134,6 +161,8 @@ class QuorumLossNotices:
         """The critical outages at the latest step; None if there was a majority."""
         self.sealed = self.sealed_posted = self.sealed_votes = self.sealed_members = ""
         self.statuses: Mapping[str, UnconfirmedStatus] = {}
+        self.is_notice_undelivered = False
+        """Whether the notification about the lost majority cannot be delivered."""
 
     @property
     def can_notify(self) -> bool:
@@ -146,31 +175,50 @@ class QuorumLossNotices:
         return self._answer.is_reserve
 
     @property
-    def is_notice_undelivered(self) -> bool:
-        """Whether the notification about the lost majority cannot be delivered."""
-        return self._loss.is_notice_undelivered
-
-    @property
     def kept_alerts(self) -> Mapping[str, PostedAlert]:
         """The Prometheus alerts that this peer buffers while some may be missing from the ledger."""
         return {} if self._loss.posted.is_settled else self._loss.posted.kept
 
-    def keep(self, sent: Mapping[str, PostedAlert]) -> bool:
+    async def keep(self, sent: Mapping[str, PostedAlert]) -> bool:
         """Buffer Prometheus alerts that could not be written. Returns False if some did not fit."""
-        return self._loss.posted.receive(sent, self._cluster.state, self._clock.now().wall)
+        async with self._lock:
+            return self._loss.posted.receive(sent, self._cluster.state, self._clock.now().wall)
 
     async def run(self) -> None:
         """Step once a second until cancelled. A message in flight then counts as possibly delivered."""
         self._dispatcher.on_notified(self._loss.notified)
         await self._load()
-        self._publish()
         async with asyncio.TaskGroup() as group:
             while True:
                 await next_tick(STEP_EVERY_S)
-                self._step(group)
+                await self._step(group)
+
+    async def _in_thread(self, work: Callable[[*_Args], _T], *args: *_Args) -> _T:
+        """Do work on the sender, and tell it for how long this process was seen running meanwhile."""
+        done, busy_s = asyncio.get_running_loop().run_in_executor(self._thread, work, *args), 0.0
+        while not done.done():
+            began_boot = self._clock.now().boot
+            await asyncio.wait({done}, timeout=STEP_EVERY_S)
+            now, _ = self._observe()
+            if now.boot - began_boot <= PAUSED_S:
+                busy_s += now.boot - began_boot
+        self._loss.note_busy(busy_s)
+        return done.result()
+
+    def _observe(self) -> tuple[Instant, ClusterStatus]:
+        now, status = self._clock.now(), self._cluster.status()
+        if status.has_quorum:
+            self._quorum_boot = now.boot
+        return now, status
 
     async def _load(self) -> None:
-        self._saved = parse_alert_file(await self._file.load(), self._settings().cluster.name)
+        content = await self._file.load()
+        async with self._lock:
+            await self._in_thread(self._restore, content, self._clock.now())
+            await self._publish()
+
+    def _restore(self, content: bytes, now: Instant) -> None:
+        self._saved = parse_alert_file(content, self._settings().cluster.name)
         posted, early = self._saved.posted, self._loss.posted.kept
         self._loss = QuorumLossSender(
             self._settings().me,
@@ -182,40 +230,67 @@ class QuorumLossNotices:
             maybe_outdated=self._saved.maybe_outdated,
         )
         for alerts in (posted.kept, early):
-            self._loss.posted.learn(alerts, self._cluster.state, self._clock.now().wall)
+            self._loss.posted.learn(alerts, self._cluster.state, now.wall)
 
-    def _step(self, group: asyncio.TaskGroup) -> None:
-        loss, now, status = self._loss, self._clock.now(), self._cluster.status()
-        self._quorum_boot = now.boot if status.has_quorum else self._quorum_boot
+    async def _step(self, group: asyncio.TaskGroup) -> None:
+        """Steps do not queue, or the messages of one would wait for the next."""
+        if self._is_stepping:
+            return
+        self._is_stepping = True
+        async with self._lock:
+            await self._step_if_due(group)
+        self._is_stepping = False
+
+    async def _step_if_due(self, group: asyncio.TaskGroup) -> None:
+        before_boot = self._quorum_boot
+        now, status = self._observe()
         if (own := self._votes_if_due(now, has_quorum=status.has_quorum)) is None:
             return
         if own.probe_again and not status.has_quorum and now.boot - self._probed_boot >= PROBE_AGAIN_S:
             self._probed_boot = now.boot
             self._probe_now(own.probe_again)
         context = Context(self._cluster.state, self._settings(), self._view(), now)
+        if status.has_quorum and self._loss.is_idle and now.boot - before_boot <= PAUSED_S:
+            due = self._decide(context, status, own)  # it costs less than waking the thread
+        else:
+            due = await self._in_thread(self._decide, context, status, own)
+        self._cover(self._loss.covers_all)
+        self._begin(due, group)
+        self._inform_dispatcher()
+        took_s = self._clock.now().boot - now.boot
+        self._next_step_boot = now.boot + min(took_s / STEPS_SHARE, STEP_EVERY_S_MAX)
+
+    def _decide(self, context: Context, status: ClusterStatus, own: OwnVotes) -> _Due:
+        loss, now = self._loss, context.now
         messages = loss.step(context, status, own)
         if loss.illegal_move != self._illegal_move:
             self._illegal_move = loss.illegal_move
             log.error("internal error in the records of unconfirmed alerts: %s", clean(loss.illegal_move))
-        self._cover(loss.covers_all)
-        for outgoing in messages:
-            group.create_task(self._send(outgoing, group))
-        if not messages and self._content() != self._saved:
+        self._update_shared()
+        self.statuses = loss.statuses()
+        return _Due(
+            messages=messages,
             # What other peers have sent, or the ledger has taken over, must also survive a restart.
+            must_save=not messages and self._content() != self._saved,
+            must_ask=not self._is_asking and loss.asks(now),
+            must_write=not self._is_writing and bool(loss.unwritten(context.state, now)),
+            retraction=None if self._is_retracting else loss.retraction(now),
+        )
+
+    def _begin(self, due: _Due, group: asyncio.TaskGroup) -> None:
+        for outgoing in due.messages:
+            group.create_task(self._send(outgoing, group))
+        if due.must_save:
             group.create_task(self._save())
-        if not self._is_asking and loss.asks(now):
+        if due.must_ask:
             self._is_asking = True
             group.create_task(self._ask(group))
-        if not self._is_writing and loss.unwritten(context.state, now):
+        if due.must_write:
             self._is_writing = True
             group.create_task(self._write_kept())
-        if not self._is_retracting and (retraction := loss.retraction(now)):
+        if due.retraction:
             self._is_retracting = True
-            group.create_task(self._retract(retraction))
-        self._publish()
-        self.statuses = loss.statuses()
-        took_s = self._clock.now().boot - now.boot
-        self._next_step_boot = now.boot + min(took_s / STEPS_SHARE, STEP_EVERY_S_MAX)
+            group.create_task(self._retract(due.retraction))
 
     def _votes_if_due(self, now: Instant, *, has_quorum: bool) -> OwnVotes | None:
         """This peer's votes. None soon after a long step, unless majority or critical outages changed."""
@@ -234,8 +309,10 @@ class QuorumLossNotices:
         batch: dict[str, PostedAlert] | None = {}
         try:
             while batch is not None and await self._cluster.submit(PutAlerts(alerts=batch)) is not None:
-                self._loss.posted.note_offered(batch)
-                batch = next(batches(self._loss.unwritten(self._cluster.state, self._clock.now())), None)
+                async with self._lock:
+                    self._loss.posted.note_offered(batch)
+                    left = await self._in_thread(self._loss.unwritten, self._cluster.state, self._clock.now())
+                batch = next(batches(left), None)
         finally:
             self._is_writing = False
 
@@ -245,8 +322,12 @@ class QuorumLossNotices:
         finally:
             self._is_retracting = False
 
-    def _publish(self) -> None:
+    async def _publish(self) -> None:
         """Share the sent alerts with the other peers and the local dispatcher."""
+        await self._in_thread(self._update_shared)
+        self._inform_dispatcher()
+
+    def _update_shared(self) -> None:
         before, self._answer = self._answer, self._loss.answer()
         alerts, kept_now = self._answer.alerts, self._loss.posted.kept
         if alerts != before.alerts or kept_now is not before.kept:
@@ -257,8 +338,13 @@ class QuorumLossNotices:
             self.sealed_votes = self._seal.encrypt_votes(self._answer.votes)
         if self._answer.members != before.members:
             self.sealed_members = self._seal.encrypt(self._answer.members)
-        self._dispatcher.on_notified(self._loss.notified)
-        self._dispatcher.on_unconfirmed(self._loss.alerts)
+        self._notified = self._loss.notified
+        self.is_notice_undelivered = self._loss.is_notice_undelivered
+
+    def _inform_dispatcher(self) -> None:
+        """The ledger's messages wait while an outcome is not recorded, or they might repeat that message."""
+        self._dispatcher.on_notified(None if self._unrecorded else self._notified)
+        self._dispatcher.on_unconfirmed(self._answer.alerts)
 
     async def _ask(self, group: asyncio.TaskGroup) -> None:
         answers: dict[str, QuorumDoc] = {}
@@ -272,14 +358,19 @@ class QuorumLossNotices:
                 answers, unanswered = await asyncio.gather(*asking)
         except Exception:  # task root: continue as if no peer had answered
             log.exception("cannot ask the other peers whether they have a majority")
-        self._is_asking = False
         # Twice in a row: a slow peer may answer one request in time, and the other just too late.
         before, self._only_small = self._only_small, unanswered.intersection(answers)
         small = before & self._only_small
-        decoded = {peer: self._decode(doc, loses_large=peer in small) for peer, doc in answers.items()}
-        self._loss.on_answers(decoded, self._clock.now())
-        self._publish()
-        for peer in () if self._loss.is_idle else settings.cluster.peers:
+
+        def learn(now: Instant) -> None:
+            decoded = {peer: self._decode(doc, loses_large=peer in small) for peer, doc in answers.items()}
+            self._loss.on_answers(decoded, now)
+
+        async with self._lock:
+            await self._in_thread(learn, self._clock.now())
+            await self._publish()
+            self._is_asking, is_idle = False, self._loss.is_idle
+        for peer in () if is_idle else settings.cluster.peers:
             if peer.name not in {settings.me, *answers, *self._awaited}:
                 self._awaited.add(peer.name)
                 group.create_task(self._await_answer(peer))
@@ -297,8 +388,10 @@ class QuorumLossNotices:
         # A quick peer is left to the next round, and an answer from before the loss says nothing about it.
         is_current = self._cluster.status().has_quorum if had_quorum else self._quorum_boot < began_boot
         counts = took_s > TIMEOUT_S and is_current
-        self._loss.on_slow_answer(peer.name, self._decode(doc) if doc and counts else None, took_s, now)
-        self._publish()
+        async with self._lock:
+            answer = await self._in_thread(self._decode, doc) if doc and counts else None
+            await self._in_thread(self._loss.on_slow_answer, peer.name, answer, took_s, now)
+            await self._publish()
 
     def _decode(self, doc: QuorumDoc, *, loses_large: bool = False) -> PeerState:
         posted = self._seal.decrypt_posted(doc.posted or "")
@@ -322,9 +415,7 @@ class QuorumLossNotices:
         is_wanted = partial(self._is_wanted, outgoing, self._clock.now().boot)
         try:
             for channel in outgoing.channels:
-                self._loss.sending.tries(outgoing, channel)
-                await self._save()
-                message = self._loss.sending.for_channel(outgoing, channel)
+                message = await self._prepare(outgoing, channel)
                 outcome = await self._dispatcher.notify(channel, message, is_wanted)
                 log.warning(
                     "no majority: notification %s to %s %s: %s",
@@ -339,13 +430,33 @@ class QuorumLossNotices:
                 maybe_delivered += [channel] if outcome is Outcome.AMBIGUOUS else []
         except Exception:  # task root: the message is retried
             log.exception("a notification without a majority failed")
-        self._loss.sending.sent(outgoing, taken_by, self._clock.now(), tuple(maybe_delivered))
-        self._publish()
-        await self._save()
+        await self._record(outgoing, taken_by, tuple(maybe_delivered))
         if taken_by and outgoing.is_apart:  # the next group does not wait for a whole second
             wait_s = max(0.0, self._next_step_boot - self._clock.now().boot)
             await asyncio.sleep(wait_s + NEXT_GROUP_S)  # noqa: TID251 - steps keep to their share
-            self._step(group)
+            await self._step(group)
+
+    async def _prepare(self, outgoing: Outgoing, channel: str) -> Outgoing:
+        """Save that the channel may get the message, and return the message for it."""
+        async with self._lock:
+            await self._in_thread(self._loss.sending.tries, outgoing, channel)
+            content = await self._in_thread(self._encode)
+        await self._file.save(content)
+        if channel == outgoing.channels[0]:  # it must not wait for a step that has begun meanwhile
+            return outgoing
+        async with self._lock:
+            return await self._in_thread(self._loss.sending.for_channel, outgoing, channel)
+
+    async def _record(self, outgoing: Outgoing, taken_by: str, maybe_delivered: tuple[str, ...]) -> None:
+        now = self._clock.now()
+        self._unrecorded += 1
+        self._inform_dispatcher()
+        async with self._lock:
+            await self._in_thread(self._loss.sending.sent, outgoing, taken_by, now, maybe_delivered)
+            self._unrecorded -= 1
+            await self._publish()
+            content = await self._in_thread(self._encode)
+        await self._file.save(content)
 
     def _is_wanted(self, outgoing: Outgoing, begun_boot: float) -> bool:
         """Once the majority is back, the ledger alerts, and a later loss is decided anew.
@@ -357,7 +468,7 @@ class QuorumLossNotices:
 
     def _content(self) -> SavedAlerts:
         loss = self._loss
-        stepped_wall = loss.stepped_wall
+        stepped_wall, unsent = loss.stepped_wall, loss.unsent
         return replace(
             self._saved,
             alerts=tuple(one for one in loss.alerts if not one.has_posted),
@@ -365,17 +476,22 @@ class QuorumLossNotices:
             maybe_outdated=loss.maybe_outdated if stepped_wall else None,
             current_wall=stepped_wall if loss.maybe_outdated is None else 0.0,
             recoveries=loss.recoveries,
-            unsent=tuple(one for one in loss.unsent if not is_posted(one.service)),
+            unsent=tuple(one for one in unsent if not is_posted(one.service)),
             posted=Posted(
                 alerts=tuple(one for one in loss.alerts if one.has_posted),
                 kept=loss.posted.kept,
-                unsent=tuple(one for one in loss.unsent if is_posted(one.service)),
+                unsent=tuple(one for one in unsent if is_posted(one.service)),
             ),
         )
 
-    async def _save(self) -> None:
+    def _encode(self) -> bytes:
         self._saved = self._content()
-        await self._file.save(msgspec.json.encode(self._saved))
+        return msgspec.json.encode(self._saved)
+
+    async def _save(self) -> None:
+        async with self._lock:
+            content = await self._in_thread(self._encode)
+        await self._file.save(content)
 
 
 class Posted(Struct, frozen=True, kw_only=True):

@@ -148,6 +148,10 @@ def routes_of(resource: object) -> list[Route]:
     ]
 
 
+async def _keep_nothing(_sent: dict[str, Alert]) -> bool:
+    return True
+
+
 async def _no_inferences() -> Inferences:
     return Inferences()
 
@@ -167,7 +171,7 @@ class Control:
     drain: Callable[[float], Awaitable[str]]
     undrain: Callable[[], Awaitable[str]]
     share_history: Callable[[bytes], Awaitable[bytes]] | None = None
-    keep_alerts: Callable[[dict[str, Alert]], bool] = lambda _: True
+    keep_alerts: Callable[[dict[str, Alert]], Awaitable[bool]] = _keep_nothing
     examiner: Examiner | None = None
     editor: Editor | None = None
     audit: Callable[[Snapshot], Struct] | None = None

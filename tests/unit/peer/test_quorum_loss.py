@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -15,8 +17,8 @@ from support.core.builders import WALL, down, instant, service, settings, view
 
 from watchtower.cluster.storage import disk, quorum_loss
 from watchtower.cluster.storage.quorum_loss import FILE, AlertFile
-from watchtower.core.model import Severity, State
-from watchtower.core.status import ClusterStatus, OwnVotes, PeerState, UnconfirmedAlert
+from watchtower.core.model import Outcome, Severity, State
+from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, PeerState, UnconfirmedAlert
 from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, parse_alert_file
 
 ALERT = UnconfirmedAlert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
@@ -67,7 +69,7 @@ def notices_of_b(clock, file, *, own=OwnVotes, leader="", ask_patiently=None) ->
 async def step(notices: QuorumLossNotices) -> None:
     """One step, and all that it begins."""
     async with asyncio.TaskGroup() as group:
-        notices._step(group)
+        await notices._step(group)
 
 
 @pytest.mark.parametrize(
@@ -85,9 +87,84 @@ def test_long_steps_are_spread_out_except_for_a_critical_outage(takes_s: float, 
 
     notices = notices_of_b(clock, AsyncMock(), own=own)
     notices._loss.step = Mock(wraps=notices._loss.step)
-    for clock.boot in range(100, 106):
-        asyncio.run(step(notices))
+    with asyncio.Runner() as runner:
+        for clock.boot in range(100, 106):
+            runner.run(step(notices))
     assert [call.args[0].now.boot for call in notices._loss.step.call_args_list] == stepped
+
+
+@asynccontextmanager
+async def during_a_step(notices: QuorumLossNotices) -> AsyncIterator[None]:
+    """A step lasts as long as the block, which could not run if the step held the loop."""
+    begun, ended, statuses = threading.Event(), threading.Event(), notices._loss.statuses
+
+    def slow_statuses():
+        begun.set()
+        assert ended.wait(30)
+        return statuses()
+
+    notices._loss.statuses = slow_statuses
+    stepping = asyncio.create_task(step(notices))
+    await asyncio.to_thread(begun.wait, 30)
+    try:
+        yield
+    finally:
+        ended.set()
+        await stepping
+
+
+@pytest.mark.parametrize(("seen_at", "maybe_outdated"), [((104, 108, 112), ()), ((112,), ("m1",))])
+def test_a_long_step_is_an_absence_only_if_the_loop_stood_still(seen_at, maybe_outdated, monkeypatch) -> None:
+    """After an absence, every alert is repeated."""
+    monkeypatch.setattr("watchtower.peer.quorum_loss.STEP_EVERY_S", 0.001)
+    was_read = asyncio.Event()
+    clock = Mock(now=lambda: was_read.set() or instant(clock.boot), boot=99)
+    notices = notices_of_b(clock, AsyncMock())
+
+    async def main() -> None:
+        await step(notices)
+        notices._loss.on_answers({"a": PeerState(has_quorum=False, alerts=(ALERT,))}, clock.now())
+        clock.boot = 100
+        async with during_a_step(notices):
+            for clock.boot in seen_at:
+                was_read.clear()
+                await was_read.wait()
+        await step(notices)
+
+    asyncio.run(main())
+    assert notices._loss.maybe_outdated == maybe_outdated
+
+
+def test_the_ledger_waits_for_the_record_of_an_alert_that_arrives_during_a_step() -> None:
+    """Otherwise it would send the alert again."""
+    notices = notices_of_b(Mock(now=lambda: instant(100.0)), AsyncMock(), leader="c")
+    alert = replace(ALERT, by="b", taken_by="")
+    message = Outgoing(id="m1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("web",))
+    on_notified, channel = notices._dispatcher.on_notified, asyncio.Barrier(2)
+    has_arrived = asyncio.Event()
+
+    async def notify(*_) -> Outcome:
+        await channel.wait()
+        await channel.wait()
+        on_notified.assert_called_with({})
+        on_notified.reset_mock()
+        has_arrived.set()
+        return Outcome.ACCEPTED
+
+    async def main() -> None:
+        await step(notices)
+        notices._dispatcher.notify = notify
+        notices._loss._records.begin(message)
+        async with asyncio.timeout(30), asyncio.TaskGroup() as group:
+            group.create_task(notices._send(message, group))
+            await channel.wait()
+            async with during_a_step(notices):
+                await channel.wait()
+                await has_arrived.wait()
+
+    asyncio.run(main())
+    told = [call.args[0] for call in on_notified.call_args_list]
+    assert told == [None, None, {("web", "chat"): WALL + 100}]
 
 
 def test_the_new_majority_learns_the_alerts_of_a_peer_that_answers_slowly() -> None:

@@ -136,8 +136,10 @@ class LocalIncidents:
             for number, incident in self._state.incidents.items()
             if incident.is_open and incident.service in own.down
         }
-        self._state = replace(self._state, incidents={**self._state.incidents, **muted})
-        self._context = self._local_context(context)
+        self._context = local  # it has cached the route of each outage
+        if any(incident != self._state.incidents[number] for number, incident in muted.items()):
+            self._state = replace(self._state, incidents={**self._state.incidents, **muted})
+            self._context = self._local_context(context)
         self._changed_wall |= dict.fromkeys(sorted(before ^ self._unmuted()), context.now.wall)
         self._forget_alerts(context.state)
         self.outages.follow(self._state, context, own)

@@ -99,6 +99,10 @@ class AlertBuffer:
             self._listening_boot = boot
         self._stepped_boot = boot
 
+    def note_busy(self, for_s: float) -> None:
+        """Record that this peer could receive resends for so long since the latest step."""
+        self._stepped_boot += for_s
+
     def verdicts(self, state: State, now: Instant) -> dict[str, Verdict]:
         """The status of every alert. Like the cluster, this peer waits for a resend after an absence."""
         since_wall = max(now.wall - (now.boot - self._listening_boot), min(state.watch.since_wall, now.wall))

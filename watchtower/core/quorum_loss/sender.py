@@ -107,6 +107,11 @@ class QuorumLossSender:
         self._handover.mark_possible_recoveries(step)
         return self.sending.messages(step)
 
+    def note_busy(self, for_s: float) -> None:
+        """Record that work on this object has put off the next step, while the peer ran and answered."""
+        self._turns.note_busy(for_s)
+        self.posted.note_busy(for_s)
+
     def _follow_scope(self, context: Context, status: ClusterStatus) -> None:
         """A peer without a ledger keeps the scope that it had beside a majority: it knows no silences."""
         if status.has_quorum:

@@ -69,6 +69,7 @@ class SenderTurns:
         """The latest time at which this peer, without a majority, knew of one elsewhere."""
         self.majority = MajorityTimer()
         self._stepped_boot: float | None = None
+        self._busy_s = 0.0
         self._role, self._role_boot = Role.UNFIT, 0.0
         self._healed_boot: float | None = None
         """Its first return to health since a loss began. Later ones would let flapping block alerts."""
@@ -123,6 +124,11 @@ class SenderTurns:
     def note_refusal(self, *, is_refused: bool) -> None:
         """Record that no channel accepts this peer's messages, or that one does."""
         self._is_refused = self._is_refused_in_this_loss = is_refused
+
+    def note_busy(self, for_s: float) -> None:
+        """Record that so much of the time since the latest step was no absence."""
+        if self._stepped_boot is not None:
+            self._busy_s += for_s
 
     def answer(self) -> PeerState:
         """This peer's answer to the others, without its alerts."""
@@ -306,9 +312,10 @@ class SenderTurns:
         # Only the wall clock spans a restart. If it was set back, the length of the absence is unknown.
         passed_s = now.wall - self.stepped_wall if before_boot is None else now.boot - before_boot
         self._stepped_boot, self.stepped_wall = now.boot, now.wall
-        if not 0 <= passed_s <= AWAY_S:
+        busy_s, self._busy_s = self._busy_s, 0.0
+        if not 0 <= passed_s <= AWAY_S + busy_s:
             self.must_ask, self.maybe_outdated = True, tuple(ids)
-        return None if before_boot is None or passed_s > PAUSED_S else passed_s
+        return None if before_boot is None or passed_s > PAUSED_S + busy_s else passed_s
 
     def _follow_majority(self, status: ClusterStatus, boot: float, watched_s: float | None) -> None:
         majority = self.majority

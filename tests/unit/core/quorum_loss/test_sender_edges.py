@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -11,8 +12,9 @@ from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import DISK, at, posted, routed
 from support.core.records import item, ledger, record
 
+from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context
-from watchtower.core.model import State
+from watchtower.core.model import Level, State
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, OwnVotes, PeerState, PinnedVotes, Unsent
@@ -179,3 +181,24 @@ def test_nothing_is_learned_from_a_slow_answer_that_a_newer_one_has_overtaken() 
     peer.until(70)
     peer.loss.on_slow_answer("a", PeerState(has_quorum=False, alerts=(record(),)), 6, at(71))
     assert peer.loss.alerts == ()
+
+
+@pytest.mark.parametrize(("busy_s", "is_absent"), [(0, True), (20, False)])
+def test_a_long_step_neither_repeats_alerts_nor_prolongs_posted_ones(busy_s, is_absent) -> None:
+    peer = Peer()
+    peer.until(200)
+    alert = replace(posted(), received_wall=100, ends_wall=150)
+    peer.loss.posted.learn({DISK: alert}, peer.state, 200)
+    peer.loss.note_busy(busy_s)
+    peer.wall += 20
+    peer.until(225)
+    level = peer.loss.posted.verdicts(peer.state, at(225))[DISK].level
+    assert (peer.loss.maybe_outdated is not None, level is not Level.UP) == (is_absent, is_absent)
+
+
+def test_a_lasting_outage_is_routed_once_in_a_step() -> None:
+    peer = Peer(settings=replace(USUAL, channels={"chat": USUAL.channels["chat"]}))
+    peer.until(200, fails=["web"])
+    with patch.object(routing, "by_subject", wraps=routing.by_subject) as lookup:
+        peer.until(205, fails=["web"])
+    assert lookup.call_count == 1

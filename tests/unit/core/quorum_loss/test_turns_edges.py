@@ -52,6 +52,26 @@ class Peer:
         return self.turns.is_my_turn(self.boot, *alert, **kind)
 
 
+@pytest.mark.parametrize(
+    ("gaps_s", "without_s", "is_behind"),
+    [([15], 15, False), ([16], 0, False), ([18], 0, False), ([19], 0, True), ([15, 9], 15, True)],
+)
+def test_ten_seconds_of_work_are_no_absence(gaps_s, without_s, is_behind) -> None:
+    peer = Peer(ALONE)
+    peer.turns.note_busy(4)
+    peer.turns.note_busy(6)
+    for gap_s in gaps_s:
+        peer.step(gap_s)
+    assert (peer.turns.majority.without_s, peer.turns.is_behind) == (without_s, is_behind)
+
+
+def test_work_before_the_first_step_does_not_shorten_a_restart() -> None:
+    turns = SenderTurns("b", WALL - 9, None)
+    turns.note_busy(5)
+    turns.observe(Peer().context, ALONE, HEALTHY, ["m"])
+    assert turns.is_behind
+
+
 # Roles
 
 

@@ -98,7 +98,7 @@ class AlertmanagerApi(Resource):
         except HttpError as error:
             # Prometheus does not retry. With a wrong clock, firing alerts would be mistaken for resolved.
             is_unwritten = error.status == 503 and not is_clock_off(snap.view.me, snap.view)
-            if is_unwritten and not self._control.keep_alerts(sent):
+            if is_unwritten and not await self._control.keep_alerts(sent):
                 raise HttpError(503, "no majority", f"some alerts will not be sent: {ledger.FULL}") from None
             raise
         if invalid:
