@@ -31,6 +31,9 @@ _ANSWERED: Final = (
 """Results that prove a response from the other side, good or bad."""
 CONTROL_PROBES: Final = 3
 """How many services get an extra probe to check that the network works."""
+UNPROVABLE_PROBES: Final = 50
+"""How many failures get an extra probe before anything has responded. Thousands would displace the regular
+probes, without which the peer can conclude nothing."""
 
 
 class Proof:
@@ -75,9 +78,14 @@ class Proof:
         since_boot = track.down_since_boot
         if not since_boot:
             self._proven.pop(result.service, None)
-        elif self._answered_boot >= since_boot or (is_local and self._local_answer_boot >= since_boot):
+        elif self._is_provable(result.service, since_boot):
             # The service still fails after something else has responded.
             self._proven[result.service] = since_boot
+
+    def _is_provable(self, service: str, since_boot: float) -> bool:
+        """Whether the next failed probe proves a failure that began at `since_boot`."""
+        has_local_answer = service in self._local and self._local_answer_boot >= since_boot
+        return has_local_answer or self._answered_boot >= since_boot
 
     def votes(
         self,
@@ -116,4 +124,7 @@ class Proof:
             again = tuple(islice((name for name in down if name not in local), CONTROL_PROBES))
             return OwnVotes(down=down, up=up, is_cut_off=True, proven=certain, probe_again=again)
         controls = (name for name, track in watched.items() if track.is_plain)
-        return OwnVotes(down=proven, up=up, probe_again=(*islice(controls, CONTROL_PROBES), *unproven))
+        first, rest = unproven[:UNPROVABLE_PROBES], unproven[UNPROVABLE_PROBES:]
+        provable = (name for name in rest if self._is_provable(name, tracks[name].down_since_boot))
+        again = (*islice(controls, CONTROL_PROBES), *first, *provable)
+        return OwnVotes(down=proven, up=up, probe_again=again)

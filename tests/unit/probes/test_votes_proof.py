@@ -160,3 +160,16 @@ def test_a_peer_that_has_just_had_an_error_response_is_not_cut_off() -> None:
     assert watch.own() == OwnVotes(probe_again=("db",))
     watch.fails("db", times=1)
     assert (list(watch.own().down), watch.own().is_cut_off) == (["db"], False)
+
+
+def test_many_failures_are_probed_again_only_when_that_can_prove_them() -> None:
+    """Extra probes go first. They would keep the peer from ever finding that nothing responds."""
+    names = [f"web{number}" for number in range(80)]
+    watch = Alone("db", *names)
+    watch.take("db", UP)
+    watch.pass_s(1.0)
+    for name in names:
+        watch.see(name, DOWN, DOWN)
+    assert watch.own().probe_again == ("db", *names[:50])
+    watch.take("db", UP)
+    assert watch.own().probe_again == ("db", *names)
