@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.changes import changed, written
 from watchtower.core.model import Instant, Level, Opinion, State, Verdict
-from watchtower.core.rules import placement
+from watchtower.core.rules import matching, placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.tables import Table
 from watchtower.core.verdicts import evaluate, other_configs
@@ -109,7 +109,7 @@ class Observer:
         So nothing wrong is decided while a status is outdated.
         """
         due: dict[str, Service] = {}
-        for service in filter(None, map(settings.services.get, (*names, *self._postponed))):
+        for service in filter(None, map(settings.services.get, (*self._postponed, *names))):
             name = service.name
             old, incident = view.held_verdicts.get(name), state.open_incident(name)
             if (
@@ -201,12 +201,28 @@ def _beyond_limit(due: dict[str, Service], state: State, settings: Settings) -> 
         for name, service in due.items()
         if (name in failing or state.service(name).open) and evaluate.is_by_votes(service)
     ]
+    may_mute = settings.cached(_may_mute_others)
     turns = defaultdict[object, Iterator[int]](count)
 
     def place(service: Service) -> tuple[bool, int, int]:
         # Routing would cost as much as evaluating, so services that are declared alike count as one team.
         team = service.severity, service.alert or (service.group, service.labels)
-        return service.name not in settings.graph.dependents, service.severity.rank, next(turns[team])
+        return service.name not in may_mute, service.severity.rank, next(turns[team])
 
     changing.sort(key=place)
     return [service.name for service in changing[CHANGING_MAX:]]
+
+
+def _may_mute_others(settings: Settings) -> set[str]:
+    """The services that others need, and those that an inhibition names as sources at some status."""
+    sources = matching.Index(
+        tuple(one for one in rule.source if one.label != "level")
+        for rule in settings.inhibitions
+        if rule.probes
+    )
+    inhibiting = (
+        name
+        for name, service in (settings.services.items() if settings.inhibitions else ())
+        if sources.fitting(matching.facts(name, Level.DOWN, service.severity, settings))
+    )
+    return {*settings.graph.dependents, *inhibiting}

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from support.core.builders import instant, service, settings, view
 from support.core.storms import Storm
 
-from watchtower.core.model import Level, Severity
+from watchtower.core.model import Level, Matcher, Severity
+from watchtower.core.schema.routes import Inhibition
 from watchtower.core.verdicts import observer
 
 
@@ -41,3 +42,15 @@ def test_failures_beyond_the_limit_wait_undecided_behind_severe_ones(monkeypatch
         assert sum(held[one.name].verdict.level is Level.DOWN for one in many) == decided
         if decided == len(many):
             storm.book.join("c", str(storm.book.state.entries))
+
+
+def test_the_source_of_an_inhibition_does_not_wait_behind_its_targets(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(observer, "CHANGING_MAX", 3)
+    names = [*(f"s{number}" for number in range(24)), "uplink"]
+    source, target = ((Matcher(label="service", patterns=(one,)),) for one in ("uplink", "s*"))
+    storm = Storm(settings(*map(service, names), inhibitions=(Inhibition(source=source, target=target),)))
+    storm.vote(names)
+    storm.run(10.0)
+    assert list(storm.got("chat")) == ["uplink"]
