@@ -74,6 +74,8 @@ from watchtower.web.server import WebServer
 
 log = logging.getLogger(__name__)
 
+STORM_INCIDENTS: Final = 5_000
+TRIM_IN_STORM_EVERY_S: Final = 3_600.0
 TRIM_HEAP_EVERY_S: Final = 60.0
 
 
@@ -259,7 +261,7 @@ def build(
         tasks.restarted(
             "the watch on foreign data", partial(ForeignData(settings).watch, vantage.note_foreign_data)
         )
-        tasks.restarted("trimming the heap", _trim_heap)
+        tasks.restarted("trimming the heap", partial(_trim_heap, lambda: len(cluster.state.incidents)))
         if kept:
             tasks.restarted("the uptime history", shared.run)
 
@@ -405,7 +407,12 @@ def _scheduler(
     )
 
 
-async def _trim_heap() -> None:
+async def _trim_heap(count_incidents: Callable[[], int]) -> None:
+    """A collection stops all threads, Raft's too, and takes longest in a storm. So it is rare then."""
+    waited_s = 0.0
     while True:
         await asyncio.sleep(TRIM_HEAP_EVERY_S)  # noqa: TID251 - a periodic task
-        trim_heap()
+        waited_s += TRIM_HEAP_EVERY_S
+        if count_incidents() < STORM_INCIDENTS or waited_s >= TRIM_IN_STORM_EVERY_S:
+            waited_s = 0.0
+            trim_heap()

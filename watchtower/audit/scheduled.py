@@ -44,6 +44,7 @@ async def send_audits(
             await submit(
                 await asyncio.to_thread(audit_command, snap.state, snap.settings, snap.now.wall, found)
             )
+        del snap  # in a storm, freeing a whole outdated ledger at once would pause the event loop
 
 
 def is_due(state: State, settings: Settings, now_wall: float) -> bool:
