@@ -45,6 +45,9 @@ log = logging.getLogger(__name__)
 PULLED_AFTER_S: Final = 2
 PAGE_PAUSE_S: Final = 0.4
 """The pause between two pages of changes. Only a storm has several, and then on all peers at once."""
+STORM_RECORDS: Final = 500
+STORM_PULL_EVERY_STEPS: Final = 30
+"""While STORM_RECORDS incidents a step come from the ledger, pulls are rare: they would bring the same."""
 SHOWN_AFTER_S: Final = 5
 PAGES_MAX: Final = 100
 """At most this many pages are pulled from one peer in a step. A longer transfer continues in the next."""
@@ -151,7 +154,7 @@ class SharedHistory(LatencyReader):
         self._is_save_due = False
         self._saving: asyncio.Task[None] | None = None
         self._latencies: dict[tuple[str, float], asyncio.Task[Latencies]] = {}
-        self._step = 0
+        self._step = self._followed_in_step = 0
         self._loaded = asyncio.Event()
         self._use(Spans(), Archive())
 
@@ -192,11 +195,14 @@ class SharedHistory(LatencyReader):
         await self.follow(snap.state)
         step = int(snap.now.wall - PULLED_AFTER_S) // STEP_S
         is_due, self._step = step != self._step, step
+        is_busy = self._followed_in_step >= STORM_RECORDS and step % STORM_PULL_EVERY_STEPS != 0
         for peer in _linked(snap):
             pull = self._pulls.get(peer.name)
-            if pull is None or (is_due and pull.done()):
+            can_wait = is_busy and peer.name in self._refilled_by
+            if pull is None or (is_due and pull.done() and not can_wait):
                 self._pulls[peer.name] = self._tasks.once("fetching the history", self._fetch(peer))
         if is_due:
+            self._followed_in_step = 0
             self.spans.trim()
             # Flapping can shorten the uptime, but must not take the incidents with it.
             self.archive.trim(min(self.spans.horizon, int(snap.now.wall - KEPT_S) // DAY_S * DAY_S))
@@ -255,6 +261,7 @@ class SharedHistory(LatencyReader):
         records = changed_records(self._followed, state, self.archive)
         while some := list(islice(records, RECORDS_PER_TURN)):
             self.archive.merge(some)
+            self._followed_in_step += len(some)
             await asyncio.sleep(0)  # noqa: TID251 - lets votes and the lease through
         self._followed = state
 

@@ -6,7 +6,7 @@ import asyncio
 import dataclasses
 import shutil
 import zlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
@@ -25,8 +25,10 @@ from watchtower.core.secret import Secret
 from watchtower.core.settings import PeerSettings, Slo
 from watchtower.core.status import EXCHANGE_PATH, HistoryStats, Snapshot
 from watchtower.errors import ClusterError
+from watchtower.history import shared
 from watchtower.history.backup import unpack
 from watchtower.history.files import ArchiveFile, SpanFile
+from watchtower.history.recording import STEP_S
 from watchtower.history.shared import SharedHistory
 from watchtower.peer.quorum_loss import OtherPeers, Seal
 from watchtower.web.server import WebServer
@@ -266,5 +268,27 @@ def test_the_backup_of_an_empty_peer_is_whole_or_says_so(tmp_path: Path) -> None
         for page in (pages[0][:99], b"text", zlib.compress(b" " * 2**23 + b"{}")):
             with pytest.raises(ClusterError, match="cannot be read"):
                 unpack([page])
+
+    asyncio.run(main())
+
+
+def test_pulls_are_rare_while_many_incidents_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared, "STORM_RECORDS", 1)
+    monkeypatch.setattr(shared, "STORM_PULL_EVERY_STEPS", 4)
+
+    async def pulls(side: Side, numbers: Iterable[int]) -> int:
+        side.replies.clear()
+        for number in numbers:
+            snap = side.made.snap
+            state = replace(snap.state, incidents={number: ended(number)}) if number else snap.state
+            side.made.turn(state=state, now=replace(snap.now, wall=snap.now.wall + STEP_S))
+            await side.shared._turn(side.made.snap)
+            await asyncio.gather(*side.shared._pulls.values())
+        return len(side.replies)
+
+    async def main() -> None:
+        a, b = Side(tmp_path, "a"), Side(tmp_path, "b")
+        async with serving(a, b):
+            assert [await pulls(a, some) for some in ([1], range(2, 10), [0, 0])] == [1, 2, 2]
 
     asyncio.run(main())
