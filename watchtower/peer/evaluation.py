@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.clock import IDLE_TICK_S, until_tick
+from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, Release
 from watchtower.core.decide import is_idle, lease_refusal
 from watchtower.core.ledger.batches import rounds
@@ -29,6 +30,7 @@ from watchtower.supervision import TaskSupervisor
 log = logging.getLogger("watchtower.peer")
 
 PASS_EVERY_S: Final = 0.25
+LONG_EVALUATION_S: Final = 0.1
 PROPOSING_PAUSE_FACTOR: Final = 0.5
 """The next pass also waits for the commands of this one, which leaves the loop to other work."""
 STANDBY_PAUSE_FACTOR: Final = 10.0
@@ -55,7 +57,7 @@ class EvaluationLoop:
             await debounce(self.wake, self._until_pass_s(), pause_s)
             begun = self._clock.now()
             try:
-                self._pass(begun)
+                await self._pass(begun)
             except Exception:  # task root: let the lease expire
                 log.exception(
                     "internal error while evaluating services; if it lasts, another peer sends the alerts"
@@ -89,6 +91,10 @@ class EvaluationLoop:
         if proposal is not None and (parts.cluster.status().can_write or isinstance(proposal, Release)):
             await parts.cluster.submit(proposal, timeout_s=1.0)
 
+    @property
+    def _is_proposing(self) -> bool:
+        return self._deciding is not None and not self._deciding.done()
+
     def _until_pass_s(self) -> float:
         lease_s = self._parts.lease.due_boot - self._clock.now().boot
         if lease_s <= 0:  # this peer must not claim the lease for now
@@ -101,18 +107,24 @@ class EvaluationLoop:
         lease, now = self._parts.lease, self._clock.now()
         worked_s = now.boot - begun.boot
         if lease.is_held(now):
-            is_proposing = self._deciding is not None and not self._deciding.done()
-            return pause_after_s(worked_s, PROPOSING_PAUSE_FACTOR if is_proposing else PAUSE_FACTOR)
+            return pause_after_s(worked_s, PROPOSING_PAUSE_FACTOR if self._is_proposing else PAUSE_FACTOR)
         longer_s = min(STANDBY_PAUSE_FACTOR * worked_s, STANDBY_PAUSE_S_MAX, lease.due_boot - now.boot)
         return max(pause_after_s(worked_s), longer_s)
 
-    def _pass(self, now: Instant) -> None:
+    async def _pass(self, now: Instant) -> None:
         cluster, timing = self._parts.cluster, self._local.settings.cluster.timing
         state = cluster.state
         cluster.progress.observe(
             state, self._local.view, timing, now.boot, can_write=cluster.status().can_write
         )
         self._evaluate(state, now)
+        # A decision needs the very inputs of these statuses, whatever is applied or reloaded meanwhile.
+        context, is_free = Context(state, self._local.settings, self._local.view, now), not self._is_proposing
+        if self._clock.now().boot - now.boot > LONG_EVALUATION_S:
+            await asyncio.sleep(0)  # noqa: TID251 - deciding may take as long again
+            state, now = cluster.state, self._clock.now()
+        if is_free:
+            self._decide(context, may_decide=self._parts.lease.is_held(now) and not self._shutdown.phase)
         self._tasks.once("proposing the lease", self.step_lease(state, now))
 
     def _evaluate(self, state: State, now: Instant) -> None:
@@ -139,20 +151,21 @@ class EvaluationLoop:
         self._local.view = replace(self._local.view, held_verdicts=held_verdicts)
         with self._tasks.contained("the event stream"):
             parts.web.on_verdicts(held_verdicts)
-        is_free = self._deciding is None or self._deciding.done()
-        may_decide = parts.lease.is_held(now) and not self._shutdown.phase and is_free
+
+    def _decide(self, context: Context, *, may_decide: bool) -> None:
+        parts, state = self._parts, context.state
         commands = (
-            parts.agenda.decide(state, self._local.settings, self._local.view, now) if may_decide else ()
+            parts.agenda.decide(state, context.settings, context.view, context.now) if may_decide else ()
         )
         if commands:  # nothing new is decided until all of them are applied or given up
             work = propose(
-                rounds(commands, state.gate, len(self._local.settings.services)),
+                rounds(commands, state.gate, len(context.settings.services)),
                 parts.cluster.submit,
                 lambda: bool(self._shutdown.phase),
             )
             self._deciding = self._tasks.once("proposing decisions", work)
-        elif is_free and not (may_decide and parts.agenda.is_behind):
-            self._is_idle = is_idle(state, held_verdicts)
+        elif not (may_decide and parts.agenda.is_behind):
+            self._is_idle = is_idle(state, context.view.held_verdicts)
 
     def _duplicate_peer_names(self) -> dict[str, str]:
         """Peer names that two processes are using, as seen by any peer."""
