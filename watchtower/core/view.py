@@ -23,6 +23,8 @@ JUST_NOW_S: Final = 30.0
 REPORT_EVERY_S: Final = 5.0
 STILL_S: Final = 8.0
 """This long without any report means that there was no majority."""
+FLOOD_VOTES: Final = 50
+"""A peer that reports this many new votes at once may have more that did not fit."""
 UNCLAIMED_SHARE: Final = 0.5
 """A live peer claims a free lease within this share of the lease's length, of which a third is the margin."""
 
@@ -65,6 +67,7 @@ class View(Struct, frozen=True, kw_only=True):
     - `unlinked_boot`: since when its link is down.
     - `alone_boot`: when it last had no majority.
     - `steady_boot`: for a replaced peer, since when it has reported without trouble.
+    - `vote_counts`: the size of its row. `flooded_boot`: when a row last grew by FLOOD_VOTES at once.
     """
 
     me: str
@@ -99,6 +102,8 @@ class View(Struct, frozen=True, kw_only=True):
     has_quorum: bool = True
     alone_boot: float = float("-inf")
     steady_boot: dict[str, float] = {}
+    vote_counts: dict[str, int] = {}
+    flooded_boot: float = float("-inf")
 
     @property
     def clock_offset_s(self) -> dict[str, float]:
@@ -110,6 +115,7 @@ def listen(view: View, state: State, now: Instant) -> View:
     """The view after seeing `state` at `now`."""
     left = view.left_boot
     view = _with_start_times(_with_lease(view, state, now), state, now)
+    view = _with_vote_counts(view, state, now)
     if (revision := pending(state.revisions)) and (revision.number, revision.stage) not in view.revision_boot:
         view = replace(view, revision_boot={(revision.number, revision.stage): now.boot})
     marks = {peer: (row.session, row.report_seq) for peer, row in state.peers.items()}
@@ -166,6 +172,17 @@ def listen(view: View, state: State, now: Instant) -> View:
         unsteady_boot=last_boot if is_new_loss else view.unsteady_boot,
         clock_samples_s=samples,
     )
+
+
+def _with_vote_counts(view: View, state: State, now: Instant) -> View:
+    counts = {peer: len(row.votes) for peer, row in state.peers.items()}
+    is_flood = any(count - view.vote_counts.get(peer, 0) >= FLOOD_VOTES for peer, count in counts.items())
+    return replace(view, vote_counts=counts, flooded_boot=now.boot if is_flood else view.flooded_boot)
+
+
+def are_votes_arriving(view: View, now: Instant) -> bool:
+    """True while a row may lack failures that its peer has seen long ago, so its default proves nothing."""
+    return now.boot - view.flooded_boot < STILL_S
 
 
 def _steady_since(view: View, state: State, now: Instant) -> dict[str, float]:

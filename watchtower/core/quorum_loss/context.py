@@ -27,6 +27,7 @@ from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import ClusterStatus, OwnVotes, UnconfirmedAlert
 from watchtower.core.verdicts.quorum import FRESH_S
+from watchtower.core.view import are_votes_arriving
 
 
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
@@ -105,6 +106,8 @@ class StepContext(Struct, frozen=True, kw_only=True):
         held = self.context.view.held_verdicts.get(subject)
         if held is None:
             return is_posted(subject) and subject in self.own.up
+        if not is_posted(subject) and are_votes_arriving(self.context.view, self.context.now):
+            return False
         return held.level is held.verdict.level is Level.UP
 
     def has_status_from_before(self, subject: str, alert: UnconfirmedAlert) -> bool:

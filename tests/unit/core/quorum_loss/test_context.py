@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import down
+from support.core.builders import Book, down, instant
 from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import (
     BESIDE,
@@ -28,6 +28,7 @@ from watchtower.core.model import Level, Severity, Verdict
 from watchtower.core.quorum_loss.context import with_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import OwnVotes
+from watchtower.core.view import FLOOD_VOTES, STILL_S, listen
 
 UP, DOWN = {"held": {"web": agreed()}}, {"held": {"web": agreed(Level.DOWN)}}
 
@@ -227,3 +228,16 @@ def test_an_open_incident_shows_a_failure_only_with_a_majority(status, failing) 
 def test_alertmanagers_json_keeps_the_group_of_a_deleted_route() -> None:
     sent = item(channel="hook", notice=replace(item().notice, group="earlier"))
     assert Scene(settings=routed("notify: hook"), state=ledger(sent)).step().group("web", "hook") == "earlier"
+
+
+@pytest.mark.parametrize(
+    ("votes", "ago_s", "is_up"),
+    [(FLOOD_VOTES, 1.0, False), (FLOOD_VOTES, STILL_S, True), (FLOOD_VOTES - 1, 1.0, True)],
+)
+def test_a_service_is_not_up_while_the_votes_of_a_large_outage_arrive(votes, ago_s, is_up) -> None:
+    """Its own votes may be the last, so it would get a false recovery or a second alert."""
+    step, book = Scene(**STABLE, held={"web": agreed()}).step(), Book()
+    book.report("b", {f"s{number}": down() for number in range(votes)})
+    view = listen(step.context.view, book.state, instant(step.boot - ago_s))
+    view = listen(view, book.state, instant(step.boot))
+    assert replace(step, context=replace(step.context, view=view)).is_resolved("web") is is_up
