@@ -18,6 +18,8 @@ from typing import Any, Final
 
 from simulation.clocks import HostClock
 
+from watchtower.outbound.threads import KeptThread
+
 NEVER: Final = float("inf")
 _STEPS_MAX: Final = 1_000_000
 """This many callbacks at one instant mean that two of them call each other forever."""
@@ -50,9 +52,13 @@ class Handle:
 
 
 class PeerLoop(asyncio.AbstractEventLoop):
-    """The application loop of one process. `failures` are exceptions that nobody caught."""
+    """The application loop of one process. `failures` are exceptions that nobody caught.
 
-    def __init__(self, clock: HostClock) -> None:
+    `job_s` draws how long a job of a KeptThread takes.
+    """
+
+    def __init__(self, clock: HostClock, job_s: Callable[[], float] = lambda: 0.0) -> None:
+        self._job_s = job_s
         self._clock = clock
         self._queue: deque[Handle] = deque()
         self._timers: list[tuple[float, int, Handle]] = []
@@ -167,15 +173,24 @@ class PeerLoop(asyncio.AbstractEventLoop):
         if self.is_dead and not task.cancelled():
             task.exception()  # its errors no longer matter
 
-    def run_in_executor(  # type: ignore[override] # the work is done by the time this returns
+    def run_in_executor(  # type: ignore[override] # the generic signature adds nothing here
         self, executor: Any, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        """Run it now, because a thread would make the run nondeterministic."""
+        """Run it in the loop, now or at the end of its time, because a thread is not deterministic."""
         future = self.create_future()
-        try:
-            future.set_result(func(*args))
-        except Exception as error:  # noqa: BLE001 - handed to whoever waits, as an executor does
-            future.set_exception(error)
+
+        def work() -> None:
+            if future.cancelled():
+                return
+            try:
+                future.set_result(func(*args))
+            except Exception as error:  # noqa: BLE001 - handed to whoever waits, as an executor does
+                future.set_exception(error)
+
+        if isinstance(executor, KeptThread) and (takes_s := self._job_s()):
+            self.call_later(takes_s, work)
+        else:
+            work()
         return future
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

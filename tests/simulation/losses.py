@@ -18,6 +18,9 @@ PLACED: Final = 0.12
 """The shares of plans with all features, and with placement. Some have both."""
 KEPT: Final = 0.5
 """The share of a plain plan's own faults that stay. With all of them, few losses would take their course."""
+BUSY_FROM: Final = 100
+BUSY_S: Final = (0.0, 0.1, 0.5, 1.0)
+"""From that seed on, plans have one of these as `busy`. The checkers allow no extra time for it."""
 
 Schedule = Callable[[Random, Plan, float], list[Fault]]
 
@@ -38,6 +41,8 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
     added = schedule(random, plan, at)
     back_at = max(fault.at + fault.for_s for fault in added)
     added += _outages(random, plan, at, back_at)
+    if seed >= BUSY_FROM:
+        plan = replace(plan, shape=replace(plan.shape, busy=random.choice(BUSY_S)))
     lasts = max(plan.faults_s, round(back_at + 15))
     spread = [replace(fault, at=round(fault.at * lasts / plan.faults_s, 2)) for fault in plan.faults]
     return replace(plan, faults=tuple(sorted(spread + added, key=lambda fault: fault.at)), lasts=lasts)

@@ -72,6 +72,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `steps`: with `features all`, `pagers` makes the nodes escalate on their pager and to a second one.
     - `acks`: `pagers` passes acknowledgements on to the pagers.
     - `closed`: the service that is well while it cannot be reached.
+    - `busy`: the most seconds that a job of the thread for alerting without a majority takes.
     """
 
     witness: str = ""
@@ -89,6 +90,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     steps: str = ""
     acks: str = ""
     closed: str = ""
+    busy: float = 0.0
 
     @property
     def has_groups(self) -> bool:

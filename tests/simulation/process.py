@@ -128,7 +128,8 @@ class Process:
         self._ids = 0
         self._tenure: Tenure | None = None
         self._has_quorum = False
-        self.loop = PeerLoop(host.clock)  # type: ignore[abstract] # whatever has to do with sockets is left out
+        self._jobs = Random(f"jobs {world.seed} {self.id}")  # noqa: S311 - a process is repeated by its seed
+        self.loop = PeerLoop(host.clock, self._job_s)  # type: ignore[abstract] # whatever has to do with sockets is left out
         self.span = LifeSpan(id=self.id, peer=self.name, born=world.time.now)
         world.history.processes[self.id] = self.span
         self._build(self._settings(host.stored.current.text_hash))
@@ -143,6 +144,10 @@ class Process:
         if any(fault.kind == "revise" for fault in world.plan.faults):
             self._following = self.loop.create_task(self.follower.run())
             self._following.add_done_callback(lambda task: self.is_dead or task.result())
+
+    def _job_s(self) -> float:
+        """Most jobs are short."""
+        return self._world.plan.shape.busy * self._jobs.random() ** 3
 
     def _settings(self, text: str | None = None) -> Settings:
         world = self._world

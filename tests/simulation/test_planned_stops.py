@@ -27,3 +27,18 @@ def test_a_drain_ends_when_its_peer_is_removed_and_added_again() -> None:
     history = World(plans.parse("seed 1\npeers 3\n10 drain c for 3600\n15 resize c for 10\n")).run()
     joins = [one for one in history.log.values() if one.ok and isinstance(one.entry.command, Join)]
     assert [one.entry.by for one in joins if 25 < one.at < 40] == ["c"]
+
+
+@pytest.mark.slow
+def test_a_busy_sender_without_a_majority_records_its_message_before_it_stops(monkeypatch) -> None:
+    """The handover takes no time here, or it would outlast the record."""
+    monkeypatch.setattr("watchtower.peer.shutdown.HAND_OVER_S", 0.0)
+    monkeypatch.setattr("watchtower.peer.shutdown.TRANSFER_S", 0.0)
+    text = "seed 1\npeers 3\nlevel ideal\nlasts 70\nbusy 2\n6 switch-off b for 64\n6 switch-off c for 64\n"
+    with paced():
+        calm = IdealWorld(plans.parse(text), keeps_trace=False).run()
+        recorded_at, channel, message = calm.accepted_unconfirmed[0]
+        plan = plans.parse(f"{text}{recorded_at - 0.001} restart a for 1\n")
+        history = IdealWorld(plan, keeps_trace=False).run()
+    assert "a2" in history.processes
+    assert history.accepted_unconfirmed[0] == (recorded_at, channel, message)

@@ -51,12 +51,13 @@ def test_all_features_together(seed: int) -> None:
     must_be_good(together.draw_plan(seed, 3, "raft" if seed % 3 == 2 else "ideal"))
 
 
-@pytest.mark.parametrize("seed", first_in_ci(2, range(24)))
+@pytest.mark.parametrize("seed", [*first_in_ci(2, range(24)), *first_in_ci(1, (109, 100, 104, 107, 108))])
 def test_lost_majorities(seed: int) -> None:
     plan = losses.draw_plan(seed, 3, "ideal")
     result = outcome.run(plan)
     assert result.violations == [], plan.text()
     assert result.unconfirmed > 0
+    assert bool(plan.shape.busy) is (seed >= losses.BUSY_FROM)
 
 
 @pytest.mark.parametrize("place", first_in_ci(1, range(8)))

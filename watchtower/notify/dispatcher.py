@@ -237,24 +237,42 @@ class Dispatcher:
                 channel, outgoing.id, outgoing.alerts[0].at_wall, within_s=SEARCH_S
             )
             if found.trace is Trace.PRESENT:
-                self._amendments.notified(name, outgoing, found.receipt, self._clock.now())
+                self._note_accepted(name, outgoing, found.receipt)
                 return Outcome.ACCEPTED
             may_repeat = found.trace is Trace.UNKNOWN
+        ending = await self._direct(name, self._renderer(name, outgoing, may_repeat=may_repeat), fence)
+        if ending.outcome is Outcome.ACCEPTED:
+            self._note_accepted(name, outgoing, ending.receipt)
+        return ending.outcome
+
+    def _note_accepted(self, name: str, outgoing: Outgoing, receipt: str) -> None:
+        try:
+            self._amendments.notified(name, outgoing, receipt, self._clock.now())
+        except Exception:  # the caller must learn the outcome, or it would send the message again
+            log.exception("notification %s cannot be edited later", outgoing.id)
+
+    def _renderer(self, name: str, outgoing: Outgoing, *, may_repeat: bool) -> Render:
+        """The result runs in a channel's thread, which must not read the amendments."""
         settings, now_wall = self._settings, self._clock.now().wall
-        first = self._amendments.first_message(name, outgoing)
+
+        def plain() -> Message:
+            return plain_form.of_outgoing(outgoing, settings, now_wall, may_repeat=may_repeat)
+
+        try:
+            first = self._amendments.first_message(name, outgoing)
+        except Exception:  # an alert without its details is better than none
+            log.exception(_UNRENDERED, outgoing.id)
+            return plain
 
         def message() -> Message:
             try:
                 full = quorum_loss.describe(outgoing, settings, now_wall, may_repeat=may_repeat, channel=name)
-            except Exception:  # an alert without its details is better than none
+            except Exception:  # as above
                 log.exception(_UNRENDERED, outgoing.id)
-                return plain_form.of_outgoing(outgoing, settings, now_wall, may_repeat=may_repeat)
+                return plain()
             return replace(full, opened=first)
 
-        ending = await self._direct(name, message, fence)
-        if ending.outcome is Outcome.ACCEPTED:
-            self._amendments.notified(name, outgoing, ending.receipt, self._clock.now())
-        return ending.outcome
+        return message
 
     async def _direct(self, name: str, message: Render, fence: Callable[[], bool] = lambda: True) -> Ending:
         channel = self._settings.alert_channels.get(name)

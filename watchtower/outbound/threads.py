@@ -7,7 +7,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
-from concurrent.futures import Future
+from concurrent.futures import Executor, Future
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 FRESH_S: Final = 1.0
@@ -81,6 +81,18 @@ class Threads:
         with self._changed:
             self._idle += 1
         return True
+
+
+class KeptThread(Executor):
+    """Threads for `run_in_executor`. The first that can be started is kept."""
+
+    def __init__(self, name: str) -> None:
+        self._threads = Threads(name)
+
+    def submit(self, work: Callable[..., _T], /, *args: object, **kwargs: object) -> Future[_T]:
+        """As in Threads."""
+        self._threads.keep(1)
+        return self._threads.submit(lambda: work(*args, **kwargs))
 
 
 class Job(NamedTuple):

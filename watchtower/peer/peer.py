@@ -311,6 +311,7 @@ class Peer:
             await self._stopping.wait()
             if not self._fatal:
                 await self._shutdown.leave()
+                await self._notices.finish()
         finally:
             await self._tasks.stop()
 

@@ -14,7 +14,6 @@ import math
 import socket
 import zlib
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, TypeVar, TypeVarTuple
 
@@ -63,6 +62,7 @@ from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.outbound.sessions import Resolver
 from watchtower.outbound.sockets import SMALL_SEGMENT_BYTES, limit_segments
+from watchtower.outbound.threads import KeptThread, NoThreadError
 from watchtower.probes.votes import Vantage
 
 log = logging.getLogger("watchtower.quorum_loss")
@@ -84,6 +84,8 @@ PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
 SLOW_TIMEOUT_S: Final = 12.0
 """The timeout for a peer that has not answered within TIMEOUT_S. No round waits for it."""
+FINISH_S: Final = 10.0
+"""With the handover before it, a stop stays within the 30 s that the service manager allows."""
 FORMAT: Final = 1
 _BAD_JSON: Final = (ValueError, RecursionError)
 
@@ -144,14 +146,18 @@ class QuorumLossNotices:
         self._loss = QuorumLossSender(settings().me, new_id)
         self._lock = asyncio.Lock()
         # Loading the file starts the thread, because the host may have none left when the majority is lost.
-        self._thread = ThreadPoolExecutor(1, "quorum-loss")
+        self._thread = KeptThread("quorum-loss")
         self._notified: Notified | None = None
         self._unrecorded = 0
         """How many messages have ended without the sender knowing it yet."""
+        self._unsaved: set[asyncio.Future[None]] = set()
+        """One for each message that has ended, until its outcome is in the file."""
         self._seal = Seal(settings().cluster)
         self._answer = PeerState(has_quorum=False)
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
+        self._encoded = b""
         self._is_stepping = self._is_asking = self._is_retracting = self._is_writing = False
+        self._is_finishing = False
         self._only_small: frozenset[str] = frozenset()
         self._awaited: set[str] = set()
         self._probed_boot = 0.0
@@ -193,16 +199,31 @@ class QuorumLossNotices:
                 await next_tick(STEP_EVERY_S)
                 await self._step(group)
 
+    async def finish(self) -> None:
+        """Begin no more steps, and wait until the known outcomes are saved. `run` must be running."""
+        self._is_finishing = True
+        try:
+            async with asyncio.timeout(FINISH_S):
+                while self._unsaved:
+                    await asyncio.wait(self._unsaved)
+        except TimeoutError:
+            log.warning("stopping before a notification without a majority is recorded; it may be sent again")
+
     async def _in_thread(self, work: Callable[[*_Args], _T], *args: *_Args) -> _T:
         """Do work on the sender, and tell it for how long this process was seen running meanwhile."""
         done, busy_s = asyncio.get_running_loop().run_in_executor(self._thread, work, *args), 0.0
-        while not done.done():
-            began_boot = self._clock.now().boot
-            await asyncio.wait({done}, timeout=STEP_EVERY_S)
-            now, _ = self._observe()
-            if now.boot - began_boot <= PAUSED_S:
-                busy_s += now.boot - began_boot
+        try:
+            while not done.done():
+                began_boot = self._clock.now().boot
+                await asyncio.wait({done}, timeout=STEP_EVERY_S)
+                now, _ = self._observe()
+                if now.boot - began_boot <= PAUSED_S:
+                    busy_s += now.boot - began_boot
+        finally:
+            done.cancel()  # after a stop, the thread must not report to a closed loop
         self._loss.note_busy(busy_s)
+        if isinstance(done.exception(), NoThreadError):
+            return work(*args)  # holding up the loop is better than not alerting
         return done.result()
 
     def _observe(self) -> tuple[Instant, ClusterStatus]:
@@ -234,7 +255,7 @@ class QuorumLossNotices:
 
     async def _step(self, group: asyncio.TaskGroup) -> None:
         """Steps do not queue, or the messages of one would wait for the next."""
-        if self._is_stepping:
+        if self._is_stepping or self._is_finishing:
             return
         self._is_stepping = True
         async with self._lock:
@@ -255,7 +276,7 @@ class QuorumLossNotices:
         else:
             due = await self._in_thread(self._decide, context, status, own)
         self._cover(self._loss.covers_all)
-        self._begin(due, group)
+        self._begin(due, now.boot, group)
         self._inform_dispatcher()
         took_s = self._clock.now().boot - now.boot
         self._next_step_boot = now.boot + min(took_s / STEPS_SHARE, STEP_EVERY_S_MAX)
@@ -268,18 +289,21 @@ class QuorumLossNotices:
             log.error("internal error in the records of unconfirmed alerts: %s", clean(loss.illegal_move))
         self._update_shared()
         self.statuses = loss.statuses()
+        must_save = bool(messages) or self._content() != self._saved
+        if must_save:
+            self._encode()
         return _Due(
             messages=messages,
             # What other peers have sent, or the ledger has taken over, must also survive a restart.
-            must_save=not messages and self._content() != self._saved,
+            must_save=must_save and not messages,
             must_ask=not self._is_asking and loss.asks(now),
             must_write=not self._is_writing and bool(loss.unwritten(context.state, now)),
             retraction=None if self._is_retracting else loss.retraction(now),
         )
 
-    def _begin(self, due: _Due, group: asyncio.TaskGroup) -> None:
+    def _begin(self, due: _Due, step_boot: float, group: asyncio.TaskGroup) -> None:
         for outgoing in due.messages:
-            group.create_task(self._send(outgoing, group))
+            group.create_task(self._send(outgoing, step_boot, group))
         if due.must_save:
             group.create_task(self._save())
         if due.must_ask:
@@ -409,10 +433,10 @@ class QuorumLossNotices:
             loses_large_packets=loses_large,
         )
 
-    async def _send(self, outgoing: Outgoing, group: asyncio.TaskGroup) -> None:
+    async def _send(self, outgoing: Outgoing, step_boot: float, group: asyncio.TaskGroup) -> None:
         """Send one message through the first channel that accepts it."""
         taken_by, maybe_delivered = "", list[str]()
-        is_wanted = partial(self._is_wanted, outgoing, self._clock.now().boot)
+        is_wanted = partial(self._is_wanted, outgoing, step_boot)
         try:
             for channel in outgoing.channels:
                 message = await self._prepare(outgoing, channel)
@@ -438,32 +462,36 @@ class QuorumLossNotices:
 
     async def _prepare(self, outgoing: Outgoing, channel: str) -> Outgoing:
         """Save that the channel may get the message, and return the message for it."""
+        if channel == outgoing.channels[0]:  # the step has recorded and encoded this attempt
+            await self._save()
+            return outgoing
         async with self._lock:
             await self._in_thread(self._loss.sending.tries, outgoing, channel)
-            content = await self._in_thread(self._encode)
-        await self._file.save(content)
-        if channel == outgoing.channels[0]:  # it must not wait for a step that has begun meanwhile
-            return outgoing
+            await self._in_thread(self._encode)
+        await self._save()
         async with self._lock:
             return await self._in_thread(self._loss.sending.for_channel, outgoing, channel)
 
     async def _record(self, outgoing: Outgoing, taken_by: str, maybe_delivered: tuple[str, ...]) -> None:
-        now = self._clock.now()
+        now, saved = self._clock.now(), asyncio.get_running_loop().create_future()
+        self._unsaved.add(saved)
         self._unrecorded += 1
         self._inform_dispatcher()
         async with self._lock:
             await self._in_thread(self._loss.sending.sent, outgoing, taken_by, now, maybe_delivered)
             self._unrecorded -= 1
             await self._publish()
-            content = await self._in_thread(self._encode)
-        await self._file.save(content)
+            await self._in_thread(self._encode)
+        await self._save()
+        self._unsaved.remove(saved)
+        saved.set_result(None)
 
-    def _is_wanted(self, outgoing: Outgoing, begun_boot: float) -> bool:
+    def _is_wanted(self, outgoing: Outgoing, step_boot: float) -> bool:
         """Once the majority is back, the ledger alerts, and a later loss is decided anew.
 
         Called from a channel's thread.
         """
-        was_back = self._quorum_boot > begun_boot or self._cluster.status().has_quorum
+        was_back = self._quorum_boot > step_boot or self._cluster.status().has_quorum
         return outgoing.content is not Content.DOWN or not was_back
 
     def _content(self) -> SavedAlerts:
@@ -484,14 +512,13 @@ class QuorumLossNotices:
             ),
         )
 
-    def _encode(self) -> bytes:
+    def _encode(self) -> None:
         self._saved = self._content()
-        return msgspec.json.encode(self._saved)
+        self._encoded = msgspec.json.encode(self._saved)
 
     async def _save(self) -> None:
-        async with self._lock:
-            content = await self._in_thread(self._encode)
-        await self._file.save(content)
+        """Write the latest content, so that the order of the callers does not matter."""
+        await self._file.save(self._encoded)
 
 
 class Posted(Struct, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -346,6 +347,20 @@ def test_what_cannot_be_rendered_is_sent_in_its_plain_form() -> None:
         await table.turns()
         assert table.book.item(item).stage is Stage.DELIVERED
         running.cancel()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("broken", "is_plain"), [("first_message", True), ("notified", False)])
+def test_an_error_neither_blocks_nor_repeats_an_unconfirmed_alert(broken, is_plain) -> None:
+    async def scenario() -> None:
+        table = Table()
+        setattr(table.dispatcher._amendments, broken, Mock(side_effect=KeyError))
+        sending = asyncio.create_task(table.dispatcher.notify("chat", unconfirmed(Content.DOWN, "web")))
+        await table.turns()
+        ((message, _, future),) = table.hands.posts
+        future.set_result(ACCEPTED)
+        assert (await sending, SUMMARY in message.summary) == (Outcome.ACCEPTED, is_plain)
 
     asyncio.run(scenario())
 

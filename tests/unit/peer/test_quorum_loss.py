@@ -156,7 +156,7 @@ def test_the_ledger_waits_for_the_record_of_an_alert_that_arrives_during_a_step(
         notices._dispatcher.notify = notify
         notices._loss._records.begin(message)
         async with asyncio.timeout(30), asyncio.TaskGroup() as group:
-            group.create_task(notices._send(message, group))
+            group.create_task(notices._send(message, 100.0, group))
             await channel.wait()
             async with during_a_step(notices):
                 await channel.wait()
@@ -165,6 +165,99 @@ def test_the_ledger_waits_for_the_record_of_an_alert_that_arrives_during_a_step(
     asyncio.run(main())
     told = [call.args[0] for call in on_notified.call_args_list]
     assert told == [None, None, {("web", "chat"): WALL + 100}]
+
+
+async def about_to_alert(clock, file) -> QuorumLossNotices:
+    """Peer b alone, whose next step alerts `web`. The channel accepts what passes the fence."""
+    failing = {}
+    notices = notices_of_b(clock, file, own=lambda: OwnVotes(down=failing))
+    notices._new_id = map(str, range(100)).__next__
+    notices._dispatcher.notify = AsyncMock(
+        side_effect=lambda _channel, _message, fence: Outcome.ACCEPTED if fence() else Outcome.NOT_SENT
+    )
+    file.load.return_value = b""
+    await notices._load()
+    for clock.boot in range(100, 160, 4):
+        await step(notices)
+    failing["web"] = down(0.0)
+    notices._dispatcher.notify.reset_mock()
+    return notices
+
+
+def takers(file) -> list[str]:
+    """The channels that have accepted the saved alerts about `web`; "" for one in doubt."""
+    alerts = parse_alert_file(file.save.await_args.args[0], "test").alerts
+    return [alert.taken_by for alert in alerts if "web" in alert.subjects]
+
+
+@pytest.mark.parametrize(("leader", "expected"), [("", ["chat"]), ("c", [])])
+def test_a_majority_that_comes_and_goes_during_a_step_stops_its_alert(leader, expected, monkeypatch) -> None:
+    monkeypatch.setattr("watchtower.peer.quorum_loss.STEP_EVERY_S", 0.001)
+    was_read, file = asyncio.Event(), AsyncMock()
+    clock = Mock(now=lambda: was_read.set() or instant(clock.boot), boot=100)
+
+    async def main() -> None:
+        notices = await about_to_alert(clock, file)
+        async with during_a_step(notices):
+            for one in (leader, ""):
+                notices._cluster.status = Mock(return_value=ClusterStatus(had_quorum=True, leader=one))
+                clock.boot += 1
+                was_read.clear()
+                await was_read.wait()
+        notices._dispatcher.notify.assert_awaited()
+
+    asyncio.run(main())
+    assert takers(file) == expected
+
+
+def test_a_first_attempt_is_saved_and_made_without_the_lock() -> None:
+    clock, file = Mock(now=lambda: instant(clock.boot), boot=100), AsyncMock()
+
+    async def main() -> None:
+        notices, saved = await about_to_alert(clock, file), asyncio.Queue()
+        notices._dispatcher.notify.side_effect = lambda *_: saved.put_nowait(takers(file)) or Outcome.ACCEPTED
+        async with asyncio.timeout(30), asyncio.TaskGroup() as group, notices._lock:
+            await notices._step_if_due(group)
+            assert await saved.get() == [""]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("is_stuck", "expected"), [(False, ["chat"]), (True, [""])])
+def test_a_stop_waits_a_while_for_the_record_of_an_accepted_alert(is_stuck, expected, monkeypatch) -> None:
+    monkeypatch.setattr("watchtower.peer.quorum_loss.FINISH_S", 0.01 if is_stuck else 30)
+    clock, file = Mock(now=lambda: instant(clock.boot), boot=100), AsyncMock()
+
+    async def stop(notices: QuorumLossNotices) -> list[str]:
+        await notices.finish()
+        return takers(file)
+
+    async def main() -> None:
+        notices, has_arrived = await about_to_alert(clock, file), asyncio.Event()
+        notices._dispatcher.notify.side_effect = lambda *_: has_arrived.set() or Outcome.ACCEPTED
+        async with asyncio.timeout(30), asyncio.TaskGroup() as group, notices._lock:
+            await notices._step_if_due(group)
+            await has_arrived.wait()
+            stopping = group.create_task(stop(notices))
+            if is_stuck:
+                await stopping
+        assert stopping.result() == expected
+
+    asyncio.run(main())
+
+
+def test_a_peer_that_cannot_start_a_thread_alerts_all_the_same(monkeypatch) -> None:
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+    clock, file = Mock(now=lambda: instant(clock.boot), boot=100), AsyncMock()
+
+    async def main() -> None:
+        notices = await about_to_alert(clock, file)
+        await step(notices)
+        assert takers(file) == ["chat"]
+        monkeypatch.undo()
+        assert (await notices._in_thread(threading.current_thread)).name == "quorum-loss"
+
+    asyncio.run(main())
 
 
 def test_the_new_majority_learns_the_alerts_of_a_peer_that_answers_slowly() -> None:
@@ -220,6 +313,7 @@ def test_what_a_restart_leaves_in_doubt(before: dict, maybe_outdated, current_wa
         clock.boot = 100
         await step(notices)
         clock.boot = 130
+        notices._encode()
         await notices._save()
 
     asyncio.run(main())

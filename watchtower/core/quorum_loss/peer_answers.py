@@ -40,6 +40,8 @@ class PeerAnswers:
         self.slow_s: dict[str, float] = {}
         """How long the latest answer took, for the peers that answer only after their round."""
         self._replies: dict[str, Reply] = {}
+        self._busy_s: dict[str, float] = {}
+        """For how long this peer has been too busy to ask since each answer."""
         self._absent: frozenset[str] = frozenset()
 
     @property
@@ -63,6 +65,11 @@ class PeerAnswers:
         self.slow_s[peer] = took_s
         return True
 
+    def note_busy(self, for_s: float) -> None:
+        """Record that work has put off the next round."""
+        for peer in self._busy_s:
+            self._busy_s[peer] += for_s
+
     def _record(self, peer: str, answer: PeerState, boot: float) -> None:
         ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
         if answer.has_quorum:  # it is about to replace each uncertain alert with copies, or to learn them
@@ -70,6 +77,7 @@ class PeerAnswers:
             ids |= {copy_for(alert, channel).id for alert in uncertain for channel in alert.maybe_delivered}
         before = self._replies[peer].knows if peer in self._replies else frozenset()
         self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids, new=ids - before)
+        self._busy_s[peer] = 0.0
 
     def dropped(self, alerts: Iterable[UnconfirmedAlert], answered: Iterable[str]) -> frozenset[str]:
         """The ids of the alerts that their senders have dropped as undelivered. Call this once a round.
@@ -88,8 +96,14 @@ class PeerAnswers:
         """The answers that are still valid. A slow answer is valid until the next slow request ends."""
         replies = self._replies.items()
         return {
-            peer: reply for peer, reply in replies if peer in self.slow_s or boot - reply.boot <= PRESENT_S
+            peer: reply
+            for peer, reply in replies
+            if peer in self.slow_s or boot - reply.boot <= self._valid_s(peer)
         }
+
+    def _valid_s(self, peer: str) -> float:
+        """Busy time counts only against a peer that has missed a round since. The others were not asked."""
+        return PRESENT_S + self._busy_s[peer] if self.is_current(peer) else PRESENT_S
 
     def with_quorum(self, boot: float, since_boot: float) -> tuple[str, ...]:
         """The peers that have answered since `since_boot` that they have a majority."""

@@ -127,6 +127,7 @@ class SenderTurns:
 
     def note_busy(self, for_s: float) -> None:
         """Record that so much of the time since the latest step was no absence."""
+        self.others.note_busy(for_s)
         if self._stepped_boot is not None:
             self._busy_s += for_s
 

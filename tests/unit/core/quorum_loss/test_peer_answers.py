@@ -44,6 +44,15 @@ def test_a_peer_that_misses_a_round_is_present_but_not_current() -> None:
     assert {peer: others.is_current(peer) for peer in others.present(105)} == {"b": True, "c": False}
 
 
+def test_busy_time_since_an_answer_prolongs_it_until_a_round_is_missed() -> None:
+    others = poll(PeerAnswers(), 100, b=ALONE, c=ALONE)
+    others.note_busy(4)
+    others.note_busy(5)
+    assert [set(others.present(boot)) for boot in (121, 121.5)] == [{"b", "c"}, set()]
+    poll(others, 110, b=ALONE)
+    assert [set(others.present(boot)) for boot in (112, 112.5, 122.5)] == [{"b", "c"}, {"b"}, set()]
+
+
 def test_a_slow_answer_counts_until_a_slow_request_fails() -> None:
     others = PeerAnswers()
     assert others.note_slow("b", WELL, 6, 100)

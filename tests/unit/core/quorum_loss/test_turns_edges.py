@@ -65,6 +65,13 @@ def test_ten_seconds_of_work_are_no_absence(gaps_s, without_s, is_behind) -> Non
     assert (peer.turns.majority.without_s, peer.turns.is_behind) == (without_s, is_behind)
 
 
+def test_a_long_step_takes_the_turn_only_from_a_sender_that_stops_answering() -> None:
+    peer = Peer(ALONE).live(60).poll(a=PeerState(has_quorum=False, can_notify=True)).live(4)
+    peer.turns.note_busy(9)
+    assert not peer.step(10).has_turn()
+    assert peer.poll().has_turn()
+
+
 def test_work_before_the_first_step_does_not_shorten_a_restart() -> None:
     turns = SenderTurns("b", WALL - 9, None)
     turns.note_busy(5)
