@@ -24,12 +24,12 @@ from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
 from watchtower.core.view import HeldVerdict, View
 
-OUTAGES_MAX: Final = 2_000
+OUTAGES_MAX: Final = 1_500
 """The limit per pass for services whose outage is in the ledger. The others keep their status for now.
 
 All are due when a peer comes or goes, and 25,000 would block the event loop for a second.
 """
-CHANGING_MAX: Final = 3_000
+CHANGING_MAX: Final = 1_500
 """The limit per pass for the other services that fail or recover. Healthy ones share their evaluation."""
 _WAITING: Final = Verdict(level=None, reason="not evaluated yet")
 _OUTAGES: Final = frozenset((Level.DOWN, Level.DEGRADED))
