@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import re
 import secrets
+from asyncio import to_thread
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import product
@@ -45,6 +46,7 @@ from watchtower.core.values import parse_duration
 from watchtower.web.api.incidents import IncidentDoc, incident_docs
 from watchtower.web.api.names import find_service
 from watchtower.web.auth import Scope, author
+from watchtower.web.caching import is_large
 from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
@@ -247,7 +249,7 @@ class SilencesApi(Resource):
     async def preview(self, request: web.Request) -> PreviewDoc:
         """What `{"matchers": [...]}` would mute now."""
         body, snap = await json_body(request, PreviewBody), self._snapshot()
-        return preview_doc(snap, _parse_matchers(body.matchers, snap))
+        return await preview_doc(snap, _parse_matchers(body.matchers, snap))
 
     @route("GET", "/api/v1/maintenance", Scope.READ, query=_ENTRIES.params)
     async def list_maintenance(self, request: web.Request) -> MaintenanceList:
@@ -294,7 +296,7 @@ class SilencesApi(Resource):
     async def _set(self, request: web.Request, kind: SilenceKind) -> web.Response:
         body, snap = await json_body(request, SilenceBody), self._snapshot()
         silence = parse_silence(body, kind, author(request, body.author), snap)
-        hits = preview_doc(snap, silence.matchers)
+        hits = await preview_doc(snap, silence.matchers)
         await self.save(silence)
         doc = SilenceSet(silence_doc(self._snapshot(), silence), hits)
         return json_response(doc, status=200 if body.id else 201)
@@ -363,8 +365,12 @@ def silence_doc(snap: Snapshot, silence: Silence) -> SilenceDoc:
     )
 
 
-def preview_doc(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
+async def preview_doc(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
     """The subjects that the matchers cover in any status, and the open incidents that they match."""
+    return await to_thread(_preview, snap, matchers) if is_large(snap.settings) else _preview(snap, matchers)
+
+
+def _preview(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
     found = muting.preview(snap.state, snap.settings, matchers)
     known = snap.settings.services
     return PreviewDoc(

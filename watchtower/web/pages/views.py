@@ -256,7 +256,7 @@ class Pages:
         except HttpError as error:
             return self._silences_page(request, form, status=error.status, error=f"Not set: {error}.")
         silence = as_one(silences)
-        hits = preview_doc(snap, silence.matchers)
+        hits = await preview_doc(snap, silence.matchers)
         return self._silences_page(request, form, hits=hits, draft=silence_doc(snap, silence))
 
     @route("POST", "/silences/{id}/end", Scope.WRITE, REDIRECT)
