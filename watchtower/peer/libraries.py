@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import sys
 import warnings
 from importlib import import_module
@@ -20,9 +21,11 @@ def load_libraries() -> None:
 
 
 def _load_aiohttp() -> None:
-    """Drop the second copy of the system's CAs that aiohttp keeps for `ssl=False`, which we never use."""
+    """Drop the second copy of the system's CAs that aiohttp keeps for `ssl=False`, which needs none."""
+    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
     connector: Any = import_module("aiohttp.connector")
-    connector._SSL_CONTEXT_UNVERIFIED = connector._SSL_CONTEXT_VERIFIED  # noqa: SLF001 - there is no option
+    connector._SSL_CONTEXT_UNVERIFIED = unverified  # noqa: SLF001 - there is no option
 
 
 def _load_requests() -> None:

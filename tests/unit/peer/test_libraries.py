@@ -11,7 +11,10 @@ from watchtower.cli.run import load_libraries
 load_libraries()
 import requests, watchtower.app
 assert "re2" in sys.modules and "charset_normalizer" not in sys.modules
-assert sum(isinstance(one, ssl.SSLContext) for one in gc.get_objects()) == 1
+contexts = [one for one in gc.get_objects() if isinstance(one, ssl.SSLContext)]
+unverified, verified = sorted(contexts, key=lambda one: one.verify_mode)
+assert (unverified.verify_mode, unverified.get_ca_certs()) == (ssl.CERT_NONE, [])
+assert verified.verify_mode == ssl.CERT_REQUIRED
 response = requests.Response()
 response.raw = io.BytesIO("Größe".encode())
 assert response.text == "Größe"

@@ -73,7 +73,8 @@ class Observer:
             self._deadlines.setbacks,
         )
         self._passed_boot = self._passed_boot or now.boot
-        alerts, held = state.alerts or {}, dict[str, HeldVerdict]()
+        alerts = state.alerts or {}
+        held: dict[str, HeldVerdict]
         if known is not None and shared == self._shared:
             if settings is not known or configs != self._configs:
                 due += changed(known.services, settings.services)
@@ -83,6 +84,7 @@ class Observer:
             names, held = dict.fromkeys((*due, *self._changed(state))), Table(view.held_verdicts)
         else:
             names = dict.fromkeys((*settings.services, *alerts))
+            held = dict.fromkeys(settings.services, self._undecided(None))  # in the order of the file
         for name in (*names, *self._own):
             if name not in settings.services and name not in alerts:
                 held.pop(name, None)
