@@ -14,8 +14,8 @@ import time
 
 import pycurl
 
-BATCH = 10
-"""Requests run in batches, as a peer's probes do, because a process that has just woken up is slower."""
+SLOT_S = 0.1
+"""Requests start in slots, as a peer's probes do, because a process that has just woken up is slower."""
 
 
 def main(interval_s: str, ca_file: str, keyword: str, *hosts: str) -> None:
@@ -28,7 +28,7 @@ def main(interval_s: str, ca_file: str, keyword: str, *hosts: str) -> None:
     curl.setopt(pycurl.SSL_EC_CURVES, "X25519")
     began_s = time.monotonic()
     for number, host in enumerate(itertools.cycle(hosts)):
-        due_s = (number - number % BATCH) * float(interval_s) / len(hosts)
+        due_s = number * float(interval_s) / len(hosts) // SLOT_S * SLOT_S
         time.sleep(max(0.0, began_s + due_s - time.monotonic()))
         address = socket.getaddrinfo(host, 443, type=socket.SOCK_STREAM)[0][4][0]
         curl.setopt(pycurl.RESOLVE, [f"{host}:443:{address}"])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import heapq
-import math
 from collections.abc import Iterable
 from typing import Final
 
@@ -22,7 +21,6 @@ FIRST_PROBES_PER_S: Final = 100
 PROBES_PER_SLOT: Final = 10
 SLOT_S_MIN: Final = 0.01
 SLOT_S_MAX: Final = 0.1
-GRID_S_MAX: Final = 0.5
 
 
 class Due(Struct, frozen=True, order=True):
@@ -70,9 +68,6 @@ class Schedule:
         rate = sum(1 / service.interval_s for service in self._services.values())
         self.slot_s = min(max(PROBES_PER_SLOT / rate, SLOT_S_MIN), SLOT_S_MAX) if rate else SLOT_S_MAX
         """Probes due within this time start together: a wake-up costs as much as a probe."""
-        full_slot_s = PROBES_PER_SLOT / rate if rate else 0.0
-        self._grid_s = full_slot_s if self.slot_s < full_slot_s <= GRID_S_MAX else 0.0
-        """Where slots are too short to fill, regular probes gather at the multiples of this time."""
         fresh = [name for name in self._services if name in obsolete or name not in old]
         spread_s = min(FIRST_PROBE_WITHIN_S, len(fresh) / FIRST_PROBES_PER_S)
         for name in fresh:
@@ -114,10 +109,10 @@ class Schedule:
             _fraction(service.name, "") + self._turn(service)
         ) % 1.0 * interval_s - self._wall_minus_boot
         cycle = int((now_boot - phase_s) // interval_s) + 1
-        at_boot = self._jittered(service, phase_s, cycle)
+        at_boot = phase_s + self._jittered(service, cycle) * interval_s
         # A time this close may be the cycle that just ran early because of its jitter.
         if at_boot <= now_boot + 0.3 * interval_s:
-            at_boot = self._jittered(service, phase_s, cycle + 1)
+            at_boot = phase_s + self._jittered(service, cycle + 1) * interval_s
         return at_boot
 
     def _turn(self, service: Service) -> float:
@@ -126,15 +121,10 @@ class Schedule:
         is_among_few = service.is_placed and peer in service.voters
         return service.voters.index(peer) / len(service.voters) if is_among_few else self._share
 
-    def _jittered(self, service: Service, phase_s: float, cycle: int) -> float:
-        """The time of a cycle. It is on the grid if the jitter reaches that far, so no gap gets longer."""
-        jitter, interval_s = min(service.jitter, JITTER_MAX), service.interval_s
-        offset = (_fraction(service.name, f"{self._me} {cycle}") - 0.5) * jitter
-        at_boot = phase_s + (cycle + offset) * interval_s
-        if not 0 < self._grid_s <= jitter * interval_s:
-            return at_boot
-        earliest_boot = phase_s + (cycle - jitter / 2) * interval_s
-        return max(math.floor(at_boot / self._grid_s), math.ceil(earliest_boot / self._grid_s)) * self._grid_s
+    def _jittered(self, service: Service, cycle: int) -> float:
+        return cycle + (_fraction(service.name, f"{self._me} {cycle}") - 0.5) * min(
+            service.jitter, JITTER_MAX
+        )
 
     def _push(self, at_boot: float, name: str, *, is_extra: bool) -> None:
         self._number += 1

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from itertools import pairwise
 from typing import Any
 
@@ -68,19 +67,6 @@ def test_the_rhythm_does_not_drift(interval_s: float) -> None:
 def test_slots_hold_ten_probes(count: int, interval_s: float, slot_s: float) -> None:
     begun = schedule(settings(*many(count, interval_s=interval_s)))
     assert begun.slot_s == pytest.approx(slot_s)
-
-
-@pytest.mark.parametrize(("jitter", "batch"), [(0.1, 10), (0.5, 10), (0.01, 1), (0.0, 1)])
-def test_probes_start_together_as_far_as_their_jitter_allows(jitter: float, batch: int) -> None:
-    def starts(share: float) -> list[tuple[float, str]]:
-        begun = schedule(settings(*many(300, interval_s=10.0, jitter=share)))
-        return [(at, name) for at, name in run(begun, 1000.0, 1120.0) if at >= 1020.0]
-
-    taken, phases = starts(jitter), {name: at for at, name in starts(0.0)}
-    assert len(taken) == pytest.approx(3000, abs=30)
-    assert round(len(taken) / len({at for at, _ in taken})) == batch
-    for at, name in taken:
-        assert abs(math.remainder(at - phases[name], 10.0)) <= jitter * 10.0 / 2 + 1e-5
 
 
 def test_late_probes_do_not_move_the_rhythm() -> None:
