@@ -50,9 +50,10 @@ from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
 from watchtower.peer.lookahead import looking_ahead, restore_addresses
+from watchtower.peer.other_peers import OtherPeers
 from watchtower.peer.parts import Parts, ProbeScheduler
 from watchtower.peer.peer import Peer
-from watchtower.peer.quorum_loss import OtherPeers, Seal
+from watchtower.peer.seal import Seal
 from watchtower.probes.health import Reference
 from watchtower.probes.kinds.route53.delegation import find_delegations
 from watchtower.probes.lookups import ResolverCheck, responds

@@ -16,7 +16,7 @@ from watchtower.core.model import Instant, State
 from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import QuorumDoc, Snapshot
 from watchtower.core.view import HeldVerdict
-from watchtower.peer.quorum_loss import TIMEOUT_S
+from watchtower.peer.other_peers import TIMEOUT_S
 from watchtower.probes.health import OnCheck, Reach
 
 

@@ -496,7 +496,7 @@ PADDING_BYTES: Final = 10_000
 
 
 class QuorumDoc(Struct, frozen=True, kw_only=True):
-    """What other peers read in the answer of `/quorum`; `alerts` are sealed by peer/quorum_loss.py.
+    """What other peers read in the answer of `/quorum`; `alerts` are sealed by peer/seal.py.
 
     So are `votes`, `members` and `posted`. Releases that send no posted alerts without a majority omit those.
     """

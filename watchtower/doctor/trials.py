@@ -36,7 +36,7 @@ from watchtower.outbound.missing_names import NO_SUCH_NAME
 from watchtower.outbound.names import NAMES, ResolverError
 from watchtower.outbound.proxies import is_loopback
 from watchtower.outbound.threads import Threads
-from watchtower.peer.quorum_loss import OtherPeers
+from watchtower.peer.other_peers import OtherPeers
 from watchtower.probes.kinds.route53.delegation import find_delegations
 from watchtower.probes.probe import SLOW_LOOKUP_S
 

@@ -36,7 +36,8 @@ from watchtower.core.rules.access import PEER_HEADER
 from watchtower.core.settings import ClusterSettings
 from watchtower.doctor.trials import trouble_of
 from watchtower.outbound.sessions import Resolver
-from watchtower.peer.quorum_loss import Seal, read_body, small_packet_socket
+from watchtower.peer.other_peers import read_body, small_packet_socket
+from watchtower.peer.seal import Seal
 
 FIRST_ANSWER_S: Final = 5.0
 CLOCK_READINGS: Final = 5

@@ -18,7 +18,7 @@ from watchtower.core.status import Clock, HistoryStats, ProbeStats, Trouble
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
-from watchtower.peer.quorum_loss import OtherPeers
+from watchtower.peer.other_peers import OtherPeers
 from watchtower.probes.health import Reference
 from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.votes import Vantage

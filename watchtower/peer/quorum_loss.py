@@ -1,31 +1,22 @@
 """Sends notifications while there is no majority: the I/O around core/quorum_loss/sender.py.
 
 The sent alerts are saved to a file before and after each message, and published to the other peers at
-`/quorum`. That route needs no login, so they are encrypted and authenticated with the cluster secret (Fernet:
-AES-128-CBC and HMAC-SHA256).
+`/quorum` (seal.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-import base64
 import logging
 import math
-import socket
-import zlib
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, TypeVar, TypeVarTuple
 
-import aiohttp
 import msgspec
-from cryptography.fernet import Fernet, InvalidToken, MultiFernet
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower import __version__
 from watchtower.clock import next_tick
 from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.storage.quorum_loss import AlertFile
@@ -38,12 +29,8 @@ from watchtower.core.quorum_loss.progress import PAUSED_S
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.rules.access import PEER_HEADER
-from watchtower.core.schema.prometheus import alert_severity
-from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
+from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import (
-    EXCHANGE_PATH,
-    PADDING_BYTES,
     Clock,
     ClusterStatus,
     Content,
@@ -51,7 +38,6 @@ from watchtower.core.status import (
     Outgoing,
     OwnVotes,
     PeerState,
-    PinnedVotes,
     QuorumDoc,
     Recovery,
     UnconfirmedAlert,
@@ -60,9 +46,9 @@ from watchtower.core.status import (
 )
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
-from watchtower.outbound.sessions import Resolver
-from watchtower.outbound.sockets import SMALL_SEGMENT_BYTES, limit_segments
 from watchtower.outbound.threads import KeptThread, NoThreadError
+from watchtower.peer.other_peers import TIMEOUT_S, OtherPeers
+from watchtower.peer.seal import Posted, Seal
 from watchtower.probes.votes import Vantage
 
 log = logging.getLogger("watchtower.quorum_loss")
@@ -81,20 +67,10 @@ STEP_EVERY_S_MAX: Final = 2.5
 """A step goes over all outages. With thousands, steps are spread out to leave time for probe results."""
 NEXT_GROUP_S: Final = 0.05
 PROBE_AGAIN_S: Final = 5.0
-TIMEOUT_S: Final = 2.0
-SLOW_TIMEOUT_S: Final = 12.0
-"""The timeout for a peer that has not answered within TIMEOUT_S. No round waits for it."""
 FINISH_S: Final = 10.0
 """With the handover before it, a stop stays within the 30 s that the service manager allows."""
 FORMAT: Final = 1
-_BAD_JSON: Final = (ValueError, RecursionError)
 
-ANSWER_BYTES_MAX: Final = 8 * 2**20
-"""Alerts for 25,000 services with the longest names on two channels take 4.5 MB encrypted."""
-SHARED_BYTES_MAX: Final = 750_000
-"""The limit for compressed Prometheus alerts, so that they fit into an answer beside the sent alerts."""
-_HEADERS: Final = {"User-Agent": f"watchtower/{__version__}", "Accept-Encoding": "identity"}
-_STATUS: Final = {200: "pass", 503: "fail"}
 
 _Args = TypeVarTuple("_Args")
 _T = TypeVar("_T")
@@ -521,14 +497,6 @@ class QuorumLossNotices:
         await self._file.save(self._encoded)
 
 
-class Posted(Struct, frozen=True, kw_only=True):
-    """The state of Prometheus alerts. It is saved and shared separately, so older releases ignore it."""
-
-    alerts: tuple[UnconfirmedAlert, ...] = ()
-    kept: dict[str, PostedAlert] = {}
-    unsent: tuple[Unsent, ...] = ()
-
-
 class SavedAlerts(Struct, frozen=True, kw_only=True):
     """The content of the alert file.
 
@@ -554,187 +522,9 @@ def parse_alert_file(content: bytes, cluster: str) -> SavedAlerts:
         return empty
     try:
         found = msgspec.json.decode(content, type=SavedAlerts)
-    except _BAD_JSON:
+    except (ValueError, RecursionError):
         found = None
     if found is None or (found.format, found.cluster) != (FORMAT, cluster):
         log.warning("the file of notifications sent without a majority is damaged; it is replaced")
         return empty
     return found
-
-
-# ---- Exchange with the other peers
-
-
-class Seal:
-    """Encrypts and authenticates with the cluster secret. Each `purpose` has its own keys."""
-
-    def __init__(self, cluster: ClusterSettings, purpose: str = "unconfirmed alerts") -> None:
-        keys = [
-            HKDF(SHA256(), 32, b"watchtower", f"{purpose}/{cluster.name}".encode()).derive(
-                secret.reveal().encode()
-            )
-            for secret in cluster.secrets
-        ]
-        self._fernet = MultiFernet([Fernet(base64.urlsafe_b64encode(key)) for key in keys]) if keys else None
-
-    def seal(self, content: bytes) -> bytes:
-        """The token for `content`; empty without a secret."""
-        return self._fernet.encrypt(content) if self._fernet else b""
-
-    def unseal(self, token: bytes) -> bytes:
-        """The content of a token; empty if it is not from a peer of this cluster."""
-        try:
-            return self._fernet.decrypt(token) if self._fernet else b""
-        except InvalidToken:
-            return b""
-
-    def encrypt(self, items: tuple[UnconfirmedAlert, ...] | tuple[str, ...]) -> str:
-        """Return the alerts or names as a token; "" if there are none."""
-        return self.seal(msgspec.json.encode(items)).decode() if items else ""
-
-    def decrypt_names(self, text: str) -> tuple[str, ...]:
-        """Return the names in a token; none if it is not from a peer of this cluster."""
-        try:
-            return msgspec.json.decode(self.unseal(text.encode()), type=tuple[str, ...])
-        except _BAD_JSON:
-            return ()
-
-    def decrypt(self, text: str) -> tuple[UnconfirmedAlert, ...]:
-        """Return the alerts in a token; none if it is not from a peer of this cluster."""
-        try:
-            return msgspec.json.decode(self.unseal(text.encode()), type=tuple[UnconfirmedAlert, ...])
-        except _BAD_JSON:
-            return ()
-
-    def encrypt_posted(self, posted: Posted) -> str:
-        """Return a token, or "" if empty. At the size limit, texts are dropped, then less severe alerts."""
-        if not (posted.alerts or posted.kept):
-            return ""
-        while len(packed := zlib.compress(msgspec.json.encode(posted), 1)) > SHARED_BYTES_MAX and posted.kept:
-            pairs = sorted(posted.kept.items(), key=lambda pair: alert_severity(pair[1]).rank)
-            bare = {name: replace(one, annotations={}, url="") for name, one in pairs}
-            posted = replace(posted, kept=bare if bare != posted.kept else dict(pairs[: len(pairs) // 2]))
-        return self.seal(packed).decode()
-
-    def decrypt_posted(self, text: str) -> Posted:
-        """Return the content of such a token; it is empty if it is not from a peer of this cluster."""
-        try:
-            return msgspec.json.decode(zlib.decompress(self.unseal(text.encode())), type=Posted)
-        except (*_BAD_JSON, zlib.error):
-            return Posted()
-
-    def encrypt_votes(self, votes: PinnedVotes) -> str:
-        """Return a token, or "" if empty. At the size limit, the kinds of failure replace their texts."""
-        if not (votes.down or votes.up):
-            return ""
-        if len(packed := zlib.compress(msgspec.json.encode(votes), 1)) > SHARED_BYTES_MAX:
-            bare = {name: replace(vote, text=vote.kind, latency_ms=0.0) for name, vote in votes.down.items()}
-            packed = zlib.compress(msgspec.json.encode(replace(votes, down=bare)), 1)
-        return self.seal(packed).decode()
-
-    def decrypt_votes(self, text: str) -> PinnedVotes:
-        """Return the votes in such a token; none if it is not from a peer of this cluster."""
-        try:
-            return msgspec.json.decode(zlib.decompress(self.unseal(text.encode())), type=PinnedVotes)
-        except (*_BAD_JSON, zlib.error):
-            return PinnedVotes()
-
-
-class OtherPeers:
-    """Queries the other peers over HTTP: `/quorum`, and their history.
-
-    Anything may be listening at their addresses, so a response must be timely and bounded, name the expected
-    peer, and have a status code that matches its body.
-    """
-
-    async def ask(self, settings: Settings) -> dict[str, QuorumDoc]:
-        """The valid responses that arrive within TIMEOUT_S, by peer.
-
-        They come in small packets, so that the peers agree on a sender even where large ones are lost.
-        """
-        others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
-        if not others:
-            return {}
-        async with self._session(*others, sockets=small_packet_socket) as session:
-            answers = await asyncio.gather(*(_query(session, peer) for peer in others))
-        return {peer.name: answer for peer, answer in zip(others, answers, strict=True) if answer is not None}
-
-    async def ask_patiently(self, peer: PeerSettings) -> QuorumDoc | None:
-        """The valid response of one peer, if it arrives within SLOW_TIMEOUT_S."""
-        async with self._session(peer, sockets=small_packet_socket, timeout_s=SLOW_TIMEOUT_S) as session:
-            return await _query(session, peer)
-
-    async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
-        """The peers that do not respond within TIMEOUT_S if request and response fill whole packets."""
-        others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
-        async with self._session(*others) as session:
-            timed_out = await asyncio.gather(*(_times_out_when_large(session, peer) for peer in others))
-        return frozenset(peer.name for peer, is_late in zip(others, timed_out, strict=True) if is_late)
-
-    async def ask_history(self, peer: PeerSettings, token: bytes) -> bytes:
-        """The sealed reply to a sealed question; empty if none arrives within TIMEOUT_S."""
-        url = peer.http_url.rstrip("/") + EXCHANGE_PATH
-        try:
-            async with (
-                self._session(peer) as session,
-                session.post(url, data=token, allow_redirects=False) as response,
-            ):
-                is_reply = response.status == 200 and response.headers.get(PEER_HEADER) == peer.name
-                return await read_body(response) if is_reply else b""
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
-            return b""
-
-    def _session(
-        self, *peers: PeerSettings, sockets: aiohttp.SocketFactoryType | None = None, timeout_s: float = 0.0
-    ) -> aiohttp.ClientSession:
-        resolver = Resolver(*(peer.http_url for peer in peers))
-        connector = aiohttp.TCPConnector(
-            resolver=resolver, use_dns_cache=False, force_close=True, socket_factory=sockets
-        )
-        timeout = aiohttp.ClientTimeout(total=timeout_s or TIMEOUT_S)
-        # Ignore proxy variables, as the probes of peers do.
-        return aiohttp.ClientSession(
-            connector=connector, timeout=timeout, headers=_HEADERS, trust_env=False, auto_decompress=False
-        )
-
-
-async def _query(session: aiohttp.ClientSession, peer: PeerSettings) -> QuorumDoc | None:
-    url = f"{peer.http_url.rstrip('/')}/quorum?alerts=1&posted=1"
-    try:
-        async with session.get(url, allow_redirects=False) as response:
-            if response.headers.get(PEER_HEADER) != peer.name:
-                return None
-            doc = msgspec.json.decode(await read_body(response), type=QuorumDoc)
-            return doc if doc.status == _STATUS.get(response.status) else None
-    except (aiohttp.ClientError, TimeoutError, OSError, ValueError, RecursionError):
-        return None
-
-
-async def _times_out_when_large(session: aiohttp.ClientSession, peer: PeerSettings) -> bool:
-    # Two headers, because servers limit the length of each.
-    padding = [("X-Padding", "x" * (PADDING_BYTES // 2))] * 2
-    url = f"{peer.http_url.rstrip('/')}/quorum?padding=1"
-    try:
-        async with session.get(url, headers=padding, allow_redirects=False) as response:
-            await read_body(response)
-    except (aiohttp.ClientError, OSError, ValueError) as error:
-        return isinstance(error, TimeoutError)
-    return False
-
-
-def small_packet_socket(address: aiohttp.AddrInfoType) -> socket.socket:
-    """For aiohttp: a socket whose packets pass where large ones are lost."""
-    family, kind, protocol, _, _ = address
-    made = socket.socket(family, kind, protocol)
-    limit_segments(made, SMALL_SEGMENT_BYTES)
-    return made
-
-
-async def read_body(response: aiohttp.ClientResponse) -> bytes:
-    """Read the body. Raises ValueError beyond ANSWER_BYTES_MAX."""
-    body = bytearray()
-    async for part in response.content.iter_any():
-        body += part
-        if len(body) > ANSWER_BYTES_MAX:
-            raise ValueError("the answer is too long")
-    return bytes(body)

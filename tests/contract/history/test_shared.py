@@ -30,7 +30,8 @@ from watchtower.history.backup import unpack
 from watchtower.history.files import ArchiveFile, SpanFile
 from watchtower.history.recording import STEP_S
 from watchtower.history.shared import SharedHistory
-from watchtower.peer.quorum_loss import OtherPeers, Seal
+from watchtower.peer.other_peers import OtherPeers
+from watchtower.peer.seal import Seal
 from watchtower.web.server import WebServer
 
 OUTAGES = 2 * PAGE_SPANS + 1

@@ -14,7 +14,8 @@ from support.web.world import http_service, serving, settings, world
 
 from watchtower.core.settings import Settings
 from watchtower.core.status import QuorumDoc, UnconfirmedAlert
-from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
+from watchtower.peer.other_peers import ANSWER_BYTES_MAX, OtherPeers
+from watchtower.peer.seal import Seal
 
 PATH = "/quorum?alerts=1&posted=1"
 FAIL = b'{"status": "fail", "output": "this peer is not in a majority"}'

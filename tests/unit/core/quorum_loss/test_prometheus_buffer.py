@@ -22,7 +22,8 @@ from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerState
 from watchtower.notify.quorum_loss import describe
 from watchtower.notify.webhook import webhook_body
-from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, Posted, Seal
+from watchtower.peer.other_peers import ANSWER_BYTES_MAX
+from watchtower.peer.seal import Posted, Seal
 
 pytestmark = pytest.mark.slow
 
