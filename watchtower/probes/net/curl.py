@@ -30,6 +30,8 @@ STOP: Final = -1
 
 POOLED_MAX: Final = 256
 """Idle handles kept. The scheduler limits how many are in use."""
+USES_MAX: Final = 50
+"""A handle is then replaced, which is the only way to empty its cache of addresses."""
 CONNECTIONS_MAX: Final = 256
 """Idle connections of services with `connection: reuse`, per CA file."""
 _EVENTS: Final = {
@@ -48,6 +50,7 @@ class Easy(pycurl.Curl):
     """An easy handle with its response buffer and completion future."""
 
     response: ResponseBuffer
+    uses: int
     done: asyncio.Future[tuple[int, str]] | None
     sockets: list[int]
     was_connected: bool
@@ -67,6 +70,20 @@ class Easy(pycurl.Curl):
         return False
 
 
+def _new_easy() -> Easy:
+    """A handle with a cache of addresses of its own.
+
+    libcurl scans that cache after each transfer. A common one would hold every host of the last minute,
+    which for 10,000 hosts costs as much as the rest of an HTTP probe.
+    """
+    addresses = pycurl.CurlShare()
+    addresses.setopt(pycurl.SH_SHARE, pycurl.LOCK_DATA_DNS)
+    easy = Easy()
+    easy.setopt(pycurl.SHARE, addresses)  # this option outlasts `reset`
+    easy.response, easy.uses = ResponseBuffer(), 0
+    return easy
+
+
 class Engine:
     """Runs transfers on the event loop in which it was created."""
 
@@ -84,11 +101,8 @@ class Engine:
 
     def take(self, options: Iterable[Option]) -> Easy:
         """Get a handle with these options. Return it with `release`."""
-        if self._idle:
-            easy = self._idle.pop()
-        else:
-            easy = Easy()
-            easy.response = ResponseBuffer()
+        easy = self._idle.pop() if self._idle else _new_easy()
+        easy.uses += 1
         easy.sockets, easy.was_connected = [], False
         setopt = easy.setopt
         setopt(pycurl.SOCKOPTFUNCTION, easy.note_socket)
@@ -100,7 +114,7 @@ class Engine:
 
     def release(self, easy: Easy) -> None:
         """Reset a handle and return it to the pool."""
-        if len(self._idle) < POOLED_MAX:
+        if len(self._idle) < POOLED_MAX and easy.uses < USES_MAX:
             easy.reset()
             easy.response.clear()
             self._idle.append(easy)
