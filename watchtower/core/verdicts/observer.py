@@ -6,9 +6,8 @@ services that do not fit into a pass.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import count, islice
+from itertools import chain, islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,6 +15,7 @@ from msgspec.structs import replace
 from watchtower.core.changes import changed, written
 from watchtower.core.model import Instant, Level, Opinion, State, Verdict
 from watchtower.core.rules import matching, placement
+from watchtower.core.rules.priority import Priority, SubjectQueue, priority
 from watchtower.core.settings import Service, Settings
 from watchtower.core.tables import Table
 from watchtower.core.verdicts import evaluate, other_configs
@@ -24,12 +24,12 @@ from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
 from watchtower.core.view import HeldVerdict, View
 
-OUTAGES_MAX: Final = 1_500
+OUTAGES_MAX: Final = 1_000
 """The limit per pass for services whose outage is in the ledger. The others keep their status for now.
 
 All are due when a peer comes or goes, and 25,000 would block the event loop for a second.
 """
-CHANGING_MAX: Final = 1_500
+CHANGING_MAX: Final = 1_000
 """The limit per pass for the other services that fail or recover. Healthy ones share their evaluation."""
 _WAITING: Final = Verdict(level=None, reason="not evaluated yet")
 _OUTAGES: Final = frozenset((Level.DOWN, Level.DEGRADED))
@@ -50,7 +50,8 @@ class Observer:
         self._own: list[str] = []
         self._outages: dict[str, None] = {}
         """The known outages that are due, oldest first."""
-        self._postponed: list[str] = []
+        self._causes, self._others = SubjectQueue(), SubjectQueue()
+        """The failing and recovering services that wait for a pass. Those that can mute others go first."""
 
     def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
         """The current status of every subject. `view.held_verdicts` must be the previous result."""
@@ -111,7 +112,7 @@ class Observer:
         So nothing wrong is decided while a status is outdated.
         """
         due: dict[str, Service] = {}
-        for service in filter(None, map(settings.services.get, (*self._postponed, *names))):
+        for service in filter(None, map(settings.services.get, names)):
             name = service.name
             old, incident = view.held_verdicts.get(name), state.open_incident(name)
             if (
@@ -124,12 +125,14 @@ class Observer:
             else:
                 self._outages.pop(name, None)
                 due[name] = service
-        self._postponed = _beyond_limit(due, state, settings)
-        for name in self._postponed:
-            del due[name]
-            held[name] = self._undecided(view.held_verdicts.get(name))
-        for name in list(islice(self._outages, OUTAGES_MAX)):
-            del self._outages[name]
+        if len(due) > CHANGING_MAX or self._causes or self._others:
+            may_mute = settings.cached(_may_mute_others)
+            for name in _changing(due, state):
+                (self._causes if name in may_mute else self._others).add(name, _priority(due.pop(name)))
+                held[name] = self._undecided(view.held_verdicts.get(name))
+        waiting = chain(self._causes.drain(), self._others.drain())
+        for name in (*islice(waiting, CHANGING_MAX), *islice(self._outages, OUTAGES_MAX)):
+            self._outages.pop(name, None)
             if name in settings.services:
                 due[name] = settings.services[name]
         return list(due.values())
@@ -192,27 +195,22 @@ class Observer:
         return names
 
 
-def _beyond_limit(due: dict[str, Service], state: State, settings: Settings) -> list[str]:
-    """The failing and recovering services that do not fit into a pass. Causes and severe ones go first."""
-    if len(due) <= CHANGING_MAX:
-        return []
-    rows = state.peers.values()
-    failing = {name for row in rows for name, vote in row.votes.items() if vote.opinion not in _NOT_FAILING}
-    changing = [
-        service
+def _changing(due: dict[str, Service], state: State) -> list[str]:
+    """Those of the services that may be failing or recovering."""
+    rows = (row.votes for row in state.peers.values())
+    failing = {
+        name for votes in rows for name in due if name in votes and votes[name].opinion not in _NOT_FAILING
+    }
+    return [
+        name
         for name, service in due.items()
         if (name in failing or state.service(name).open) and evaluate.is_by_votes(service)
     ]
-    may_mute = settings.cached(_may_mute_others)
-    turns = defaultdict[object, Iterator[int]](count)
 
-    def place(service: Service) -> tuple[bool, int, int]:
-        # Routing would cost as much as evaluating, so services that are declared alike count as one team.
-        team = service.severity, service.alert or (service.group, service.labels)
-        return service.name not in may_mute, service.severity.rank, next(turns[team])
 
-    changing.sort(key=place)
-    return [service.name for service in changing[CHANGING_MAX:]]
+def _priority(service: Service) -> Priority:
+    """Routing would cost as much as evaluating, so services that are declared alike count as one team."""
+    return priority(service.severity, service.alert or (service.group, *chain.from_iterable(service.labels)))
 
 
 def _may_mute_others(settings: Settings) -> set[str]:
