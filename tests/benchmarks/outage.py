@@ -12,18 +12,20 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from itertools import zip_longest
 from pathlib import Path
 
 from benchmarks import timed_peer
 from benchmarks.figures import tree_cpu_s
 from benchmarks.placement import ANSWER_S, LIMIT_S, RealPeers, numbered, real_peers
-from benchmarks.table import Build, Over, Row, Run
+from benchmarks.table import CURRENT, Build, Over, Row, Run
 from support.estate import Estate
 
 INTERVAL_S = 60
 """The peers share this machine."""
 WATCHED_S = 20.0
 """The length of a phase whose end does not show outside the peers."""
+BASELINE_LIMIT_S = 120.0
 RECOVERY = "all recover, until each is notified"
 
 
@@ -54,9 +56,12 @@ def related(run: Run) -> Iterator[Row]:
 
 
 def rows(run: Run, title: str, estate: Estate, story: Story, times: dict[str, float]) -> Iterator[Row]:
-    """Run the story with both builds. `times` has the targets for the lengths of its phases."""
-    old, new = run.both(partial(_measure, estate, story))
-    for before, now in zip(old or [None] * len(new), new, strict=True):
+    """Run the story with both builds. `times` has the targets for the lengths of its phases.
+
+    Without any, the baseline runs only the beginning, which gives a lower bound of its longest turn.
+    """
+    old, new = run.both(partial(_measure, estate, story, is_baseline_whole=bool(times)))
+    for before, now in zip_longest(old or (), new):
         took_s = before and before.took_s
         yield Row(f"{title}: {now.name}", "s", took_s, now.took_s, times=times.get(now.name))
         yield Row("- CPU of all peers", "s", before and before.cpu_s, now.cpu_s)
@@ -66,23 +71,28 @@ def rows(run: Run, title: str, estate: Estate, story: Story, times: dict[str, fl
         ("- with the CPU time of the other threads", "turn_with_threads_s", None),
     ):
         old_s, new_s = (phases and max(getattr(one, field) for one in phases) for phases in (old, new))
-        yield Row(work, "s", old_s, new_s, times=target)
+        yield Row(work, "s", Over(old_s) if old and not times else old_s, new_s, times=target)
 
 
-def _measure(estate: Estate, story: Story, build: Build, folder: Path) -> list[Phase]:
+def _measure(
+    estate: Estate, story: Story, build: Build, folder: Path, *, is_baseline_whole: bool
+) -> list[Phase]:
     with real_peers(folder, estate, INTERVAL_S, build=build, program=timed_peer.PROGRAM) as real:
         _take_longest_s(real)  # a peer loads its file before it takes part
-        return list(story(real))
+        if build is CURRENT or is_baseline_whole:
+            return list(story(real))
+        real.phase_limit_s = BASELINE_LIMIT_S
+        return [next(story(real))]
 
 
 def phase(real: RealPeers, name: str, is_over: Callable[[], bool] | None = None) -> Phase:
     """Wait until it `is_over`, or else for WATCHED_S. Its turns count from the end of the previous phase."""
     began, cpu_s = time.monotonic(), _cpu_s(real)
-    ends = began + (LIMIT_S if is_over else WATCHED_S)
+    ends = began + (real.phase_limit_s if is_over else WATCHED_S)
     while time.monotonic() < ends and not (is_over and is_over()):
         real.wait_a_second()
     took_s = time.monotonic() - began
-    shown_s = Over(took_s) if took_s >= LIMIT_S else took_s
+    shown_s = Over(took_s) if took_s >= real.phase_limit_s else took_s
     return Phase(name, shown_s, _cpu_s(real) - cpu_s, *_take_longest_s(real))
 
 

@@ -48,6 +48,7 @@ class RealPeers:
         self.recover = lambda: listeners.accept(ports)
         self.notified: dict[str, Counter[str]] = defaultdict(Counter, firing=Counter(), resolved=Counter())
         self.sink = sink
+        self.phase_limit_s = LIMIT_S
         self._messages = 0
 
     def count_up(self) -> int:
