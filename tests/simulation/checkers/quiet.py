@@ -33,6 +33,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     promises = audience.promises(history.shape)
     causes = {one.service: one.cause for one in promises}
     steps = {(one.service, channel) for one in promises if one.is_step for channel in one.channels}
+    firsts = {(one.service, channel) for one in promises if not one.is_step for channel in one.channels}
     said = [
         one
         for one in history.log.values()
@@ -48,7 +49,9 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             one for one in said if one.number <= delivery.entries and one.at + KNOWN_S < delivery.posted_at
         ]
         for name in (name for name, word in read(delivery).items() if word is Word.DOWN):
-            is_step = (name, delivery.channel) in steps
+            # A channel may be in two steps, and an acknowledgement does not withdraw its first alert.
+            is_first = (name, delivery.channel) in firsts and delivery.subject.startswith(f"[DOWN] {name} (")
+            is_step = (name, delivery.channel) in steps and not is_first
             if _is_muted(history, known, name, delivery):
                 why = f"{name} is muted"
             elif _is_escalated(history, replay, known, name, delivery, is_step=is_step):
