@@ -12,7 +12,6 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from itertools import zip_longest
 from pathlib import Path
 
 from benchmarks import timed_peer
@@ -58,10 +57,12 @@ def related(run: Run) -> Iterator[Row]:
 def rows(run: Run, title: str, estate: Estate, story: Story, times: dict[str, float]) -> Iterator[Row]:
     """Run the story with both builds. `times` has the targets for the lengths of its phases.
 
-    Without any, the baseline runs only the beginning, which gives a lower bound of its longest turn.
+    Without any, only the turns are compared, so the baseline need not finish its phases.
     """
-    old, new = run.both(partial(_measure, estate, story, is_baseline_whole=bool(times)))
-    for before, now in zip_longest(old or (), new):
+    old, new = run.both(
+        partial(_measure, estate, story, baseline_limit_s=LIMIT_S if times else BASELINE_LIMIT_S)
+    )
+    for before, now in zip(old or [None] * len(new), new, strict=True):
         took_s = before and before.took_s
         yield Row(f"{title}: {now.name}", "s", took_s, now.took_s, times=times.get(now.name))
         yield Row("- CPU of all peers", "s", before and before.cpu_s, now.cpu_s)
@@ -71,18 +72,16 @@ def rows(run: Run, title: str, estate: Estate, story: Story, times: dict[str, fl
         ("- with the CPU time of the other threads", "turn_with_threads_s", None),
     ):
         old_s, new_s = (phases and max(getattr(one, field) for one in phases) for phases in (old, new))
-        yield Row(work, "s", Over(old_s) if old and not times else old_s, new_s, times=target)
+        yield Row(work, "s", old_s, new_s, times=target)
 
 
 def _measure(
-    estate: Estate, story: Story, build: Build, folder: Path, *, is_baseline_whole: bool
+    estate: Estate, story: Story, build: Build, folder: Path, *, baseline_limit_s: float
 ) -> list[Phase]:
     with real_peers(folder, estate, INTERVAL_S, build=build, program=timed_peer.PROGRAM) as real:
         _take_longest_s(real)  # a peer loads its file before it takes part
-        if build is CURRENT or is_baseline_whole:
-            return list(story(real))
-        real.phase_limit_s = BASELINE_LIMIT_S
-        return [next(story(real))]
+        real.phase_limit_s = LIMIT_S if build is CURRENT else baseline_limit_s
+        return list(story(real))
 
 
 def phase(real: RealPeers, name: str, is_over: Callable[[], bool] | None = None) -> Phase:
