@@ -6,7 +6,6 @@ created, handshake started) happen inside ssl, aiohttp and asyncio, which pass n
 
 from __future__ import annotations
 
-import asyncio
 import json
 import signal
 import socket
@@ -173,6 +172,8 @@ class ProbeRun:
 
     async def wait_for_file(self, reads: Jobs[_Key], key: _Key) -> Future[None]:
         """Run a read in a thread, and wait briefly for it as overhead. A read that hangs is not done."""
+        import asyncio  # noqa: PLC0415 - every command that reads the configuration imports this module
+
         began_s = self.elapsed_s()
         reads.threads.keep(1)
         job = reads.join(key)

@@ -79,6 +79,9 @@ def test_lazy_commands_are_suggested_and_completed():
         assert [item.value for item in main.shell_complete(context, typed)] == expected
 
 
+SLOW_LIBRARIES = {"aiohttp", "apprise", "asyncio", "pycurl", "rich"}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["", "status", "incidents", "notifications", "silence", "cluster"])
 def test_client_commands_import_no_slow_library(command):
@@ -87,7 +90,14 @@ def test_client_commands_import_no_slow_library(command):
         "import sys; from watchtower.cli.main import main; main(standalone_mode=False); print(*sys.modules)"
     )
     output = subprocess.check_output([sys.executable, "-c", code, *command.split(), "--help"], text=True)
-    assert not {"aiohttp", "apprise", "asyncio", "pycurl", "rich"} & set(output.split())
+    assert not SLOW_LIBRARIES & set(output.split())
+
+
+@pytest.mark.slow
+def test_finding_the_peers_in_a_file_imports_no_slow_library():
+    code = "import sys, watchtower.cli.revisions_stored; print(*sys.modules)"
+    output = subprocess.check_output([sys.executable, "-c", code], text=True)
+    assert not SLOW_LIBRARIES & set(output.split())
 
 
 def test_completion_works_as_the_manual_says():
