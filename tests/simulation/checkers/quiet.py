@@ -50,7 +50,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         ]
         for name in (name for name, word in read(delivery).items() if word is Word.DOWN):
             # A channel may be in two steps, and an acknowledgement does not withdraw its first alert.
-            is_first = (name, delivery.channel) in firsts and delivery.subject.startswith(f"[DOWN] {name} (")
+            is_first = (name, delivery.channel) in firsts and _is_first_alert(history, name, delivery)
             is_step = (name, delivery.channel) in steps and not is_first
             if _is_muted(history, known, name, delivery):
                 why = f"{name} is muted"
@@ -90,10 +90,21 @@ def _is_escalated(
     return not (_is_correction(history, name, delivery) or is_last_resort(history, delivery))
 
 
+def _previous(history: History, name: str, delivery: Delivery) -> Delivery | None:
+    earlier = (one for one in history.deliveries if one.channel == delivery.channel and one.at < delivery.at)
+    return max((one for one in earlier if name in read(one)), key=lambda one: one.at, default=None)
+
+
+def _is_first_alert(history: History, name: str, delivery: Delivery) -> bool:
+    """Whether it is a plain alert, and the channel's first message about this outage."""
+    last = _previous(history, name, delivery)
+    is_new = last is None or not _lasts(history, name, last.at, delivery.at)
+    return is_new and delivery.subject.startswith(f"[DOWN] {name} (")
+
+
 def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
     """Whether it is a plain alert to a channel whose last message is a recovery during the outage."""
-    earlier = (one for one in history.deliveries if one.channel == delivery.channel and one.at < delivery.at)
-    last = max((one for one in earlier if name in read(one)), key=lambda one: one.at, default=None)
+    last = _previous(history, name, delivery)
     is_false = (
         last is not None and read(last)[name] is Word.UP and _lasts(history, name, last.at, delivery.at)
     )
