@@ -48,9 +48,6 @@ PAGE_PAUSE_S: Final = 0.4
 STORM_RECORDS: Final = 500
 STORM_PULL_EVERY_STEPS: Final = 30
 """While STORM_RECORDS incidents a step come from the ledger, pulls are rare: they would bring the same."""
-STORM_INCIDENTS: Final = 5_000
-STORM_TURN_S: Final = 3.0
-"""A turn goes over all outages, so with STORM_INCIDENTS in the ledger there is not one every second."""
 SHOWN_AFTER_S: Final = 5
 PAGES_MAX: Final = 100
 """At most this many pages are pulled from one peer in a step. A longer transfer continues in the next."""
@@ -186,8 +183,7 @@ class SharedHistory(LatencyReader):
         """Record, exchange and save until cancelled."""
         while True:
             await self._turn(self._snapshot())
-            every_s = STORM_TURN_S if len(self._followed.incidents) > STORM_INCIDENTS else 1.0
-            wait_s = until_tick(asyncio.get_running_loop().time(), every_s if self._loaded.is_set() else 0.1)
+            wait_s = until_tick(asyncio.get_running_loop().time(), 1.0 if self._loaded.is_set() else 0.1)
             await asyncio.sleep(wait_s)  # noqa: TID251 - a periodic task
 
     async def _turn(self, snap: Snapshot) -> None:

@@ -130,6 +130,9 @@ class Observer:
             for name in _changing(due, state):
                 (self._causes if name in may_mute else self._others).add(name, _priority(due.pop(name)))
                 held[name] = self._undecided(view.held_verdicts.get(name))
+            for name in due:  # what is healthy again must not use up a place
+                self._causes.discard(name)
+                self._others.discard(name)
         waiting = chain(self._causes.drain(), self._others.drain())
         for name in (*islice(waiting, CHANGING_MAX), *islice(self._outages, OUTAGES_MAX)):
             self._outages.pop(name, None)

@@ -54,3 +54,17 @@ def test_the_source_of_an_inhibition_does_not_wait_behind_its_targets(
     storm.vote(names)
     storm.run(10.0)
     assert list(storm.got("chat")) == ["uplink"]
+
+
+def test_waiting_services_that_are_healthy_again_delay_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(observer, "CHANGING_MAX", 3)
+    names = [f"s{number}" for number in range(12)]
+    storm = Storm(settings(*map(service, names), service("shop")))
+    passes, seen, now = observer.Observer(), view(boot=storm.boot), instant(storm.boot)
+    storm.vote(names)
+    held = passes.observe(storm.book.state, storm.settings, seen, now)
+    storm.vote(names, is_down=False)
+    storm.vote(["shop"])
+    held = passes.observe(storm.book.state, storm.settings, replace(seen, held_verdicts=held), now)
+    assert {held[name].verdict.level for name in names} == {Level.UP}
+    assert held["shop"].verdict.level is Level.DOWN
