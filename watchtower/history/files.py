@@ -10,7 +10,7 @@ import logging
 import os
 import sqlite3
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import groupby
@@ -204,8 +204,6 @@ class ArchiveFile(TableFile[Archive, Change]):
         super().__init__(settings, "incidents", _INCIDENTS, "the incident history")
         self._numbers: set[int] = set()
         """The numbers that were read or written. If reading failed, other rows must not be deleted."""
-        self._pruned: tuple[Archive, int] | None = None
-        """The archive and its `dropped` at the last write. Only a change calls for comparing all numbers."""
 
     def read(self) -> Archive:
         """All incidents. Raises HistoryError."""
@@ -220,15 +218,13 @@ class ArchiveFile(TableFile[Archive, Change]):
         return archive
 
     def _writing(self, rows: list[Change], table: Archive) -> Callable[[], None]:
-        pruned = table, table.dropped
-        dropped = set() if pruned == self._pruned else self._numbers.difference(table.numbers())
-        return partial(self._write, [one for one in rows if isinstance(one, Record)], dropped, pruned)
+        return partial(self._write, [one for one in rows if isinstance(one, Record)], table.numbers())
 
-    def _write(self, records: Sequence[Record], dropped: set[int], pruned: tuple[Archive, int]) -> None:
+    def _write(self, records: Sequence[Record], kept: Iterable[int]) -> None:
         values = {one.incident.number: msgspec.json.encode(one) for one in records}
+        dropped = self._numbers.difference(kept)
         with self._opened() as db, transaction(db):
             db.executemany("DELETE FROM incident WHERE number = ?", zip(dropped))
             db.executemany("INSERT OR REPLACE INTO incident VALUES (?, ?)", values.items())
         self._numbers -= dropped
         self._numbers.update(values)
-        self._pruned = pruned

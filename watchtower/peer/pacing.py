@@ -12,8 +12,8 @@ PAUSE_FACTOR: Final = 3.0
 """A loop pauses this many times as long as it worked, so the peer stays responsive in a large outage."""
 PAUSE_S_MAX: Final = 0.25
 """The limit is low because an alert waits for such a pause at each of its votes and passes."""
-REPORT_GAP_S_PER_ROW: Final = 3e-6
-"""For each service and peer: on three peers, 0.09 s with 10,000 services and 0.23 s with 25,000."""
+REPORT_GAP_S_PER_ROW: Final = 1e-6
+"""For each service and peer: 0.03 s with 10,000 services on three peers, 0.23 s with 25,000 on nine."""
 
 
 def report_gap_s(services: int, peers: int) -> float:

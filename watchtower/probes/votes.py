@@ -404,11 +404,8 @@ class Vantage:
         while self._unchecked and not self._health.awaits_check(self._unchecked[0][0], now):
             self._touched[heapq.heappop(self._unchecked)[1]] = None
 
-    def _touched_votes(self, now: Instant) -> dict[str, Vote | None]:
-        """The votes that may have changed since the previous call. This also updates the totals.
-
-        None stands for a vote that is still simply up, and was touched by another peer's vote or an incident.
-        """
+    def _touched_votes(self, now: Instant) -> dict[str, Vote]:
+        """The votes that may have changed since the previous call. This also updates the totals."""
         self._touch_due(now)
         for name in self._touched:
             self._others.compare(self._tracks[name])
@@ -416,10 +413,10 @@ class Vantage:
         before, self._troubles = self._troubles, self._health.troubles(now)
         if before.keys() != self._troubles.keys():
             self._touched |= self._notable
-        votes, self._touched = dict[str, Vote | None](self._touched), {}
-        for name in filter(self._notable.__contains__, votes):
+        votes = {name: self._vote(self._tracks[name], now) for name in self._touched}
+        self._touched = {}
+        for name, vote in votes.items():
             track, is_own = self._tracks[name], name not in self._settings.substitutions
-            votes[name] = vote = self._vote(track, now)
             (self._pending.add if is_own and vote.kind is ResultKind.PENDING else self._pending.discard)(name)
             if vote.suspect and vote.opinion is not track.opinion:
                 heapq.heappush(self._unchecked, (track.failing_since_boot, name))
@@ -461,12 +458,7 @@ class Vantage:
             )
 
     def _compare(
-        self,
-        votes: dict[str, Vote | None],
-        listed: Mapping[str, Vote],
-        default: Opinion,
-        state: State,
-        now: Instant,
+        self, votes: dict[str, Vote], listed: Mapping[str, Vote], default: Opinion, state: State, now: Instant
     ) -> None:
         """Compare what has changed on either side: `votes` are ours, and `listed` those of our row."""
         names = dict.fromkeys((*self._proposed, *votes, *changed(self._listed, listed)))

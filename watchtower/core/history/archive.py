@@ -143,14 +143,10 @@ class _Rank(NamedTuple):
 
 
 class Archive:
-    """Records by number. `version` counts the changes, `dropped` the records lost to limits and age.
-
-    `units` is the size.
-    """
+    """Records by number. `version` counts the changes, `units` is the size."""
 
     def __init__(self) -> None:
         self.version = 0
-        self.dropped = 0
         self.units = 0
         self._horizon = 0
         self._rows: dict[int, _Row] = {}
@@ -243,7 +239,6 @@ class Archive:
             self._horizon = horizon
             for row in [row for row in self._rows.values() if row.closed_wall <= horizon]:
                 self._remove(row)
-                self.dropped += 1
         if self.units <= min(limits):
             return
         self._ranks = {day: self._ranks.get(day) or _ranked(day, rows) for day, rows in self._by_day.items()}
@@ -276,7 +271,6 @@ class Archive:
         row = self._rows.get(tombstone.number)
         if row is not None and row.tombstone <= tombstone:
             self._remove(row)
-            self.dropped += 1
             self._tombstones[row.number] = (self.version, tombstone)
             self._tombstones.move_to_end(row.number)
             if len(self._tombstones) > TOMBSTONES_MAX:
