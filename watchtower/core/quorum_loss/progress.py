@@ -56,7 +56,7 @@ class MajorityProgress:
     def __init__(self) -> None:
         self.stall: Stall | None = None
         self.alerter = self.refusal = ""
-        self._observed_boot = self._watched_boot = self._delivered_boot = -math.inf
+        self._observed_boot = self._watched_boot = self._delivered_boot = self._reported_boot = -math.inf
         self._members: tuple[str, ...] = ()
         self._accepted_wall: float | None = None
         self._epoch, self._epoch_boot = 0, -math.inf
@@ -71,9 +71,17 @@ class MajorityProgress:
             boot = self._observed_boot
             failures = self._failures.setdefault(kind, _Failures(boot, boot))
             failures.last_boot, failures.count = boot, failures.count + 1
-        elif self._failures.pop(kind, None) and kind == _REPORT:
-            # The other kinds failed for the same reason, and might never be retried.
-            self._failures.clear()
+            return
+        if self._failures.pop(kind, None) and kind == _REPORT:
+            # The other kinds failed for the same reason, and might never be retried. Those that failed both
+            # before and after a good report have a reason of their own, such as their size.
+            self._failures = {
+                other: streak
+                for other, streak in self._failures.items()
+                if streak.first_boot < self._reported_boot < streak.last_boot
+            }
+        if kind == _REPORT:
+            self._reported_boot = self._observed_boot
 
     def observe(self, state: State, view: View, timing: Timing, boot: float, *, can_write: bool) -> None:
         """Evaluate the progress at `boot`. `can_write` comes from ClusterStatus."""
