@@ -248,12 +248,14 @@ class SenderTurns:
     def may_share_turn(self, boot: float) -> bool:
         """True if another peer may send the same recoveries.
 
-        With a majority, all peers send while they know of none that is able to. Without one, this peer ends
-        the alerts that an earlier peer did not know, but may have learned since, or ended just before.
+        With a majority, all peers send while they know of none that is able to, and a peer that has lost it
+        takes turns only with its like. Without one, this peer ends the alerts that an earlier peer did not
+        know, but may have learned since, or ended just before.
         """
         if self.majority.is_held:
             is_known_able = self._role is Role.ABLE and boot - self._role_boot >= PRESENT_S
-            return not is_known_able and bool(self.unfit(boot))
+            is_split = any(not reply.answer.has_quorum for reply in self.others.present(boot).values())
+            return is_split or (not is_known_able and bool(self.unfit(boot)))
         earlier = (reply.answer for peer, reply in self.others.present(boot).items() if peer < self._me)
         is_just_lost = not self.has_asked_since_loss
         return any(is_just_lost or (answer.can_notify and not answer.has_quorum) for answer in earlier)

@@ -181,12 +181,13 @@ def test_a_recovery_waits_a_round_while_an_earlier_peer_may_learn_its_alert(stat
     ("status", "answer", "is_shared"),
     [
         (ALONE, ABLE, True),
-        (WELL, ABLE, False),
+        (WELL, ABLE, True),
+        (WELL, replace(ABLE, has_quorum=True), False),
         (ALONE, UNFIT, False),
         (ALONE, replace(ABLE, has_quorum=True), False),
     ],
 )
-def test_without_a_majority_a_turn_is_shared_only_with_an_able_peer(status, answer, is_shared) -> None:
+def test_a_turn_is_shared_with_a_peer_that_may_send_without_a_majority(status, answer, is_shared) -> None:
     assert Peer(status).poll(a=answer).turns.may_share_turn(0) is is_shared
 
 
