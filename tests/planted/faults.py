@@ -127,7 +127,7 @@ def _(patch):
     patch(state_machine._EFFECTS, ClaimLease, claim)
 
 
-@fault("lease-by-epoch", Seed("ideal", 89))
+@fault("lease-by-epoch", Seed("ideal", 27))
 def _(patch):
     """A lease claim of the right epoch is granted without any other check."""
 
