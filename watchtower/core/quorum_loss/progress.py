@@ -39,6 +39,8 @@ class _Failures(Struct):
     first_boot: float
     last_boot: float
     count: int = 0
+    has_own_cause: bool = False
+    """They failed both before and after a good report, for example because of their size."""
 
     def outlast_failover(self, timing: Timing) -> bool:
         """True if the failures have lasted too long for a failover to explain them."""
@@ -67,21 +69,19 @@ class MajorityProgress:
 
     def note_write(self, kind: str, *, is_in_time: bool) -> None:
         """Record the end of a write that began while there was a leader."""
+        boot = self._observed_boot
         if not is_in_time:
-            boot = self._observed_boot
             failures = self._failures.setdefault(kind, _Failures(boot, boot))
             failures.last_boot, failures.count = boot, failures.count + 1
+            failures.has_own_cause |= failures.first_boot < self._reported_boot < boot
             return
         if self._failures.pop(kind, None) and kind == _REPORT:
-            # The other kinds failed for the same reason, and might never be retried. Those that failed both
-            # before and after a good report have a reason of their own, such as their size.
+            # The other kinds failed for the same reason, and might never be retried.
             self._failures = {
-                other: streak
-                for other, streak in self._failures.items()
-                if streak.first_boot < self._reported_boot < streak.last_boot
+                other: streak for other, streak in self._failures.items() if streak.has_own_cause
             }
         if kind == _REPORT:
-            self._reported_boot = self._observed_boot
+            self._reported_boot = boot
 
     def observe(self, state: State, view: View, timing: Timing, boot: float, *, can_write: bool) -> None:
         """Evaluate the progress at `boot`. `can_write` comes from ClusterStatus."""

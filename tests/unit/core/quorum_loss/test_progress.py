@@ -197,10 +197,12 @@ def test_what_it_could_not_see_is_no_stall() -> None:
     assert peer.live(3, reporting="a") == "no reports arrive from c"
 
 
-def test_one_lost_report_does_not_excuse_decisions_that_keep_failing() -> None:
+def test_lost_reports_do_not_excuse_decisions_that_keep_failing() -> None:
     """Small writes get through, and large ones do not. Forgetting that would let this peer keep the lease."""
     peer = Watcher()
     assert peer.live(10, late=["Batch"], in_time=["Report"]) == WRITES
     peer.live(1, late=["Batch", "Report"])
+    assert peer.live(1, in_time=["Report"]) == WRITES
+    peer.live(1, late=["Report"])
     assert peer.live(1, in_time=["Report"]) == WRITES
     assert peer.progress.refusal == WRITES
