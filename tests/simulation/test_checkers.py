@@ -457,3 +457,11 @@ def test_repeats_sees_a_second_alert_unless_a_recovery_has_crossed_the_first() -
             for one in history.receipts
         ]
         assert "repeats" in who_objects(doctored(history, receipts=receipts))
+
+
+@pytest.mark.full
+def test_repeats_sees_a_second_alert_unless_a_removed_peer_has_withdrawn_the_first() -> None:
+    with simulated(load(SEEDS / "outage-after-a-withdrawn-alert.txt")) as (history, _):
+        assert who_objects(history) == set()
+        deliveries = [one for one in history.deliveries if not one.withdrawn]
+        assert "repeats" in who_objects(doctored(history, deliveries=deliveries))

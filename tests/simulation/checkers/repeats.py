@@ -34,6 +34,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     """Every repeat that has no reason or no mark."""
     by_id: dict[tuple[str, str], Receipt] = {}
     by_subject: dict[tuple[str, str], tuple[str, Receipt]] = {}
+    confirmed: dict[tuple[str, str], tuple[str, Receipt]] = {}
     for receipt in history.receipts:
         if CHANNEL_KINDS[receipt.channel] == "merging":
             continue
@@ -42,8 +43,13 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         if copy is not None:
             yield from _same_message(history, replay, copy, receipt)
         for subject, kind in receipt.about:
-            kind_before, earlier = by_subject.get((receipt.channel, subject), ("", receipt))
-            by_subject[receipt.channel, subject] = kind, receipt
+            key = receipt.channel, subject
+            kind_before, earlier = by_subject.get(key, ("", receipt))
+            if kind_before == NoticeKind.FIRING and _is_withdrawn(history, subject, earlier, receipt):
+                kind_before, earlier = confirmed.get(key, ("", receipt))
+            by_subject[key] = kind, receipt
+            if receipt.is_confirmed:
+                confirmed[key] = kind, receipt
             is_same = kind == kind_before and kind in (NoticeKind.FIRING, NoticeKind.RESOLVED)
             if (
                 is_same
@@ -55,6 +61,14 @@ def check(history: History, replay: Replay) -> Iterator[str]:
                     f"{receipt.at:.2f} {receipt.process} tells {receipt.channel} that {subject} is {kind}, "
                     f"as {earlier.process} did at {earlier.at:.2f}"
                 )
+
+
+def _is_withdrawn(history: History, subject: str, alert: Receipt, later: Receipt) -> bool:
+    """Whether a removed peer has closed the alert in between. The majority's last message then stands."""
+    between = (
+        one for one in history.deliveries if one.channel == alert.channel and alert.at < one.at < later.at
+    )
+    return not alert.is_confirmed and any(subject in one.withdrawn for one in between)
 
 
 def _same_message(history: History, replay: Replay, earlier: Receipt, again: Receipt) -> Iterator[str]:
