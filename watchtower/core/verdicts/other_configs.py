@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core.changes import written
 from watchtower.core.formatting import joined
-from watchtower.core.model import Instant, Level, Opinion, ResultKind, State, Verdict, Vote
+from watchtower.core.model import Incident, Instant, Level, Opinion, ResultKind, State, Verdict, Vote
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.targets import HeartbeatTarget
@@ -130,14 +130,25 @@ def checked(
 def votes_of_others(
     peers: Collection[str], service: Service, state: State, view: View, unknown: Collection[str]
 ) -> dict[str, Vote]:
-    """The votes of peers whose configuration is not in force, with the defaults of one just replaced."""
+    """The votes of peers whose configuration is not in force, with the defaults of one just replaced.
+
+    Such a default ends an incident only if its peer has seen the failure. Otherwise it may be older.
+    """
     if not peers:
         return {}
+    incident = state.open_incident(service.name)
+
+    def counts(peer: str, vote: Vote) -> bool:
+        if service.name in state.row(peer).votes:
+            return True
+        is_up = bool(state.config.hash) and vote.opinion is Opinion.UP
+        return is_up and (incident is None or _has_seen(peer, incident))
+
     votes = {peer: placement.vote(state, peer, service) for peer in peers}
     return {
         peer: vote
         for peer, vote in checked(votes, service.name, state, view, unknown).items()
-        if service.name in state.row(peer).votes or (state.config.hash and vote.opinion is Opinion.UP)
+        if counts(peer, vote)
     }
 
 
@@ -146,8 +157,12 @@ def _has_opened_incident(peer: str, name: str, state: State) -> bool:
     incident = state.open_incident(name)
     if incident is None or state.row(peer).config_hash == state.config.hash:
         return False
+    return incident.opened_wall >= state.config.at_wall and _has_seen(peer, incident)
+
+
+def _has_seen(peer: str, incident: Incident) -> bool:
     failing = (one.peer for one in incident.evidence if one.opinion in (Opinion.DOWN, Opinion.DEGRADED))
-    return incident.opened_wall >= state.config.at_wall and peer in failing
+    return peer in failing
 
 
 def under_unknown_config(

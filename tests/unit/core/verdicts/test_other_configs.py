@@ -218,6 +218,20 @@ def test_a_peer_with_the_old_file_can_end_the_incident_that_it_has_opened() -> N
     assert "changed" in made.up("a")
 
 
+@pytest.mark.parametrize(("seen_by", "is_up"), [("ab", False), ("ac", True)])
+def test_an_old_default_ends_only_an_incident_that_its_peer_has_seen(seen_by: str, is_up: bool) -> None:
+    """Peer b has left, so a recovery needs c, which may have stopped reporting before the outage."""
+    made = Rollout()
+    made.reload("a")
+    made.report("a")
+    made.activate()
+    made.book.must("b", c.Leaving(for_s=60.0, at_wall=WALL))
+    assert "web" in made.up("a")
+    evidence = tuple(Evidence(peer=peer, opinion=down().opinion) for peer in seen_by)
+    made.book.must("a", made.book.opening("web", evidence=evidence))
+    assert ("web" in made.up("a")) is is_up
+
+
 def test_an_unprobed_vote_is_shown_as_unknown() -> None:
     made = Rollout()
     made.reload("a")
