@@ -234,8 +234,16 @@ def _were_apart(history: History, earlier: Receipt, again: Receipt) -> bool:
         alone for alone in history.spans("no quorum", again.peer) if any(delays.overlaps([alone], losses))
     ]
     return history.exemptions.grant_during(
-        Exemption.PEERS_APART, (_posted_at(history, again), again.at), apart
+        Exemption.PEERS_APART, (_first_tried_at(history, again), again.at), apart
     )
+
+
+def _first_tried_at(history: History, receipt: Receipt) -> float:
+    """Without a majority, one message goes on to the next channel when the first has not answered in time."""
+    message = receipt.process, receipt.delivery_id
+    swallowed = () if receipt.is_confirmed else history.swallowed
+    tried = [one.at for one in swallowed if (one.process, one.delivery_id) == message]
+    return min([_posted_at(history, receipt), *tried])
 
 
 def _is_crossed(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:
