@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -28,6 +29,9 @@ from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import ClusterStatus, OwnVotes, UnconfirmedAlert
 from watchtower.core.verdicts.quorum import FRESH_S
 from watchtower.core.view import are_votes_arriving
+
+WITHHELD_S: Final = 12.0
+"""For this long after a freeze, a peer does not count the timeouts of its probes (probes/health.py)."""
 
 
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
@@ -108,7 +112,19 @@ class StepContext(Struct, frozen=True, kw_only=True):
             return is_posted(subject) and subject in self.own.up
         if not is_posted(subject) and are_votes_arriving(self.context.view, self.context.now):
             return False
-        return held.level is held.verdict.level is Level.UP
+        return held.level is held.verdict.level is Level.UP and not self._awaits_confirmation(subject)
+
+    def _awaits_confirmation(self, subject: str) -> bool:
+        """True if a peer votes the service down, and those that have just returned may yet confirm it.
+
+        Until then their up votes can date from before the outage.
+        """
+        service, rows = self.settings.services.get(subject), self.context.state.peers.values()
+        if service is None or not any(row.vote(subject).opinion is Opinion.DOWN for row in rows):
+            return False
+        # The probe that is under way when a peer stops withholding failures may not count.
+        probes_s = (service.confirm.failures + 1) * (service.timeout_s + service.confirm.recheck_s)
+        return self.turns.majority.held_s(self.boot) < WITHHELD_S + probes_s
 
     def has_status_from_before(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the votes may predate a recent alert, whose sender answers and would report its end."""

@@ -24,7 +24,7 @@ from support.core.loss_steps import (
 )
 from support.core.records import incident, item, ledger, record
 
-from watchtower.core.model import Level, Severity, Verdict
+from watchtower.core.model import Level, Opinion, PeerRow, Severity, Verdict
 from watchtower.core.quorum_loss.context import with_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import OwnVotes
@@ -81,6 +81,19 @@ def test_a_member_may_alert_until_the_majority_is_stable(position, may_send) -> 
 def test_what_the_majority_sees_up(subject, held, own, is_up) -> None:
     step = Scene(**STABLE, held={subject: held} if held else {}).step(**own)
     assert step.is_agreed_up(subject) is is_up
+
+
+@pytest.mark.parametrize(
+    ("subject", "back_s", "is_up"),
+    [("web", 44.5, False), ("web", 45, True), ("db", 44.5, True), ("removed", 44.5, True)],
+)
+def test_up_votes_prove_nothing_until_the_returned_peers_could_confirm_a_failure(
+    subject, back_s, is_up
+) -> None:
+    """By default that takes 12 s of withheld timeouts, and three probes of 10 s with their pauses."""
+    rows = {"a": PeerRow(votes={"web": down(), "removed": down()}), "c": PeerRow(default=Opinion.UP)}
+    scene = Scene(state=replace(ledger(), peers=rows), status=WELL, since=100, held={subject: agreed()})
+    assert scene.step(100 + back_s).is_agreed_up(subject) is is_up
 
 
 @pytest.mark.parametrize(
