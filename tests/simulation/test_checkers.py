@@ -465,3 +465,11 @@ def test_repeats_sees_a_second_alert_unless_a_removed_peer_has_withdrawn_the_fir
         assert who_objects(history) == set()
         deliveries = [one for one in history.deliveries if not one.withdrawn]
         assert "repeats" in who_objects(doctored(history, deliveries=deliveries))
+
+
+@pytest.mark.full
+def test_repeats_sees_a_second_notice_unless_it_was_first_tried_while_the_peers_were_apart() -> None:
+    with simulated(load(SEEDS / "notices-held-up-by-a-silent-channel.txt")) as (history, _):
+        assert who_objects(history) == set()
+        retries = [replace(one, channel="hook") for one in history.swallowed]
+        assert "repeats" in who_objects(doctored(history, swallowed=retries))

@@ -27,6 +27,8 @@ from watchtower.core.settings import CLUSTER_SUBJECT
 LOST_ANSWERS: Final = ("hangs", "loses answers", "is away")
 MEETING_S: Final = 1.5
 CROSSING_S: Final = 1.0
+ATTEMPT_S: Final = 16.0
+"""An attempt at a channel that does not answer is given up sooner."""
 TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk", "size limit")
 
 
@@ -64,10 +66,9 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 
 
 def _is_withdrawn(history: History, subject: str, alert: Receipt, later: Receipt) -> bool:
-    """Whether a removed peer has closed the alert in between. The majority's last message then stands."""
-    between = (
-        one for one in history.deliveries if one.channel == alert.channel and alert.at < one.at < later.at
-    )
+    """Whether its sender was removed, and has closed it. The majority's last message then stands."""
+    own = (one for one in history.deliveries if history.processes[one.process].peer == alert.peer)
+    between = (one for one in own if one.channel == alert.channel and alert.at < one.at < later.at)
     return not alert.is_confirmed and any(subject in one.withdrawn for one in between)
 
 
@@ -240,10 +241,11 @@ def _were_apart(history: History, earlier: Receipt, again: Receipt) -> bool:
 
 def _first_tried_at(history: History, receipt: Receipt) -> float:
     """Without a majority, one message goes on to the next channel when the first has not answered in time."""
-    message = receipt.process, receipt.delivery_id
+    message, posted_at = (receipt.process, receipt.delivery_id), _posted_at(history, receipt)
     swallowed = () if receipt.is_confirmed else history.swallowed
-    tried = [one.at for one in swallowed if (one.process, one.delivery_id) == message]
-    return min([_posted_at(history, receipt), *tried])
+    elsewhere = (one for one in swallowed if one.channel != receipt.channel)
+    tried = (one.at for one in elsewhere if (one.process, one.delivery_id) == message)
+    return min((at for at in tried if 0 <= posted_at - at < ATTEMPT_S), default=posted_at)
 
 
 def _is_crossed(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:

@@ -101,7 +101,11 @@ def _unended_notices(history: History) -> Iterator[str]:
         if any(service in one.withdrawn and one.at > last.at for one in here):
             continue
         wipes = delays.forgotten(history, last.peer, last.at)
-        if not history.exemptions.grant(Exemption.LOST_DISK, history.ended_at, wipes):
+        grant, at = history.exemptions.grant, history.ended_at
+        if not (
+            grant(Exemption.LOST_DISK, at, wipes)
+            or grant(Exemption.PERMANENT_ERROR, at, delays.left_to_fallback(history, channel))
+        ):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"
 
 
