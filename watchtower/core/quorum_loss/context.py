@@ -115,16 +115,19 @@ class StepContext(Struct, frozen=True, kw_only=True):
         return held.level is held.verdict.level is Level.UP and not self._awaits_confirmation(subject)
 
     def _awaits_confirmation(self, subject: str) -> bool:
-        """True if a peer votes the service down, and those that have just returned may yet confirm it.
+        """True if a peer sees the service down, and those that have just returned may yet confirm it.
 
         Until then their up votes can date from before the outage.
         """
         service, rows = self.settings.services.get(subject), self.context.state.peers.values()
-        if service is None or not any(row.vote(subject).opinion is Opinion.DOWN for row in rows):
+        if service is None:
             return False
         # The probe that is under way when a peer stops withholding failures may not count.
         probes_s = (service.confirm.failures + 1) * (service.timeout_s + service.confirm.recheck_s)
-        return self.turns.majority.held_s(self.boot) < WITHHELD_S + probes_s
+        if self.turns.majority.held_s(self.boot) >= WITHHELD_S + probes_s:
+            return False
+        # A peer that alone sees most services down reports them as unknown, so its row is not enough.
+        return subject in self.own.down or any(row.vote(subject).opinion is Opinion.DOWN for row in rows)
 
     def has_status_from_before(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the votes may predate a recent alert, whose sender answers and would report its end."""

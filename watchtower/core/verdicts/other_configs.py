@@ -132,7 +132,7 @@ def votes_of_others(
 ) -> dict[str, Vote]:
     """The votes of peers whose configuration is not in force, with the defaults of one just replaced.
 
-    Such a default ends an incident only if its peer has seen the failure. Otherwise it may be older.
+    Such a default may be older than an outage, so it ends only an incident that its peer has seen.
     """
     if not peers:
         return {}

@@ -79,7 +79,7 @@ def test_a_member_may_alert_until_the_majority_is_stable(position, may_send) -> 
     ],
 )
 def test_what_the_majority_sees_up(subject, held, own, is_up) -> None:
-    step = Scene(**STABLE, held={subject: held} if held else {}).step(**own)
+    step = Scene(**STABLE, since=50, held={subject: held} if held else {}).step(**own)
     assert step.is_agreed_up(subject) is is_up
 
 
@@ -94,6 +94,10 @@ def test_up_votes_prove_nothing_until_the_returned_peers_could_confirm_a_failure
     rows = {"a": PeerRow(votes={"web": down(), "removed": down()}), "c": PeerRow(default=Opinion.UP)}
     scene = Scene(state=replace(ledger(), peers=rows), status=WELL, since=100, held={subject: agreed()})
     assert scene.step(100 + back_s).is_agreed_up(subject) is is_up
+
+
+def test_a_failure_that_this_peer_has_not_reported_awaits_confirmation_too() -> None:
+    assert not Scene(**STABLE, **UP).step(fails=["web"]).is_agreed_up("web")
 
 
 @pytest.mark.parametrize(
