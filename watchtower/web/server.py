@@ -334,7 +334,7 @@ class WebServer:
     async def _call(self, route: Route, request: web.Request) -> web.StreamResponse:
         with self._listener.busy(request):
             if route.answer == HTML and not self._is_public(request):  # every such page shows the status
-                await self._status.prepare_for_page()
+                await self._status.prepare(for_page=True)
             answer = await route.handler(request)
         response = json_response(answer, status=route.status) if isinstance(answer, Struct) else answer
         if request.get(_HINT) and isinstance(response, web.Response) and _fields_of(route):

@@ -49,6 +49,8 @@ REBUILD_S: Final = 0.25
 STALE_S: Final = 1.0
 LARGE_REBUILD_S: Final = 2.0
 """Replaces REBUILD_S for the largest configuration, and in proportion for any that `is_large`."""
+PREPARE_TRIES: Final = 5
+"""A request must be answered even while one revision follows another."""
 SHOWN_MAX: Final = 5
 _STATUS: Final = Listing[ServiceDoc](
     statuses=service_statuses(lambda one: one.name, lambda one: one.verdict),
@@ -212,24 +214,30 @@ class StatusCache:
         self.etag = ""
         self.doc: StatusDoc
 
-    async def prepare(self) -> None:
-        """Build a large status without blocking the loop, for the `refresh` or `body` that follows."""
-        async with self._preparing:
-            snap = self._snapshot()
-            rebuild_s = max(REBUILD_S, LARGE_REBUILD_S * len(snap.settings.services) / SERVICES_MAX)
-            if is_large(snap.settings) and not self._is_prepared(snap, rebuild_s):
-                # The thread gets copies, because it may outlive this request.
-                lists = copy(self._services), copy(self._incidents)
-                self._use(await asyncio.to_thread(status_doc, snap, *lists), snap)
-                (self._services, self._incidents), self._prepared_boot = lists, self._snapshot().now.boot
+    async def prepare(self, *, for_page: bool = False) -> None:
+        """Build a large status without blocking the loop, for the `refresh` or `body` that follows.
 
-    async def prepare_for_page(self) -> None:
-        """Like `prepare`, and also what else pages derive from all services."""
-        await self.prepare()
+        `for_page` adds what else pages derive from all services.
+        """
         async with self._preparing:
-            snap = self._snapshot()
-            if self._is_prepared(snap, LARGE_REBUILD_S):
-                await asyncio.to_thread(_fill_caches, self.doc, snap.settings)
+            for _ in range(PREPARE_TRIES):
+                snap = self._snapshot()
+                if not is_large(snap.settings):
+                    return
+                await self._build_in_thread(snap)
+                if for_page:
+                    await asyncio.to_thread(_fill_caches, self.doc, snap.settings)
+                # After a revision in the meantime, `refresh` would build everything again, on the loop.
+                if self._snapshot().settings is snap.settings:
+                    return
+
+    async def _build_in_thread(self, snap: Snapshot) -> None:
+        rebuild_s = max(REBUILD_S, LARGE_REBUILD_S * len(snap.settings.services) / SERVICES_MAX)
+        if not self._is_prepared(snap, rebuild_s):
+            # The thread gets copies, because it may outlive this request.
+            lists = copy(self._services), copy(self._incidents)
+            self._use(await asyncio.to_thread(status_doc, snap, *lists), snap)
+            (self._services, self._incidents), self._prepared_boot = lists, self._snapshot().now.boot
 
     def _is_prepared(self, snap: Snapshot, within_s: float) -> bool:
         return 0 <= snap.now.boot - self._prepared_boot < within_s and snap.settings is self._inputs[0]
