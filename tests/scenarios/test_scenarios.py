@@ -13,9 +13,9 @@ import pytest
 from scenarios import index
 from scenarios.script import read
 from scenarios.world import World
+from support.core.checked_passes import full_pass
 
 from watchtower.core.agenda import Agenda
-from watchtower.core.decide import decide
 from watchtower.core.model import Arrival, Stage
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.observer import Observer
@@ -77,7 +77,7 @@ def test_scenario(path: Path, full: bool, monkeypatch: pytest.MonkeyPatch) -> No
         assert trace == script.golden
     if full:
         monkeypatch.setattr(Observer, "observe", staticmethod(evaluate.observe))
-        monkeypatch.setattr(Agenda, "decide", staticmethod(decide))
+        monkeypatch.setattr(Agenda, "decide", staticmethod(full_pass))
         assert "\n".join(World(read(path)).run()) + "\n" == trace
 
 

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 from support.core.builders import PEERS, Book, instant, service
+from support.core.checked_passes import agenda_pass
 from support.probes.vantage import DOWN, UNKNOWN, UP, Watch, result, watching
 
 from watchtower.core import commands as c
@@ -102,7 +103,7 @@ class Peers:
         ):
             view = listen(self.view, state, now)
             self.view = replace(view, held_verdicts=self.observer.observe(state, self.settings, view, now))
-            commands = self.agenda.decide(state, self.settings, self.view, now)
+            commands = agenda_pass(self.agenda, state, self.settings, self.view, now)
         self.judged.update(call.args[0].name for call in judging.call_args_list)
         self.decided.update(*(call.args[0].subjects for call in deciding.call_args_list))
         for command in commands:

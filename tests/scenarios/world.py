@@ -19,6 +19,7 @@ from scenarios import trace
 from scenarios.dispatcher import MODES, Channel, Dispatcher
 from scenarios.script import Event, Script, Watched
 from support.core.builders import peer_services, service, settings
+from support.core.checked_passes import agenda_pass
 
 from watchtower.config.loader import load
 from watchtower.core import commands as c
@@ -305,7 +306,7 @@ class World:
         absence = "leaving" if process.is_leaving else ""
         absence = absence or ("draining" if now.boot < process.drained_until_boot else "")
         if holds and now.boot < process.lease_until_boot and not absence:
-            for command in process.agenda.decide(process.state, process.settings, process.view, now):
+            for command in agenda_pass(process.agenda, process.state, process.settings, process.view, now):
                 self.submit(process, command)
         doubt = self.unhealthy.get(process.name, "")
         refusal = absence or lease_refusal(

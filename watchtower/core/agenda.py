@@ -23,14 +23,13 @@ from watchtower.core.changes import changed, with_changed_incidents
 from watchtower.core.commands import Command, Drop, Enqueue, Mute, Transition
 from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Instant, Level, MuteReason, Notification, State
+from watchtower.core.model import Level, MuteReason, Notification, State
 from watchtower.core.rules import matching, oncall, schedules
 from watchtower.core.rules.priority import Priority, SubjectQueue
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
 from watchtower.core.verdicts.deadlines import Deadlines
-from watchtower.core.view import View
 
 URGENT_MIN: Final = 20
 URGENT_MAX: Final = 200
@@ -85,13 +84,16 @@ class Agenda:
         self.is_behind = False
         """True if the latest pass had no room for all subjects."""
 
-    def decide(self, state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
-        """Like `decide.decide`, but only for the subjects on the agenda."""
-        # If this pass fails, the next one starts from scratch.
+    def update(self, context: Context) -> None:
+        """Begin a pass: put on the agenda what has changed since the previous one, and what is due."""
+        # If this pass fails or is not finished, the next one starts from scratch.
         before, self._before = self._before, None
-        context = Context(state, settings, view, now)
         self._note(before, context)
         self._route(context)
+
+    def decide(self, context: Context) -> tuple[Command, ...]:
+        """Finish the pass that `update` began with this context: `decide.decide` for the first subjects."""
+        state, settings, view, now = context.state, context.settings, context.view, context.now
         self._turn += 1
         chosen = list(self._take(context))
         self._index_targets(context, filter(self._unindexed.__contains__, chosen))

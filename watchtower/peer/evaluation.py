@@ -30,7 +30,8 @@ from watchtower.supervision import TaskSupervisor
 log = logging.getLogger("watchtower.peer")
 
 PASS_EVERY_S: Final = 0.25
-LONG_EVALUATION_S: Final = 0.1
+LONG_STEP_S: Final = 0.1
+"""After this much of a pass, other work gets a turn: the next step may take as long again."""
 PROPOSING_PAUSE_FACTOR: Final = 0.5
 """The next pass also waits for the commands of this one, which leaves the loop to other work."""
 STANDBY_PAUSE_FACTOR: Final = 10.0
@@ -120,12 +121,24 @@ class EvaluationLoop:
         self._evaluate(state, now)
         # A decision needs the very inputs of these statuses, whatever is applied or reloaded meanwhile.
         context, is_free = Context(state, self._local.settings, self._local.view, now), not self._is_proposing
-        if self._clock.now().boot - now.boot > LONG_EVALUATION_S:
-            await asyncio.sleep(0)  # noqa: TID251 - deciding may take as long again
-            state, now = cluster.state, self._clock.now()
+        state, now = await self._give_way_if_long(state, now)
+        may_decide = is_free and self._may_decide(now)
+        if may_decide:
+            self._parts.agenda.update(context)
+            state, now = await self._give_way_if_long(state, now)
         if is_free:
-            self._decide(context, may_decide=self._parts.lease.is_held(now) and not self._shutdown.phase)
+            self._decide(context, may_decide=may_decide and self._may_decide(now))
         self._tasks.once("proposing the lease", self.step_lease(state, now))
+
+    async def _give_way_if_long(self, state: State, since: Instant) -> tuple[State, Instant]:
+        """The state and the time with which the pass goes on."""
+        if self._clock.now().boot - since.boot <= LONG_STEP_S:
+            return state, since
+        await asyncio.sleep(0)  # noqa: TID251 - lets votes and requests through
+        return self._parts.cluster.state, self._clock.now()
+
+    def _may_decide(self, now: Instant) -> bool:
+        return self._parts.lease.is_held(now) and not self._shutdown.phase
 
     def _evaluate(self, state: State, now: Instant) -> None:
         parts = self._parts
@@ -154,9 +167,7 @@ class EvaluationLoop:
 
     def _decide(self, context: Context, *, may_decide: bool) -> None:
         parts, state = self._parts, context.state
-        commands = (
-            parts.agenda.decide(state, context.settings, context.view, context.now) if may_decide else ()
-        )
+        commands = parts.agenda.decide(context) if may_decide else ()
         if commands:  # nothing new is decided until all of them are applied or given up
             work = propose(
                 rounds(commands, state.gate, len(context.settings.services)),

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar, TypeVarTuple
 
 import msgspec
 from aiohttp import web
@@ -20,11 +21,19 @@ REUSE_FROM_BYTES: Final = 131_072
 _GZIP: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 _Key = TypeVar("_Key")
 _Doc = TypeVar("_Doc")
+_Inputs = TypeVarTuple("_Inputs")
 
 
 def is_large(settings: Settings) -> bool:
     """Whether building an answer about all services from nothing could block the loop for 0.2 s."""
     return len(settings.services) - len(settings.cluster.peers) > LARGE
+
+
+async def in_thread_if_large(
+    settings: Settings, build: Callable[[*_Inputs], _Doc], *inputs: *_Inputs
+) -> _Doc:
+    """Build something about all services, from inputs that the loop does not change meanwhile."""
+    return await asyncio.to_thread(build, *inputs) if is_large(settings) else build(*inputs)
 
 
 class DocumentList(Generic[_Key, _Doc]):

@@ -159,7 +159,7 @@ class WebServer:
         self._stopping = asyncio.Event()
 
         status, stream = StatusCache(snapshot), EventStream(self._ring)
-        self._status, self._stream = status, stream
+        self._stream = stream
         incidents, silences = IncidentsApi(snapshot, control), SilencesApi(snapshot, control)
         templates = Templates(status, self._access, self._base_path)
         self._health = Health(snapshot)
@@ -333,8 +333,6 @@ class WebServer:
 
     async def _call(self, route: Route, request: web.Request) -> web.StreamResponse:
         with self._listener.busy(request):
-            if route.answer == HTML and not self._is_public(request):  # every such page shows the status
-                await self._status.prepare(for_page=True)
             answer = await route.handler(request)
         response = json_response(answer, status=route.status) if isinstance(answer, Struct) else answer
         if request.get(_HINT) and isinstance(response, web.Response) and _fields_of(route):
@@ -350,7 +348,7 @@ class WebServer:
         try:
             return await handler(request)
         except Denied as denied:
-            return self._refusal(request, denied)
+            return await self._refusal(request, denied)
         except HttpError as error:
             return self._error(request, error)
         except web.HTTPException as error:
@@ -406,12 +404,12 @@ class WebServer:
             return cors.preflight(request, self._access.listed_origin(request))
         return await handler(request)
 
-    def _refusal(self, request: web.Request, denied: Denied) -> web.Response:
+    async def _refusal(self, request: web.Request, denied: Denied) -> web.Response:
         if denied.is_undecided and request.path == self._base_path + HEALTH_PATH:
             return unknown_health(request, denied.detail)
         headers = {"WWW-Authenticate": 'Bearer realm="watchtower"'} if denied.status == 401 else {}
         code = {401: "token needed", 403: "not allowed", 503: "not ready"}[denied.status]
-        form = None if self._is_public(request) else self._login.denied(request, denied)
+        form = None if self._is_public(request) else await self._login.denied(request, denied)
         return form or error_response(denied.status, code, denied.detail, headers)
 
     def _is_public(self, request: web.Request) -> bool:

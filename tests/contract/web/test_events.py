@@ -43,7 +43,7 @@ def _apply(server: WebServer, made: World, index: int) -> None:
 
 
 def _metrics(server: WebServer) -> bytes:
-    return b"".join(server._metrics.render(server._snapshot()))
+    return b"".join(map(b"".join, server._metrics.sections(server._snapshot())))
 
 
 async def _listening(server: WebServer) -> None:

@@ -11,11 +11,12 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 from support.core.builders import PEERS, WALL, Book, service, settings
-from support.core.checked_passes import CheckedAgenda, CheckedObserver
+from support.core.checked_passes import CheckedAgenda, CheckedObserver, agenda_pass
 
 from watchtower.core import agenda
 from watchtower.core import commands as c
 from watchtower.core.alerting import queue
+from watchtower.core.alerting.context import Context
 from watchtower.core.decide import decide
 from watchtower.core.ledger import state_machine
 from watchtower.core.ledger.batches import rounds
@@ -136,7 +137,9 @@ class Walk:
         book, state = self.book, self.book.state
         view = listen(self.view, state, self.now)
         self.view = replace(view, held_verdicts=self.observer.observe(state, self.settings, view, self.now))
-        commands = self.agenda.decide(state, self.settings, self.view, self.now)
+        if loss and state.entries % 41 == 0:  # the lease has run out in the middle of a pass
+            self.agenda.update(Context(state, self.settings, self.view, self.now))
+        commands = agenda_pass(self.agenda, state, self.settings, self.view, self.now)
         kept = [one for one in commands if self.random.random() >= loss]
         for entry in (one for some in rounds(kept, state.gate) for one in some):
             self.proposed.add(type(entry))

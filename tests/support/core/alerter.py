@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 from support.core.builders import HASH, PEERS, WALL, Book
-from support.core.checked_passes import CheckedAgenda, CheckedObserver
+from support.core.checked_passes import CheckedAgenda, CheckedObserver, agenda_pass
 
 from watchtower.config.loader import load
 from watchtower.core import commands as c
@@ -95,7 +95,7 @@ class Alerter:
                 view, held_verdicts=self.observer.observe(book.state, self.settings, view, now)
             )
             for some in rounds(
-                self.agenda.decide(book.state, self.settings, self.view, now), book.state.gate
+                agenda_pass(self.agenda, book.state, self.settings, self.view, now), book.state.gate
             ):
                 for command in some:
                     book.do("a", command)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from watchtower.core import decide
 from watchtower.core.agenda import Agenda
+from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command
 from watchtower.core.model import Instant, State
 from watchtower.core.settings import Settings
@@ -18,6 +19,20 @@ from watchtower.core.view import HeldVerdict, View
 
 def _fail(text: str) -> None:
     raise AssertionError(text)
+
+
+def agenda_pass(
+    agenda: Agenda, state: State, settings: Settings, view: View, now: Instant
+) -> tuple[Command, ...]:
+    """Both steps of a pass."""
+    context = Context(state, settings, view, now)
+    agenda.update(context)
+    return agenda.decide(context)
+
+
+def full_pass(context: Context) -> tuple[Command, ...]:
+    """What a pass over all subjects proposes."""
+    return decide.decide(context.state, context.settings, context.view, context.now)
 
 
 class CheckedObserver(Observer):
@@ -52,9 +67,9 @@ class CheckedAgenda(Agenda):
         super().__init__()
         self._on_difference = on_difference
 
-    def decide(self, state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
-        found = super().decide(state, settings, view, now)
-        if not self.is_behind and found != (full := decide.decide(state, settings, view, now)):
+    def decide(self, context: Context) -> tuple[Command, ...]:
+        found = super().decide(context)
+        if not self.is_behind and found != (full := full_pass(context)):
             missing, more = (
                 [one for one in full if one not in found],
                 [one for one in found if one not in full],

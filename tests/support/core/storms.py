@@ -7,6 +7,7 @@ from itertools import count
 
 from msgspec.structs import replace
 from support.core.builders import PEERS, Book, down, instant
+from support.core.checked_passes import agenda_pass
 
 from watchtower.core import commands as c
 from watchtower.core.agenda import Agenda
@@ -61,7 +62,7 @@ class Storm:
         book, now, state = self.book, instant(self.boot), self.book.state
         view = listen(self._view, state, now)
         self._view = replace(view, held_verdicts=self._observer.observe(state, self.settings, view, now))
-        decided = self._agenda.decide(state, self.settings, self._view, now)
+        decided = agenda_pass(self._agenda, state, self.settings, self._view, now)
         for peer in PEERS:
             self._dispatch(peer)
         for command in (one for some in rounds(decided, state.gate) for one in some):

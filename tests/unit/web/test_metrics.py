@@ -41,7 +41,7 @@ def _metrics(made: World) -> Metrics:
 
 
 def _text(made: World, metrics: Metrics | None = None) -> str:
-    return b"".join((metrics or _metrics(made)).render(made.snap)).decode()
+    return b"".join(map(b"".join, (metrics or _metrics(made)).sections(made.snap))).decode()
 
 
 def _families(made: World) -> dict[str, Metric]:

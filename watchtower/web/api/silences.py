@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 import re
 import secrets
-from asyncio import to_thread
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import product
@@ -46,7 +45,7 @@ from watchtower.core.values import parse_duration
 from watchtower.web.api.incidents import IncidentDoc, incident_docs
 from watchtower.web.api.names import find_service
 from watchtower.web.auth import Scope, author
-from watchtower.web.caching import is_large
+from watchtower.web.caching import in_thread_if_large
 from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
@@ -367,7 +366,7 @@ def silence_doc(snap: Snapshot, silence: Silence) -> SilenceDoc:
 
 async def preview_doc(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
     """The subjects that the matchers cover in any status, and the open incidents that they match."""
-    return await to_thread(_preview, snap, matchers) if is_large(snap.settings) else _preview(snap, matchers)
+    return await in_thread_if_large(snap.settings, _preview, snap, matchers)
 
 
 def _preview(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
 from aiohttp import web
@@ -74,30 +75,33 @@ class Metrics:
                 await self._probes.prepare(settings)
         snap, body = self._snapshot(), self._bodies.get(view)
         if body is None or not body.is_reusable(snap.now.boot):
-            parts = self._shared(snap) if view else self.render(snap)
+            parts: list[bytes] = []
+            for section in self._shared(snap) if view else self.sections(snap):
+                parts += section
+                if is_large(settings):
+                    await asyncio.sleep(0)  # noqa: TID251 - lets votes and the lease through
             body = self._bodies[view] = PolledBody(parts, snap.now.boot)
         return body.response(request, CONTENT_TYPE)
 
-    def render(self, snap: Snapshot) -> list[bytes]:
-        """All metrics in the text format, in parts."""
-        return [
-            *self._probes.render(snap.settings, snap.results.get),
-            *self._shared(snap),
+    def sections(self, snap: Snapshot) -> Iterator[list[bytes]]:
+        """All metrics in the text format. Each section is rendered when it is taken."""
+        yield self._probes.render(snap.settings, snap.results.get)
+        yield from self._shared(snap)
+        yield [
             exposition(SIDES + SENDING + RAFT + PROCESS, snap).encode(),
             exposition(REQUESTS, self._counters).encode(),
             exposition(STREAMS, self._stream).encode(),
             generate_latest(self._registry),
         ]
 
-    def _shared(self, snap: Snapshot) -> list[bytes]:
+    def _shared(self, snap: Snapshot) -> Iterator[list[bytes]]:
+        settings = snap.settings
         verdicts = {} if snap.cluster.is_quorum_lost else snap.view.held_verdicts
-        return [
-            *self._verdicts.render(snap.settings, verdicts.get),
-            *self._objectives.render(
-                snap.settings, lambda name: snap.uptime.budget(snap.settings.services[name])
-            ),
-            exposition([*SERVICES, *ALERTS, QUORUM], snap).encode(),
+        yield [
+            *self._verdicts.render(settings, verdicts.get),
+            *self._objectives.render(settings, lambda name: snap.uptime.budget(settings.services[name])),
         ]
+        yield [exposition([*SERVICES, *ALERTS, QUORUM], snap).encode()]
 
 
 class Latencies:

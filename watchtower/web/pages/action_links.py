@@ -68,8 +68,8 @@ class ActionLinks:
         """
         incident = self._incident(request)
         if incident is None:
-            return self._templates.page("act_gone.html", request, status=404)
-        return self._page(request, incident)
+            return await self._templates.page("act_gone.html", request, status=404)
+        return await self._page(request, incident)
 
     @route("POST", "/a/{number}/{code}", None, "redirect or application/json")
     async def act(self, request: web.Request) -> web.Response:
@@ -81,7 +81,7 @@ class ActionLinks:
         incident, is_form = self._incident(request), request.content_type != "application/json"
         if incident is None:
             gone = error_response(404, "not found", "this link is invalid or has expired")
-            return self._templates.page("act_gone.html", request, status=404) if is_form else gone
+            return await self._templates.page("act_gone.html", request, status=404) if is_form else gone
         try:
             self._check_origin(request)
             return await (
@@ -90,26 +90,26 @@ class ActionLinks:
         except HttpError as error:
             if not is_form:
                 raise
-            return self._page(request, incident, status=error.status, error=f"Not done: {error}.")
+            return await self._page(request, incident, status=error.status, error=f"Not done: {error}.")
 
     @route("GET", "/a/digest/{id}/{code}", None, HTML)
     async def show_digest(self, request: web.Request) -> web.Response:
         """The alerts of a digest, with a form to acknowledge them all. This changes nothing."""
-        return self._digest_page(request)
+        return await self._digest_page(request)
 
     @route("POST", "/a/digest/{id}/{code}", None, REDIRECT)
     async def acknowledge_digest(self, request: web.Request) -> web.Response:
         """Submit that form. Alerts that have worsened since the digest are left out."""
         digest, code = request.match_info["id"], request.match_info["code"]
         if self._actions.members(digest, code) is None:
-            return self._templates.page("act_gone.html", request, status=404)
+            return await self._templates.page("act_gone.html", request, status=404)
         try:
             self._check_origin(request)
             form = await form_fields(request)
             by = _link_author(request, form.get("by", ""))
             await self._actions.acknowledge_all(digest, by, form.get("note", ""))
         except HttpError as error:
-            return self._digest_page(request, status=error.status, error=f"Not done: {error}.")
+            return await self._digest_page(request, status=error.status, error=f"Not done: {error}.")
         return self._templates.redirect(f"/a/digest/{digest}/{code}")
 
     def _check_origin(self, request: web.Request) -> None:
@@ -143,11 +143,11 @@ class ActionLinks:
     def _incident(self, request: web.Request) -> Incident | None:
         return self._actions.incident(request.match_info["number"], request.match_info["code"])
 
-    def _digest_page(self, request: web.Request, *, status: int = 200, error: str = "") -> web.Response:
+    async def _digest_page(self, request: web.Request, *, status: int = 200, error: str = "") -> web.Response:
         members = self._actions.members(request.match_info["id"], request.match_info["code"])
         if members is None:
-            return self._templates.page("act_gone.html", request, status=404)
-        return self._templates.page(
+            return await self._templates.page("act_gone.html", request, status=404)
+        return await self._templates.page(
             "act_digest.html",
             request,
             status=status,
@@ -156,7 +156,7 @@ class ActionLinks:
             summary=list(summary(members)),
         )
 
-    def _page(
+    async def _page(
         self, request: web.Request, incident: Incident, *, status: int = 200, error: str = ""
     ) -> web.Response:
         snap = self._snapshot()
@@ -166,7 +166,7 @@ class ActionLinks:
             if is_active(one, snap.now.wall)
             and one.matchers == (Matcher(label="service", patterns=(incident.service,)),)
         ]
-        return self._templates.page(
+        return await self._templates.page(
             "act.html",
             request,
             status=status,

@@ -30,9 +30,9 @@ class ExperimentsPage:
         runs = [masked_run(run) for run in reversed(snap.state.runs or ())]
         shown = next((run for run in runs if wanted in ("", run.id)), None)
         if wanted and shown is None:
-            return self._templates.not_found(request, "Run not found. Only the latest runs are kept.")
+            return await self._templates.not_found(request, "Run not found. Only the latest runs are kept.")
         due = {name: due_wall(one, snap.state, snap.now.wall) for name, one in snap.settings.chaos.items()}
-        return self._templates.page(
+        return await self._templates.page(
             "chaos.html",
             request,
             runs=runs,

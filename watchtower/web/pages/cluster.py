@@ -20,9 +20,8 @@ class ClusterPage:
     @route("GET", "/cluster", Scope.READ, HTML)
     async def cluster_page(self, request: web.Request) -> web.Response:
         """The peers with their roles and clocks, and this peer's term and log."""
-        snap = self._templates.cache.refresh()
-        status = self._templates.cache.doc
-        return self._templates.page(
+        snap, status = await self._templates.status()
+        return await self._templates.page(
             "cluster.html",
             request,
             cards=peer_cards(status),

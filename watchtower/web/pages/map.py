@@ -63,7 +63,9 @@ class MapPage:
         # This runs in a thread, because the first call for a configuration is quadratic in the map's size.
         graph, reach = now.graph, await asyncio.to_thread(_reach, now.graph)
         if selected and selected not in reach:
-            return self._templates.not_found(request, "Part not found in the configuration of this peer.")
+            return await self._templates.not_found(
+                request, "Part not found in the configuration of this peer."
+            )
         failing = {one.service for one in snap.state.incidents.values() if one.is_open}
         rank = {name: at for at, name in enumerate(sorted(reach, key=lambda name: name not in failing))}
         linked = [name for name, part in graph.parts.items() if part.needs or name in graph.dependents]
@@ -82,7 +84,7 @@ class MapPage:
         found = [name for name in rank if not query or _matches(query, name, label(name))]
         pages = max(1, -(-len(found) // ROWS_MAX))
         page = min(whole_number(request.query.get("page", "")) or 1, pages)
-        return self._templates.page(
+        return await self._templates.page(
             "map.html",
             request,
             risk=now,

@@ -46,7 +46,7 @@ class OnCallPage:
     async def show(self, request: web.Request, *, status: int = 200, error: str = "") -> web.Response:
         """Who is on call now and in the next two weeks, and the form for a swap."""
         snap = self._snapshot()
-        return self._templates.page(
+        return await self._templates.page(
             "oncall.html",
             request,
             status=status,

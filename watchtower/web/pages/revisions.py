@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import logging
 from asyncio import to_thread
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final
 from urllib.parse import urlencode
@@ -51,7 +51,7 @@ class ConfigPages:
         settings, query = self._snapshot().settings, request.query
         # Its reach takes a pass over all services, which a mere reader must not be able to cause.
         channel = query.get("channel", "") if self._templates.allows(request, Scope.ADMIN) else ""
-        return self._templates.page(
+        return await self._templates.page(
             "revisions.html",
             request,
             history=await self._api.list_revisions(request),
@@ -74,10 +74,10 @@ class ConfigPages:
         )
         try:
             if change.base is None:
-                return page(plan=await self._api.plan(change), change=change)
+                return await page(plan=await self._api.plan(change), change=change)
             return await self._apply(request, change)
         except HttpError as error:
-            return page(status=error.status, error=f"Not applied: {error}.")
+            return await page(status=error.status, error=f"Not applied: {error}.")
 
     @route("GET", "/config/revisions/{number}", Scope.ADMIN, HTML)
     async def difference_page(self, request: web.Request) -> web.Response:
@@ -85,8 +85,8 @@ class ConfigPages:
         try:
             diff = await self._api.get_difference(request)
         except HttpError as error:
-            return self._templates.not_found(request, f"The changes cannot be shown: {error}.")
-        return self._templates.page("revisions_diff.html", request, diff=diff)
+            return await self._templates.not_found(request, f"The changes cannot be shown: {error}.")
+        return await self._templates.page("revisions_diff.html", request, diff=diff)
 
     @route("GET", "/config/file", Scope.ADMIN, HTML)
     async def file_page(self, request: web.Request) -> web.Response:
@@ -96,8 +96,8 @@ class ConfigPages:
             with self._api.editor() as editor:
                 text = await editor.text()
         except HttpError as error:
-            return self._templates.not_found(request, f"The configuration cannot be shown: {error}.")
-        return self._templates.page("revisions_file.html", request, text=text, based_on=base, plan=None)
+            return await self._templates.not_found(request, f"The configuration cannot be shown: {error}.")
+        return await self._templates.page("revisions_file.html", request, text=text, based_on=base, plan=None)
 
     @route("POST", "/config/file", Scope.ADMIN, HTML, bytes_max=ESCAPED_BYTES_MAX)
     async def save_file(self, request: web.Request) -> web.Response:
@@ -113,10 +113,10 @@ class ConfigPages:
                 return await self._apply(request, change)
             plan = await self._api.plan(change)
         except HttpError as error:
-            return page(status=error.status, error=f"Not applied: {error}.")
+            return await page(status=error.status, error=f"Not applied: {error}.")
         if base != plan.base:
             plan = replace(plan, warnings=(_STALE, *plan.warnings))
-        return page(plan=plan, reviewed=f"{plan.base}-{digest}")
+        return await page(plan=plan, reviewed=f"{plan.base}-{digest}")
 
     @route("GET", "/config/service", Scope.ADMIN, HTML)
     async def service_form(self, request: web.Request) -> web.Response:
@@ -153,8 +153,9 @@ class ConfigPages:
             form, exists = await self._form(request, sort, {"kind": request.query.get("kind", "")})
             _existing_name(form, exists=exists)
         except HttpError as error:
-            return self._templates.not_found(request, f"The {sort.noun} cannot be shown: {error}.")
-        return (await self._page(request, form))()
+            return await self._templates.not_found(request, f"The {sort.noun} cannot be shown: {error}.")
+        page = await self._page(request, form)
+        return await page()
 
     async def _submit(self, request: web.Request, sort: type[EntryForm]) -> web.Response:
         sent, base = sent_texts((await request.post()).items()), self._base()
@@ -163,13 +164,13 @@ class ConfigPages:
             form.add_need(sent["add-need"])
         page, act = await self._page(request, form), sent.get("act", "try")
         if "pick" in sent:
-            return page()
+            return await page()
         try:
             name = _existing_name(form, exists=exists) or await self._new_name(form)
             keys = None if act in ("ask-remove", "remove") else form.changes() | SWITCHES.get(act, {})
             with self._api.editor() as editor:
                 if keys is None and (refusal := await form.removal_refusal(editor)):
-                    return page(plan=Plan(base=base, refusal=refusal))
+                    return await page(plan=Plan(base=base, refusal=refusal))
                 text = await form.edited(editor, name, keys)
                 change = ChangeBody(text=text, base=base)
                 plan = await self._api.plan(change)
@@ -178,7 +179,7 @@ class ConfigPages:
                     # A try can use the host's secrets as a revision can, but is not in the history.
                     what = clean("; ".join(plan.changes), _LOGGED_MAX) or "unchanged"
                     log.info("%s %s tried by %s: %s", form.noun, name, author(request), what)
-                    return page(plan=plan, results=await form.tried(editor, name, text))
+                    return await page(plan=plan, results=await form.tried(editor, name, text))
             if act in _APPLYING and plan.is_needed and not plan.refusal:
                 # A script that posts the fields of an earlier release is redirected as it was then.
                 saved = {form.noun.replace(" ", "-"): name} if act == "save" and "kind" in sent else {}
@@ -186,8 +187,8 @@ class ConfigPages:
         except HttpError as error:
             key, _, what = str(error).partition(": ")
             said = f'. Check the field "{key}": {what}' if key in ("name", *form.kind.keys) else f": {error}"
-            return page(status=error.status, error=f"Not applied{said}.", errors={key: what})
-        return page(plan=plan, errors=_field_errors(plan, name, form))
+            return await page(status=error.status, error=f"Not applied{said}.", errors={key: what})
+        return await page(plan=plan, errors=_field_errors(plan, name, form))
 
     def _base(self) -> int:
         return base_of(self._snapshot().state.revisions)
@@ -219,7 +220,7 @@ class ConfigPages:
         snap = self._snapshot()
         return await to_thread(reach, channel, snap.settings, snap.now.wall)
 
-    async def _page(self, request: web.Request, form: EntryForm) -> Callable[..., web.Response]:
+    async def _page(self, request: web.Request, form: EntryForm) -> Callable[..., Awaitable[web.Response]]:
         return partial(
             self._templates.page,
             form.template,

@@ -53,7 +53,9 @@ class ServicePage:
         snap = self._snapshot()
         detail = service_detail(snap, request.match_info["name"])
         if detail is None:
-            return self._templates.not_found(request, "Service not found in the configuration of this peer.")
+            return await self._templates.not_found(
+                request, "Service not found in the configuration of this peer."
+            )
         name, configured = detail.name, snap.settings.services[detail.name]
         page, older, _ = incident_page(snap, {"service": name, "limit": "20"})
         chosen = WINDOWS.get(request.query.get("window", ""))
@@ -65,10 +67,9 @@ class ServicePage:
             prober, result = max(latencies.latest.items(), key=lambda pair: pair[1].at_wall)
             detail = replace(detail, result=result_doc(result, configured))
         outages = snap.uptime.outages(name, window.length_s, OUTAGES_MAX)
-        self._templates.cache.refresh()
-        status = self._templates.cache.doc
+        _, status = await self._templates.status()
         by_number = {one.number: one for one in status.incidents}
-        return self._templates.page(
+        return await self._templates.page(
             "service.html",
             request,
             service=detail,

@@ -94,7 +94,7 @@ class PostForms:
             draft = drafts.get(page.name)
             if draft and all(one.incident != draft.get("incident") for one in page.open):
                 draft["incident"] = NEW  # the text must not get lost if its incident has ended meanwhile
-        return self._page(
+        return await self._page(
             "statuspage.html",
             request,
             path=f"{self._templates.base}/status-pages" + (f"?incident={about}" if about else ""),
@@ -111,9 +111,9 @@ class PostForms:
             (one for one in listing.posts if (one.page, one.id) == (wanted["page"], wanted["id"])), None
         )
         if post is None:
-            return self._templates.not_found(request, "This status page has no post with that id.")
+            return await self._templates.not_found(request, "This status page has no post with that id.")
         thread = [one for one in listing.posts if one.incident == post.incident]
-        return self._page(
+        return await self._page(
             "statuspage_post.html",
             request,
             page=next((one for one in listing.pages if one.name == post.page), None),
@@ -124,8 +124,8 @@ class PostForms:
             **values,
         )
 
-    def _page(self, template: str, request: web.Request, **values: Any) -> web.Response:
-        return self._templates.page(
+    async def _page(self, template: str, request: web.Request, **values: Any) -> web.Response:
+        return await self._templates.page(
             template,
             request,
             can_edit=self._snapshot().state.gate >= POST_EDITS_SINCE,

@@ -59,8 +59,9 @@ from watchtower.web.api.silences import (
     silence_from_form,
     window_docs,
 )
-from watchtower.web.api.status import StatusCache, freshness
+from watchtower.web.api.status import StatusCache, StatusDoc, freshness
 from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
+from watchtower.web.caching import in_thread_if_large
 from watchtower.web.pages import trends
 from watchtower.web.pages.headline import headline, tab_icon
 from watchtower.web.pages.overview import overview
@@ -122,26 +123,27 @@ class Pages:
     @route("GET", "/", Scope.READ, HTML)
     async def overview(self, request: web.Request) -> web.Response:
         """The overview. It takes `?q=`, `?state=`, `?group=`, `?label=`, `?window=` and `?page=`."""
-        return self._templates.page("overview.html", request, fragment=self._overview_fragment(request))
+        fragment = await self._overview_fragment(request)
+        return await self._templates.page("overview.html", request, fragment=fragment)
 
     @route("GET", "/fragment/overview", Scope.READ, HTML)
     async def fragment(self, request: web.Request) -> web.Response:
         """The part of the overview that changes."""
-        return _html(self._overview_fragment(request))
+        return _html(await self._overview_fragment(request))
 
     @route("GET", "/incidents", Scope.READ, HTML)
     async def incidents(self, request: web.Request) -> web.Response:
         """Incidents, the most urgent first, with the filters of `/api/v1/incidents`."""
-        snap, status = self._templates.cache.refresh(), self._templates.cache.doc
+        snap, status = await self._templates.status()
         ranks = {one.number: at for at, one in enumerate(urgency.flattened(status.problems))}
         wanted = _filled_in(request)
         try:
             found = incident_list(snap, wanted, ranks)
         except BadQuery as error:
-            return self._templates.not_found(request, f"That page cannot be shown: {error}.")
+            return await self._templates.not_found(request, f"That page cannot be shown: {error}.")
         opened = {one.number: one for one in found.incidents if one.open}
         problems = urgency.by_urgency((), opened.values(), status.causes)
-        return self._templates.page(
+        return await self._templates.page(
             "incidents.html", request, found=found, wanted=wanted, opened=opened, problems=problems
         )
 
@@ -154,9 +156,9 @@ class Pages:
         with suppress(HttpError):
             detail = incident_detail(snap, incident_number(snap, request.match_info["number"]))
         if detail is None:
-            return self._templates.not_found(request, "Incident not found.")
+            return await self._templates.not_found(request, "Incident not found.")
         context = Context(snap.state, snap.settings, snap.view, snap.now, {detail.service})
-        return self._templates.page(
+        return await self._templates.page(
             "incident.html",
             request,
             status=status,
@@ -178,7 +180,7 @@ class Pages:
         """Set or remove the acknowledgement, and return to the incident or to the page in `next`."""
         form, number = await form_fields(request), whole_number(request.match_info["number"])
         if number is None:
-            return self._templates.not_found(request, "Incident not found.")
+            return await self._templates.not_found(request, "Incident not found.")
         by, withdraw = author(request, form.get("by", "")), form.get("withdraw") == "yes"
         try:
             await self._incidents.acknowledge(number, by, form.get("note", ""), withdraw=withdraw)
@@ -191,7 +193,7 @@ class Pages:
         """Add a note to the timeline."""
         form, number = await form_fields(request), whole_number(request.match_info["number"])
         if number is None:
-            return self._templates.not_found(request, "Incident not found.")
+            return await self._templates.not_found(request, "Incident not found.")
         text = form.get("text", "").replace("\r\n", "\n")
         try:
             await self._incidents.add_note(number, author(request, form.get("by", "")), text)
@@ -206,8 +208,8 @@ class Pages:
         try:
             found = notification_list(snap, wanted)
         except BadQuery as error:
-            return self._templates.not_found(request, f"That page cannot be shown: {error}.")
-        return self._templates.page(
+            return await self._templates.not_found(request, f"That page cannot be shown: {error}.")
+        return await self._templates.page(
             "notifications.html",
             request,
             items=found.notifications,
@@ -224,13 +226,13 @@ class Pages:
         """One notification with every attempt; a digest with every service in it."""
         detail = notification_detail(self._snapshot(), request.match_info["id"])
         if detail is None:
-            return self._templates.not_found(request, "Notification not found.")
-        return self._templates.page("notification.html", request, item=detail)
+            return await self._templates.not_found(request, "Notification not found.")
+        return await self._templates.page("notification.html", request, item=detail)
 
     @route("GET", "/silences", Scope.READ, HTML)
     async def silences(self, request: web.Request) -> web.Response:
         """Silences, maintenance, and the form for a new one, filled in with `?matchers=` and `?kind=`."""
-        return self._silences_page(
+        return await self._silences_page(
             request, {key: request.query.get(key, "")[:500] for key in ("matchers", "kind")}
         )
 
@@ -241,10 +243,10 @@ class Pages:
         form["services"] = " ".join(map(str, (await request.post()).getall("services", ())))
         is_search = "pick" in form or ("was-find" in form and form["was-find"] != form.get("find"))
         if "back" in form or is_search:
-            return self._silences_page(request, form)
+            return await self._silences_page(request, form)
         if not (form["services"] or form.get("matchers")):
             error = f"Not set: tick a service, or write 1 to {MATCHERS_MAX} matchers like team=shop."
-            return self._silences_page(request, form, status=400, error=error)
+            return await self._silences_page(request, form, status=400, error=error)
         try:
             bodies = for_services(silence_from_form(form | {"services": ""}), form["services"].split())
             kind, by = _silence_kind(form), author(request, bodies[0].author)
@@ -254,10 +256,10 @@ class Pages:
                     await self._silences.save(silence)
                 return self._templates.redirect("/silences")
         except HttpError as error:
-            return self._silences_page(request, form, status=error.status, error=f"Not set: {error}.")
+            return await self._silences_page(request, form, status=error.status, error=f"Not set: {error}.")
         silence = as_one(silences)
         hits = await preview_doc(snap, silence.matchers)
-        return self._silences_page(request, form, hits=hits, draft=silence_doc(snap, silence))
+        return await self._silences_page(request, form, hits=hits, draft=silence_doc(snap, silence))
 
     @route("POST", "/silences/{id}/end", Scope.WRITE, REDIRECT)
     async def end_silence(self, request: web.Request) -> web.Response:
@@ -266,7 +268,7 @@ class Pages:
         try:
             await self._silences.end(request.match_info["id"], kind, author(request))
         except HttpError as error:
-            return self._silences_page(request, {}, status=error.status, error=f"Not ended: {error}.")
+            return await self._silences_page(request, {}, status=error.status, error=f"Not ended: {error}.")
         return self._templates.redirect("/silences")
 
     @route("GET", "/static/{file}", None, "file")
@@ -281,19 +283,19 @@ class Pages:
             {"Cache-Control": "max-age=300", "Vary": "Accept-Encoding"},
         )
 
-    def _overview_fragment(self, request: web.Request) -> str:
+    async def _overview_fragment(self, request: web.Request) -> str:
         """The overview's HTML, rendered once per status, query, scope and second, for all clients."""
-        snap = self._templates.cache.refresh()
-        doc, wanted = self._templates.cache.doc, Filter.of(request.query)
-        second = int(snap.now.boot)
+        snap, doc = await self._templates.status()
+        wanted, second = Filter.of(request.query), int(snap.now.boot)
         if self._rendered[0] is not doc or self._rendered[1] != second:
             self._rendered, self._fragments = (doc, second), {}
         may_write, is_admin = (self._templates.allows(request, one) for one in (Scope.WRITE, Scope.ADMIN))
         key = (wanted, may_write, is_admin)
-        if key in self._fragments:
-            return self._fragments[key]
+        fragments = self._fragments  # those of a newer status may replace them while this one is arranged
+        if key in fragments:
+            return fragments[key]
         fresh = freshness(snap)
-        view = overview(doc, fresh.knowledge_age_s, wanted)
+        view = await in_thread_if_large(snap.settings, overview, doc, fresh.knowledge_age_s, wanted)
         fitting = trends.fitting_window(snap.uptime, snap.settings.services)
         window = WINDOWS.get(wanted.window, fitting)
         text = self._templates.render(
@@ -317,17 +319,17 @@ class Pages:
             has_sample=snap.uptime.sample_until_wall > 0,
             latest=notification_list(snap, {"limit": str(LATEST)}).notifications,
         )
-        if len(self._fragments) < FRAGMENTS_MAX:
-            self._fragments[key] = text
+        if len(fragments) < FRAGMENTS_MAX:
+            fragments[key] = text
         return text
 
-    def _silences_page(
+    async def _silences_page(
         self, request: web.Request, form: Mapping[str, str], hits: PreviewDoc | None = None, **values: Any
     ) -> web.Response:
         snap = self._snapshot()
         if request.method == "POST":
             values["path"] = f"{self._templates.base}/silences"
-        return self._templates.page(
+        return await self._templates.page(
             "silences.html",
             request,
             form=form,
@@ -351,7 +353,7 @@ class Login:
     async def login_form(self, request: web.Request) -> web.Response:
         """The form for a token. `?next=` is the page to return to."""
         next_path = _own_path(request.query.get("next", ""))
-        return self._templates.page("login.html", request, refused=False, next_path=next_path)
+        return await self._templates.page("login.html", request, refused=False, next_path=next_path)
 
     @route("POST", "/login", None, REDIRECT)
     async def log_in(self, request: web.Request) -> web.Response:
@@ -368,7 +370,9 @@ class Login:
                 if self._access.has_ledger
                 else NO_LEDGER.capitalize().replace("`", '"') + "."
             )
-            return self._templates.page("login.html", request, status=401, refused=why, next_path=next_path)
+            return await self._templates.page(
+                "login.html", request, status=401, refused=why, next_path=next_path
+            )
         response = self._templates.redirect(next_path)
         self._access.set_cookie(request, response, cookie)
         return response
@@ -380,7 +384,7 @@ class Login:
         self._access.clear_cookie(response)
         return response
 
-    def denied(self, request: web.Request, denied: Denied) -> web.Response | None:
+    async def denied(self, request: web.Request, denied: Denied) -> web.Response | None:
         """The login form for an unauthenticated browser; None where the error should be JSON."""
         wants_page = "text/html" in request.headers.get("Accept", "")
         is_lacking = denied.status == 403 and bool(request.get(PERSON)) and denied.detail != FOREIGN_PAGE
@@ -392,7 +396,7 @@ class Login:
         here = (str(request.rel_url) if request.method == "GET" else referrer).removeprefix(
             self._templates.base
         )
-        return self._templates.page(
+        return await self._templates.page(
             "login.html",
             request,
             status=denied.status,
@@ -405,7 +409,7 @@ class Templates:
     """Renders templates with the values that every page needs."""
 
     def __init__(self, cache: StatusCache, access: Access, base_path: str) -> None:
-        self.cache = cache
+        self._cache = cache
         self.base = base_path
         self._access = access
         self._jinja = jinja2.Environment(
@@ -443,15 +447,22 @@ class Templates:
         """Render a template with `values` only."""
         return self._jinja.get_template(template).render(**values)
 
-    def page(self, template: str, request: web.Request, *, status: int = 200, **values: Any) -> web.Response:
+    async def status(self) -> tuple[Snapshot, StatusDoc]:
+        """The current snapshot and status, with all that pages derive from a large one."""
+        await self._cache.prepare(for_page=True)
+        return self._cache.refresh(), self._cache.doc
+
+    async def page(
+        self, template: str, request: web.Request, *, status: int = 200, **values: Any
+    ) -> web.Response:
         """A complete page. `who` is the name of the caller's token if it may write, else ""."""
-        snap = self.cache.refresh()
+        snap, doc = await self.status()
         fresh = freshness(snap)
         context = {
-            "status": self.cache.doc,
+            "status": doc,
             "fresh": fresh,
             "now": fresh.at,
-            "headline": headline(self.cache.doc, fresh.knowledge_age_s),
+            "headline": await in_thread_if_large(snap.settings, headline, doc, fresh.knowledge_age_s),
             # Includes the query, so that a filter survives a refresh.
             "path": str(request.rel_url) if request.method == "GET" else request.path,
             "who": self._access.caller_with(request, Scope.WRITE),
@@ -466,7 +477,7 @@ class Templates:
             "section": request.path.removeprefix(self.base).split("/")[1],
             "anonymous_read": snap.settings.http.anonymous_read,
             "other_peers": _other_peers(snap),
-            "unconfirmed": Unconfirmed(snap, self.cache.doc),
+            "unconfirmed": Unconfirmed(snap, doc),
             "error": "",
             **values,
         }
@@ -477,9 +488,9 @@ class Templates:
         """True if the caller has `scope`."""
         return self._access.allows(request, scope)
 
-    def not_found(self, request: web.Request, text: str) -> web.Response:
+    async def not_found(self, request: web.Request, text: str) -> web.Response:
         """A 404 page."""
-        return self.page("nothing.html", request, status=404, text=text)
+        return await self.page("nothing.html", request, status=404, text=text)
 
     def redirect(self, path: str) -> web.Response:
         """The redirect after a successful form."""

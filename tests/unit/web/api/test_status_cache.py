@@ -12,6 +12,7 @@ from support.web.world import ask, world
 from watchtower.web import caching
 from watchtower.web.api import status
 from watchtower.web.api.status import StatusCache
+from watchtower.web.pages import views
 
 
 def test_a_new_configuration_shows_at_once() -> None:
@@ -26,19 +27,50 @@ def test_a_new_configuration_shows_at_once() -> None:
     assert cache.doc.paused == ["checkout"]
 
 
-@pytest.mark.parametrize("path", ["/api/v1/status", "/api/v1/services", "/", "/services/shop"])
-def test_a_large_status_is_the_same_but_is_built_outside_the_loop(
-    path: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    small, build, threads = ask(world(), path)[2], status.status_doc, []
+def _threads_of(owner: Any, name: str, monkeypatch: pytest.MonkeyPatch) -> list[threading.Thread]:
+    """The thread of each later call of a function."""
+    work, threads = getattr(owner, name), []
 
-    def watched(*arguments: Any) -> status.StatusDoc:
+    def watched(*arguments: Any) -> Any:
         threads.append(threading.current_thread())
-        return build(*arguments)
+        return work(*arguments)
 
-    monkeypatch.setattr(status, "status_doc", watched)
+    monkeypatch.setattr(owner, name, watched)
+    return threads
+
+
+@pytest.mark.parametrize(
+    ("method", "path"),
+    [
+        ("GET", "/api/v1/status"),
+        ("GET", "/api/v1/services"),
+        ("GET", "/"),
+        ("GET", "/services/shop"),
+        # These pages take the place of a redirect or of a refusal.
+        ("POST", "/a/digest/1/expired"),
+        ("POST", "/a/1/expired"),
+        ("POST", "/login"),
+        ("GET", "/config/file"),
+    ],
+)
+def test_a_large_status_is_the_same_but_is_built_outside_the_loop(
+    method: str, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def answer() -> str:
+        return ask(world(), path, method, headers={"Accept": "text/html"})[2]
+
+    small = answer()
+    threads = _threads_of(status, "status_doc", monkeypatch)
     monkeypatch.setattr(caching, "LARGE", -1)
-    assert ask(world(), path)[2] == small
+    assert answer() == small
+    assert [one is threading.current_thread() for one in threads] == [False]
+
+
+@pytest.mark.parametrize("step", ["headline", "overview"])
+def test_a_large_status_is_arranged_outside_the_loop(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    threads = _threads_of(views, step, monkeypatch)
+    monkeypatch.setattr(caching, "LARGE", -1)
+    assert ask(world(), "/")[0] == 200
     assert [one is threading.current_thread() for one in threads] == [False]
 
 
