@@ -24,6 +24,7 @@ from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
 from watchtower.core.quorum_loss.scope import Scope
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
+from watchtower.core.rules import placement
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import ClusterStatus, OwnVotes, UnconfirmedAlert
@@ -115,19 +116,23 @@ class StepContext(Struct, frozen=True, kw_only=True):
         return held.level is held.verdict.level is Level.UP and not self._awaits_confirmation(subject)
 
     def _awaits_confirmation(self, subject: str) -> bool:
-        """True if a peer sees the service down, and those that have just returned may yet confirm it.
+        """True if a peer may see the service down, and those that have just returned may yet confirm it.
 
         Until then their up votes can date from before the outage.
         """
-        service, rows = self.settings.services.get(subject), self.context.state.peers.values()
+        service, state = self.settings.services.get(subject), self.context.state
         if service is None:
             return False
         # The probe that is under way when a peer stops withholding failures may not count.
         probes_s = (service.confirm.failures + 1) * (service.timeout_s + service.confirm.recheck_s)
         if self.turns.majority.held_s(self.boot) >= WITHHELD_S + probes_s:
             return False
-        # A peer that alone sees most services down reports them as unknown, so its row is not enough.
-        return subject in self.own.down or any(row.vote(subject).opinion is Opinion.DOWN for row in rows)
+        opinions = {peer: state.row(peer).vote(subject).opinion for peer in placement.voters(state, service)}
+        # A peer's votes are unknown until it has joined again, and while it alone sees most services down.
+        is_doubted = any(
+            opinions.get(peer) is Opinion.UNKNOWN for peer in self.turns.others.present(self.boot)
+        )
+        return is_doubted or subject in self.own.down or Opinion.DOWN in opinions.values()
 
     def has_status_from_before(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the votes may predate a recent alert, whose sender answers and would report its end."""

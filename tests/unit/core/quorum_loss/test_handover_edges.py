@@ -8,7 +8,7 @@ from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import DISK, POSTED_ONLY, RETURNING, SECOND, STABLE, Scene, agreed, routed
 from support.core.records import facts, in_digest, incident, item, ledger, record
 
-from watchtower.core.model import Evidence, NoticeKind, Opinion, Stage
+from watchtower.core.model import Evidence, NoticeKind, Opinion, PeerRow, Stage
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.scope import Scope
@@ -168,7 +168,8 @@ def test_without_a_majority_only_the_peer_that_would_send_a_recovery_marks_it(kn
 def test_with_a_majority_a_current_status_or_a_later_recovery_marks_it(
     at_wall, fails, recovered_wall, is_ending
 ) -> None:
-    scene = Scene(record(at_wall=at_wall), **RETURNING, **SECOND, held={"web": agreed()})
+    state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})
+    scene = Scene(record(at_wall=at_wall), **RETURNING, **SECOND, state=state, held={"web": agreed()})
     recoveries = [Recovery("web", "chat", recovered_wall)] if recovered_wall else []
     handover_of(scene, *recoveries).mark_possible_recoveries(scene.step(fails=fails))
     assert [alert.ending for alert in scene.records] == [("web",) * is_ending]
