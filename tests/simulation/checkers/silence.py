@@ -51,7 +51,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         for channel in channels if due_at < latest else ():
             if not _may_wait(history, replay, number, channel):
                 yield f"incident #{number} of {opened.service} {what.format(channel)}"
-    yield from _unended_notices(history)
+    yield from _unended_notices(history, replay)
     yield from _unmentioned(history, replay, latest)
 
 
@@ -84,7 +84,7 @@ def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]
             yield item.channel, item.id
 
 
-def _unended_notices(history: History) -> Iterator[str]:
+def _unended_notices(history: History, replay: Replay) -> Iterator[str]:
     """Services that are up, while the last message on a channel says that one peer sees them down."""
     latest = {(one.channel, subject): (one, kind) for one in history.receipts for subject, kind in one.about}
     changed = {service: at for at, service, _ in history.truth}
@@ -102,10 +102,14 @@ def _unended_notices(history: History) -> Iterator[str]:
             continue
         wipes = delays.forgotten(history, last.peer, last.at)
         grant, at = history.exemptions.grant, history.ended_at
-        if not (
-            grant(Exemption.LOST_DISK, at, wipes)
-            or grant(Exemption.PERMANENT_ERROR, at, delays.left_to_fallback(history, channel))
-        ):
+        # Only a recovery that the ledger has queued waits after a permanent error.
+        is_queued = any(
+            (item.kind, item.channel, replay.name_of(item.service)) == (NoticeKind.RESOLVED, channel, service)
+            and replay.closed[item.incident].at > last.at
+            for item in replay.items.values()
+        )
+        errors = delays.left_to_fallback(history, channel) if is_queued else []
+        if not (grant(Exemption.LOST_DISK, at, wipes) or grant(Exemption.PERMANENT_ERROR, at, errors)):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"
 
 
