@@ -134,7 +134,7 @@ class EvaluationLoop:
         """The state and the time with which the pass goes on."""
         if self._clock.now().boot - since.boot <= LONG_STEP_S:
             return state, since
-        await asyncio.sleep(0)  # noqa: TID251 - lets votes and requests through
+        await asyncio.sleep(0)  # noqa: TID251 - what has arrived meanwhile is read first
         return self._parts.cluster.state, self._clock.now()
 
     def _may_decide(self, now: Instant) -> bool:

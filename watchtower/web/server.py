@@ -159,7 +159,7 @@ class WebServer:
         self._stopping = asyncio.Event()
 
         status, stream = StatusCache(snapshot), EventStream(self._ring)
-        self._stream = stream
+        self._status, self._stream = status, stream
         incidents, silences = IncidentsApi(snapshot, control), SilencesApi(snapshot, control)
         templates = Templates(status, self._access, self._base_path)
         self._health = Health(snapshot)
@@ -333,6 +333,8 @@ class WebServer:
 
     async def _call(self, route: Route, request: web.Request) -> web.StreamResponse:
         with self._listener.busy(request):
+            if route.answer == HTML and not self._is_public(request):  # its handler needs the indexes at once
+                await self._status.prepare(for_page=True)
             answer = await route.handler(request)
         response = json_response(answer, status=route.status) if isinstance(answer, Struct) else answer
         if request.get(_HINT) and isinstance(response, web.Response) and _fields_of(route):

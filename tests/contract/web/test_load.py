@@ -88,7 +88,7 @@ def test_a_thousand_services_are_encoded_once_for_many_readers() -> None:
         made = world(*[http_service(f"s-{number:04}") for number in range(1000)])
         async with serving(made) as (server, http):
             first = await _body(http)
-            cache = server._login._templates.cache
+            cache = server._status
             wire = cache._encoded
             assert first.endswith(wire[1:])
             for _ in range(5):

@@ -42,6 +42,8 @@ from watchtower.web.routes import BadQuery, Counters, Param, route
 
 _DELIVERY_BUCKETS: Final = (0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 120, 300, 900, 3600)
 _DETECTION_BUCKETS: Final = (0.5, 1, 2.5, 5, 10, 15, 30, 60, 120, 300, 600)
+_SECTION_PAUSE_S: Final = 0.005
+"""A renewal of the lease takes several turns of the loop, so a pause of one turn would not do."""
 _VIEW: Final = Param("view", "Only the metrics that are the same on every peer.", Literal["cluster"])
 
 
@@ -56,6 +58,7 @@ class Metrics:
         self._verdicts = ServiceTable(VERDICTS)
         self._objectives = ServiceTable(OBJECTIVES)
         self._bodies: dict[str, PolledBody] = {}
+        self._rendering = asyncio.Lock()
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         PlatformCollector(registry=self._registry)
@@ -73,15 +76,19 @@ class Metrics:
             await self._objectives.prepare(settings)
             if not view:
                 await self._probes.prepare(settings)
-        snap, body = self._snapshot(), self._bodies.get(view)
-        if body is None or not body.is_reusable(snap.now.boot):
-            parts: list[bytes] = []
-            for section in self._shared(snap) if view else self.sections(snap):
-                parts += section
-                if is_large(settings):
-                    await asyncio.sleep(0)  # noqa: TID251 - lets votes and the lease through
-            body = self._bodies[view] = PolledBody(parts, snap.now.boot)
+        async with self._rendering:  # scrapes that overlap share one body
+            snap, body = self._snapshot(), self._bodies.get(view)
+            if body is None or not body.is_reusable(snap.now.boot):
+                body = self._bodies[view] = await self._body(snap, view)
         return body.response(request, CONTENT_TYPE)
+
+    async def _body(self, snap: Snapshot, view: str) -> PolledBody:
+        parts: list[bytes] = []
+        for section in self._shared(snap) if view else self.sections(snap):
+            parts += section
+            if is_large(snap.settings):
+                await asyncio.sleep(_SECTION_PAUSE_S)  # noqa: TID251 - lets votes and the lease through
+        return PolledBody(parts, self._snapshot().now.boot)
 
     def sections(self, snap: Snapshot) -> Iterator[list[bytes]]:
         """All metrics in the text format. Each section is rendered when it is taken."""

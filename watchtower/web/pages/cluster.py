@@ -20,7 +20,7 @@ class ClusterPage:
     @route("GET", "/cluster", Scope.READ, HTML)
     async def cluster_page(self, request: web.Request) -> web.Response:
         """The peers with their roles and clocks, and this peer's term and log."""
-        snap, status = await self._templates.status()
+        snap, status = await self._templates.status(request)
         return await self._templates.page(
             "cluster.html",
             request,

@@ -67,7 +67,7 @@ class ServicePage:
             prober, result = max(latencies.latest.items(), key=lambda pair: pair[1].at_wall)
             detail = replace(detail, result=result_doc(result, configured))
         outages = snap.uptime.outages(name, window.length_s, OUTAGES_MAX)
-        _, status = await self._templates.status()
+        _, status = await self._templates.status(request)
         by_number = {one.number: one for one in status.incidents}
         return await self._templates.page(
             "service.html",

@@ -5,6 +5,7 @@ Everything works without JavaScript. Untrusted text reaches a page only through 
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -83,6 +84,7 @@ REDIRECT: Final = "redirect"
 LATEST: Final = 5
 FRAGMENTS_MAX: Final = 16
 TOKEN_CHARS_MAX: Final = 1_024
+_STATUS: Final = web.RequestKey[tuple[Snapshot, StatusDoc]]("status")
 _HERE: Final = Path(__file__).parent
 _STATIC: Final = {
     "style.css": "text/css",
@@ -117,6 +119,7 @@ class Pages:
         self._incidents = incidents
         self._silences = silences
         self._rendered: tuple[object, int] = (None, 0)
+        self._rendering = asyncio.Lock()
         self._fragments: dict[tuple[Filter, bool, bool], str] = {}
         self._static = {name: (_HERE / "static" / name).read_bytes() for name in _STATIC}
 
@@ -134,7 +137,7 @@ class Pages:
     @route("GET", "/incidents", Scope.READ, HTML)
     async def incidents(self, request: web.Request) -> web.Response:
         """Incidents, the most urgent first, with the filters of `/api/v1/incidents`."""
-        snap, status = await self._templates.status()
+        snap, status = await self._templates.status(request)
         ranks = {one.number: at for at, one in enumerate(urgency.flattened(status.problems))}
         wanted = _filled_in(request)
         try:
@@ -285,20 +288,28 @@ class Pages:
 
     async def _overview_fragment(self, request: web.Request) -> str:
         """The overview's HTML, rendered once per status, query, scope and second, for all clients."""
-        snap, doc = await self._templates.status()
+        snap, doc = await self._templates.status(request)
         wanted, second = Filter.of(request.query), int(snap.now.boot)
-        if self._rendered[0] is not doc or self._rendered[1] != second:
-            self._rendered, self._fragments = (doc, second), {}
         may_write, is_admin = (self._templates.allows(request, one) for one in (Scope.WRITE, Scope.ADMIN))
         key = (wanted, may_write, is_admin)
-        fragments = self._fragments  # those of a newer status may replace them while this one is arranged
-        if key in fragments:
-            return fragments[key]
+        async with self._rendering:
+            if self._rendered[0] is not doc or self._rendered[1] != second:
+                self._rendered, self._fragments = (doc, second), {}
+            text = self._fragments.get(key) or await self._render_overview(
+                snap, doc, wanted, may_write=may_write, is_admin=is_admin
+            )
+            if len(self._fragments) < FRAGMENTS_MAX:
+                self._fragments[key] = text
+        return text
+
+    async def _render_overview(
+        self, snap: Snapshot, doc: StatusDoc, wanted: Filter, *, may_write: bool, is_admin: bool
+    ) -> str:
         fresh = freshness(snap)
         view = await in_thread_if_large(snap.settings, overview, doc, fresh.knowledge_age_s, wanted)
         fitting = trends.fitting_window(snap.uptime, snap.settings.services)
         window = WINDOWS.get(wanted.window, fitting)
-        text = self._templates.render(
+        return self._templates.render(
             "_overview.html",
             status=doc,
             fresh=fresh,
@@ -319,9 +330,6 @@ class Pages:
             has_sample=snap.uptime.sample_until_wall > 0,
             latest=notification_list(snap, {"limit": str(LATEST)}).notifications,
         )
-        if len(fragments) < FRAGMENTS_MAX:
-            fragments[key] = text
-        return text
 
     async def _silences_page(
         self, request: web.Request, form: Mapping[str, str], hits: PreviewDoc | None = None, **values: Any
@@ -447,16 +455,18 @@ class Templates:
         """Render a template with `values` only."""
         return self._jinja.get_template(template).render(**values)
 
-    async def status(self) -> tuple[Snapshot, StatusDoc]:
-        """The current snapshot and status, with all that pages derive from a large one."""
-        await self._cache.prepare(for_page=True)
-        return self._cache.refresh(), self._cache.doc
+    async def status(self, request: web.Request) -> tuple[Snapshot, StatusDoc]:
+        """The snapshot and status of a page. The first call fixes them, so that its parts agree."""
+        if _STATUS not in request:
+            await self._cache.prepare(for_page=True)
+            request[_STATUS] = self._cache.refresh(), self._cache.doc
+        return request[_STATUS]
 
     async def page(
         self, template: str, request: web.Request, *, status: int = 200, **values: Any
     ) -> web.Response:
         """A complete page. `who` is the name of the caller's token if it may write, else ""."""
-        snap, doc = await self.status()
+        snap, doc = await self.status(request)
         fresh = freshness(snap)
         context = {
             "status": doc,

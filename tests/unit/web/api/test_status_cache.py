@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.web.world import ask, world
+from support.web.world import ask, serving, world
 
+from watchtower.core.rules.filters import Filters
 from watchtower.web import caching
 from watchtower.web.api import status
 from watchtower.web.api.status import StatusCache
+from watchtower.web.metrics.scrape import Metrics
 from watchtower.web.pages import views
 
 
@@ -100,6 +103,28 @@ def test_a_revision_while_a_large_status_is_prepared_leaves_no_work_to_the_loop(
     assert ask(made, path)[0] == 200
     assert [is_revised for is_revised, _ in builds] == [False, True]
     assert threading.current_thread() not in [thread for _, thread in builds]
+
+
+def test_the_indexes_of_a_large_page_are_built_before_its_handler_needs_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    threads = _threads_of(Filters, "__init__", monkeypatch)
+    monkeypatch.setattr(caching, "LARGE", -1)
+    assert ask(world(), "/services/shop")[0] == 200
+    assert [one is threading.current_thread() for one in threads] == [False]
+
+
+def test_large_scrapes_that_overlap_share_the_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = _threads_of(Metrics, "sections", monkeypatch)
+    monkeypatch.setattr(caching, "LARGE", -1)
+    monkeypatch.setattr(caching, "REUSE_FROM_BYTES", 0)
+
+    async def main() -> list[int]:
+        async with serving(world()) as (_, http):
+            return [one.status for one in await asyncio.gather(*(http.get("/metrics") for _ in range(8)))]
+
+    assert asyncio.run(main()) == [200] * 8
+    assert len(calls) == 1
 
 
 def test_large_metrics_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
