@@ -240,7 +240,7 @@ class SenderTurns:
         return self._role is not Role.UNFIT and self._me < min(reserve)
 
     def _may_be_spreading(self, alert: UnconfirmedAlert, boot: float) -> bool:
-        """True for one round if an earlier peer may be learning the alert from its sender just now."""
+        """True while an earlier peer may be learning the alert, which takes two rounds via this one."""
         present = self.others.present(boot)
         is_new = alert.by in present and alert.id in present[alert.by].new
         return self.majority.is_held and is_new and min(present) < self._me

@@ -169,11 +169,12 @@ def test_a_majority_leaves_the_recovery_to_a_sender_that_is_still_cut_off(status
 @pytest.mark.parametrize(
     ("status", "others", "waits"), [(WELL, "a", True), (WELL, "", False), (ALONE, "a", False)]
 )
-def test_a_recovery_waits_a_round_while_an_earlier_peer_may_learn_its_alert(status, others, waits) -> None:
+def test_a_recovery_waits_two_rounds_while_an_earlier_peer_may_learn_its_alert(status, others, waits) -> None:
     alert, answer = record(by="c"), PeerState(has_quorum=status.has_quorum)
     answers = dict.fromkeys(others, answer) | {"c": replace(answer, alerts=(alert,))}
     peer = Peer().live(30, status).poll(**answers)
     assert peer.has_turn(alert) is not waits
+    assert peer.live(5, status).poll(**answers).has_turn(alert) is not waits
     assert peer.live(5, status).poll(**answers).has_turn(alert)
 
 
