@@ -6,6 +6,8 @@ time, and who claimed and settled each notification.
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 from msgspec import Struct
 from simulation import configuration, placement
@@ -29,6 +31,9 @@ from watchtower.core.model import (
     distrusts_probes,
 )
 from watchtower.core.rules.placement import voters as placed_voters
+
+DECIDING_S: Final = 1.0
+"""An entry that is this much older than a decision may not have reached the alerter in time."""
 
 
 class Opened(Struct, frozen=True, kw_only=True):
@@ -130,6 +135,8 @@ class Replay:
         self.strangers: list[str] = []
         """Entries that took effect although they came from a process without the current session."""
         self.overlapping_runs: list[str] = []
+        self._unfit_at: dict[str, float] = {}
+        """When the log last showed that each peer distrusts its probes."""
         self.moved_with_news = 0
         self.moved = 0
         """How often the alerter changed, and how often while a notification was unfinished."""
@@ -177,6 +184,9 @@ class Replay:
         command = applied.entry.command
         self._check_session(before, applied)
         self._check_runs(applied)
+        self._unfit_at |= {
+            peer: applied.at for peer, row in before.peers.items() if distrusts_probes(row.unhealthy_reason)
+        }
         for one in members(command):
             self._transition(before, one, applied)
         if isinstance(command, c.Claim):
@@ -236,7 +246,7 @@ class Replay:
             reason=command.reason,
             at=applied.at,
             by=applied.entry.by,
-            votes=votes_on(before, command.service, self._probing(before, command.service), command.evidence),
+            votes=self._votes(before, command.service, command.evidence, applied.at),
             majority=self._needed(before, command),
             seen_by=frozenset(
                 peer for peer in voters if before.row(peer).vote(command.service).opinion is Opinion.DOWN
@@ -249,11 +259,8 @@ class Replay:
             service=command.service,
             reason=command.reason,
             at=applied.at,
-            votes=votes_on(
-                before,
-                command.service,
-                self._probing(before, command.service),
-                command.notice.evidence if command.notice else (),
+            votes=self._votes(
+                before, command.service, command.notice.evidence if command.notice else (), applied.at
             ),
             majority=self._needed(before, command),
             opened_by=sum(
@@ -261,6 +268,13 @@ class Replay:
                 for one in before.incidents[command.incident].evidence
             ),
         )
+
+    def _votes(
+        self, state: State, service: str, evidence: tuple[Evidence, ...], at: float
+    ) -> dict[Opinion, int]:
+        """The ledger refuses a decision after a new vote, but not after a voter has become healthy again."""
+        just_unfit = {peer for peer, unfit_at in self._unfit_at.items() if at - unfit_at <= DECIDING_S}
+        return votes_on(state, service, self._probing(state, service), evidence, just_unfit)
 
     def _needed(self, state: State, command: c.Transition) -> int:
         """A majority of the voters, or all named peers that an unconfirmed status does not call missing."""
@@ -342,14 +356,14 @@ def members(command: c.Command) -> tuple[c.Command, ...]:
 
 
 def votes_on(
-    state: State, service: str, voters: list[str], evidence: tuple[Evidence, ...] = ()
+    state: State, service: str, voters: list[str], evidence: tuple[Evidence, ...], just_unfit: set[str]
 ) -> dict[Opinion, int]:
     """The votes on a service of voters with a session. With another file, only explicit votes count.
 
     Drained voters count only if no other is fit. Only the evidence shows a wrong clock.
     """
     skewed = {one.peer for one in evidence if "its clock is off" in one.text}
-    rows = (state.row(name) for name in voters if name not in skewed)
+    rows = (state.row(name) for name in voters if name not in skewed | just_unfit)
     has_fit = any(
         row.boot_id and not (row.leaving_until_wall or distrusts_probes(row.unhealthy_reason)) for row in rows
     )

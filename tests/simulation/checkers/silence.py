@@ -6,10 +6,11 @@ recovery.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from simulation import audience, delays
+from simulation.channels import Receipt
 from simulation.configuration import CHANNEL_KINDS, ON_CALL, SCHEMAS
 from simulation.exemptions import Exemption
 from simulation.grouping import INTERVAL_S, NO_ENDS, SWITCH
@@ -98,6 +99,8 @@ def _unended_notices(history: History, replay: Replay) -> Iterator[str]:
         is_closed = any(one.closes and one.key in keys and one.at > last.at for one in here)
         if is_closed and CHANNEL_KINDS[channel] == "merging":
             continue  # the message that closes a page need not name each of its services
+        if CHANNEL_KINDS[channel] == "merging" and _stands_for_an_outage(history, last, latest):
+            continue
         if any(service in one.withdrawn and one.at > last.at for one in here):
             continue
         wipes = delays.forgotten(history, last.peer, last.at)
@@ -111,6 +114,16 @@ def _unended_notices(history: History, replay: Replay) -> Iterator[str]:
         errors = delays.left_to_fallback(history, channel) if is_queued else []
         if not (grant(Exemption.LOST_DISK, at, wipes) or grant(Exemption.PERMANENT_ERROR, at, errors)):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"
+
+
+def _stands_for_an_outage(
+    history: History, page: Receipt, latest: Mapping[tuple[str, str], tuple[Receipt, str]]
+) -> bool:
+    """Whether the page must stay open, as the pager's only word of a service that still fails."""
+    return any(
+        history.final_conditions.get(service, "well") != "well" and latest[page.channel, service][0] is page
+        for service, _ in page.about
+    )
 
 
 def _within_digests(history: History, replay: Replay) -> Iterator[tuple[str, str]]:
