@@ -21,6 +21,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.web.api.events import EventStream
 from watchtower.web.auth import Scope
@@ -68,19 +69,22 @@ class Metrics:
     @route("GET", "/metrics", Scope.READ, "text/plain", query=(_VIEW,))
     async def scrape(self, request: web.Request) -> web.Response:
         """The [metrics](metrics.md) of this peer, or with `?view=cluster` those that all peers share."""
-        settings, view = self._snapshot().settings, request.query.get("view", "")
+        view = request.query.get("view", "")
         if view not in ("", "cluster"):
             raise BadQuery("view must be 'cluster'; leave it out for all metrics")
+        async with self._rendering:  # scrapes that overlap share one body
+            await self._prepare(self._snapshot().settings, view)
+            snap, body = self._snapshot(), self._bodies.get(view)
+            if body is None or not body.is_reusable(snap.now.boot):
+                body = self._bodies[view] = await self._body(snap, view)
+        return body.response(request, CONTENT_TYPE)
+
+    async def _prepare(self, settings: Settings, view: str) -> None:
         if is_large(settings):
             await self._verdicts.prepare(settings)
             await self._objectives.prepare(settings)
             if not view:
                 await self._probes.prepare(settings)
-        async with self._rendering:  # scrapes that overlap share one body
-            snap, body = self._snapshot(), self._bodies.get(view)
-            if body is None or not body.is_reusable(snap.now.boot):
-                body = self._bodies[view] = await self._body(snap, view)
-        return body.response(request, CONTENT_TYPE)
 
     async def _body(self, snap: Snapshot, view: str) -> PolledBody:
         parts: list[bytes] = []
