@@ -77,6 +77,7 @@ def test_scenario(path: Path, full: bool, monkeypatch: pytest.MonkeyPatch) -> No
         assert trace == script.golden
     if full:
         monkeypatch.setattr(Observer, "observe", staticmethod(evaluate.observe))
+        monkeypatch.setattr(Agenda, "update", lambda *_: None)  # a full pass needs no agenda
         monkeypatch.setattr(Agenda, "decide", staticmethod(full_pass))
         assert "\n".join(World(read(path)).run()) + "\n" == trace
 

@@ -33,7 +33,7 @@ from watchtower.core.model import (
 from watchtower.core.rules.placement import voters as placed_voters
 
 DECIDING_S: Final = 1.0
-"""An entry that is this much older than a decision may not have reached the alerter in time."""
+"""The alerter may not have known the entries of this last stretch before its decision is committed."""
 
 
 class Opened(Struct, frozen=True, kw_only=True):
