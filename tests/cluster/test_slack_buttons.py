@@ -162,6 +162,8 @@ def test_clicks_while_peers_and_connections_fail(rig):
     wait_for(lambda: warning in rig.doctor(), 20, "the doctor's warning")
     slack.open_answer = None
     cart, login, search = (rig.outage(name) for name in ("cart", "login", "search"))
+    for peer in PEERS:  # a peer that is the only one connected would stay
+        slack.connection(peer)
 
     rig.networks.isolate("c")
     assert "peer c has no majority." in rig.click("c", shop["Acknowledge"]).response()

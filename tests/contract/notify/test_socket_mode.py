@@ -236,6 +236,30 @@ def test_without_a_majority_the_last_connected_peer_stays(slack):
         wait_for(lambda: not slack.connections, 10, "no connection")
 
 
+def test_a_peer_without_a_majority_leaves_during_the_pause_between_attempts(slack, monkeypatch):
+    monkeypatch.setattr(socket_mode, "PAUSES_S", (600.0,))
+    slack.greeting = {"type": "hello", "num_connections": 3}
+    with Client(slack) as client:
+        connection = slack.connection()
+        client.world.lose_quorum()
+        assert slack.click(connection, BUTTON).response()
+        wait_for(lambda: not slack.connections, 10, "no connection")
+
+
+def test_a_series_of_refused_clicks_skips_the_pause_only_once(slack, monkeypatch):
+    monkeypatch.setattr(socket_mode, "PAUSES_S", (600.0,))
+    monkeypatch.setattr(socket_mode, "AWAY_S", 600.0)
+    with Client(slack) as client:
+        old = slack.connection()
+        client.world.lose_quorum()
+        assert slack.click(old, BUTTON).response()
+        new = slack.connection(but=old)
+        wait_for(lambda: slack.connections == [new], 10, "the end of the old connection")
+        for _ in range(10):
+            assert slack.click(new, BUTTON).response()
+        assert slack.opens == 2
+
+
 def test_too_many_connections_are_counted_again(slack, monkeypatch):
     monkeypatch.setattr(socket_mode, "RECOUNT_S", 0.5)
     slack.greeting = {"type": "hello", "num_connections": 9}

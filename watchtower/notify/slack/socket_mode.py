@@ -125,6 +125,7 @@ class _App:
 
     async def close(self) -> None:
         self._not_before_s = math.inf
+        self._current = None
         await self._connections.stop()
         await self._clicks.stop()
         with suppress(TimeoutError):
@@ -146,6 +147,15 @@ class _App:
         if self._current in self._open:
             self._recount_s = 0.0
             self.connect_if_due()
+
+    def _leave_to_others(self) -> None:
+        """Renew the connection, because only a greeting tells whether other peers are connected."""
+        now_s = self._loop.time()
+        # The pause can outlast AWAY_S. Skipping it once in that time stays within Slack's limit.
+        if now_s >= self._away_until_s and self._current in self._open:
+            self._not_before_s = now_s
+        self._away_until_s = now_s + AWAY_S
+        self._renew()
 
     def _is_overloaded(self) -> bool:
         return len(self._clicks) + len(self._responses) >= CLICKS_MAX
@@ -218,8 +228,7 @@ class _App:
         try:
             text = await self._answer(click)
             if not self._snapshot().cluster.has_quorum:
-                self._away_until_s = self._loop.time() + AWAY_S
-                self._renew()  # the greeting tells whether other peers are connected
+                self._leave_to_others()
         finally:
             self._responses.once("a response to a click", self._respond(payload, text))
 
