@@ -236,14 +236,29 @@ def test_without_a_majority_the_last_connected_peer_stays(slack):
         wait_for(lambda: not slack.connections, 10, "no connection")
 
 
-def test_a_peer_without_a_majority_leaves_during_the_pause_between_attempts(slack, monkeypatch):
+@pytest.mark.parametrize("is_renewal_due", [False, True])
+def test_a_peer_without_a_majority_leaves_in_the_pause_between_attempts(slack, monkeypatch, is_renewal_due):
     monkeypatch.setattr(socket_mode, "PAUSES_S", (600.0,))
     slack.greeting = {"type": "hello", "num_connections": 3}
     with Client(slack) as client:
         connection = slack.connection()
+        if is_renewal_due:
+            slack.disconnect(connection, "warning")
         client.world.lose_quorum()
         assert slack.click(connection, BUTTON).response()
         wait_for(lambda: not slack.connections, 10, "no connection")
+
+
+def test_refused_clicks_do_not_override_retry_after(slack, caplog):
+    with Client(slack) as client:
+        old = slack.connection()
+        slack.open_answer = {"status": 429, "headers": {"Retry-After": "200"}}
+        slack.disconnect(old, "warning")
+        wait_for(lambda: "HTTP 429" in caplog.text, 10, "the refused renewal")
+        client.world.lose_quorum()
+        for _ in range(10):
+            assert slack.click(old, BUTTON).response()
+        assert slack.opens == 2
 
 
 def test_a_series_of_refused_clicks_skips_the_pause_only_once(slack, monkeypatch):

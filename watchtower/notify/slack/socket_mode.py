@@ -125,7 +125,6 @@ class _App:
 
     async def close(self) -> None:
         self._not_before_s = math.inf
-        self._current = None
         await self._connections.stop()
         await self._clicks.stop()
         with suppress(TimeoutError):
@@ -151,8 +150,9 @@ class _App:
     def _leave_to_others(self) -> None:
         """Renew the connection, because only a greeting tells whether other peers are connected."""
         now_s = self._loop.time()
+        may_connect = self._not_before_s < math.inf and not self._api.retry_after_s
         # The pause can outlast AWAY_S. Skipping it once in that time stays within Slack's limit.
-        if now_s >= self._away_until_s and self._current in self._open:
+        if may_connect and now_s >= self._away_until_s:
             self._not_before_s = now_s
         self._away_until_s = now_s + AWAY_S
         self._renew()
