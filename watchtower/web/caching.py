@@ -80,9 +80,9 @@ class PolledBody:
         self._built_boot = built_boot
         self._gzipped = b""
 
-    def is_reusable(self, now_boot: float) -> bool:
-        """True if the body is large and recent."""
-        return 0 <= now_boot - self._built_boot < REUSE_S and sum(map(len, self._parts)) >= REUSE_FROM_BYTES
+    def is_reusable(self, asked_boot: float) -> bool:
+        """True if the body is large, and its data is recent enough for a request that arrived then."""
+        return asked_boot - self._built_boot < REUSE_S and sum(map(len, self._parts)) >= REUSE_FROM_BYTES
 
     def response(
         self, request: web.Request, content_type: str, headers: dict[str, str] | None = None

@@ -72,10 +72,11 @@ class Metrics:
         view = request.query.get("view", "")
         if view not in ("", "cluster"):
             raise BadQuery("view must be 'cluster'; leave it out for all metrics")
+        asked_boot = self._snapshot().now.boot
         async with self._rendering:  # scrapes that overlap share one body
             await self._prepare(self._snapshot().settings, view)
             snap, body = self._snapshot(), self._bodies.get(view)
-            if body is None or not body.is_reusable(snap.now.boot):
+            if body is None or not body.is_reusable(asked_boot):
                 body = self._bodies[view] = await self._body(snap, view)
         return body.response(request, CONTENT_TYPE)
 
@@ -92,7 +93,7 @@ class Metrics:
             parts += section
             if is_large(snap.settings):
                 await asyncio.sleep(_SECTION_PAUSE_S)  # noqa: TID251 - lets votes and the lease through
-        return PolledBody(parts, self._snapshot().now.boot)
+        return PolledBody(parts, snap.now.boot)
 
     def sections(self, snap: Snapshot) -> Iterator[list[bytes]]:
         """All metrics in the text format. Each section is rendered when it is taken."""

@@ -127,6 +127,29 @@ def test_large_scrapes_that_overlap_share_the_work(monkeypatch: pytest.MonkeyPat
     assert len(calls) == 1
 
 
+def test_a_scrape_after_a_freeze_does_not_get_the_body_that_was_begun_before(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    peer, sections = world(), Metrics.sections
+    monkeypatch.setattr(caching, "LARGE", -1)
+    monkeypatch.setattr(caching, "REUSE_FROM_BYTES", 0)
+
+    def interrupted(metrics: Metrics, snap: Any) -> Any:
+        yield from sections(metrics, snap)
+        peer.lose_quorum()
+        peer.snap = replace(peer.snap, now=replace(snap.now, boot=snap.now.boot + 60))
+
+    monkeypatch.setattr(Metrics, "sections", interrupted)
+
+    async def main() -> list[str]:
+        async with serving(peer) as (_, http):
+            return [await (await http.get("/metrics")).text() for _ in range(2)]
+
+    before, after = asyncio.run(main())
+    assert "\nwatchtower_has_quorum 1" in before
+    assert "\nwatchtower_has_quorum 0" in after
+
+
 def test_large_metrics_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     small = ask(world(), "/metrics?view=cluster")[2]
     monkeypatch.setattr(caching, "LARGE", -1)
