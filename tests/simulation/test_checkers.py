@@ -396,8 +396,9 @@ def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
 def test_episodes_sees_a_third_notice_and_a_missing_all_clear(honest: History) -> None:
     notice = replace(honest.deliveries[0], subject="[simulated] MONITORING IS BLIND", is_first=True)
     all_clear = replace(notice, subject="[RECOVERED] Monitoring has a majority again")
+    sent = [one for number in "123" for one in (replace(notice, id=number), all_clear)]
     for count, objects in ((3, True), (4, False), (6, True)):
-        history = doctored(honest, deliveries=([notice, all_clear] * 3)[:count])
+        history = doctored(honest, deliveries=sent[:count])
         assert ("episodes" in who_objects(history)) is objects
 
 

@@ -17,15 +17,19 @@ from simulation.replay import Replay
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """Every third notice of an episode, and every notice that is open at the end."""
-    sent_at: dict[str, list[float]] = {}
+    sent_at: dict[str, dict[str, float]] = {}
     last: dict[str, Delivery] = {}
     for delivery in (one for one in history.deliveries if one.is_notice or one.ends_notice):
         last[delivery.channel] = delivery
-        if delivery.is_notice and delivery.is_first:
-            earlier = sent_at.setdefault(delivery.process, [])
-            if len(earlier) >= 2 and delivery.at - earlier[-1] < Exemption.FLAPPING_MAJORITY.after_s:
+        # A notice that moves on to another channel keeps its id, and is still one notice.
+        earlier = sent_at.setdefault(delivery.process, {})
+        if delivery.is_notice and delivery.is_first and delivery.id not in earlier:
+            if (
+                len(earlier) >= 2
+                and delivery.at - max(earlier.values()) < Exemption.FLAPPING_MAJORITY.after_s
+            ):
                 yield f"{delivery.at:.2f} {delivery.process} sends more than two notices in one episode"
-            earlier.append(delivery.at)
+            earlier[delivery.id] = delivery.at
     for channel, delivery in last.items():
         if delivery.is_notice and CHANNEL_KINDS[channel] != "merging" and not _may_stay(history, delivery):
             yield f"{channel} gets no all-clear for the notice of {delivery.process} at {delivery.at:.2f}"
