@@ -15,6 +15,9 @@ Only votes of eligible peers count, but n does not shrink: a dead or unhealthy p
 to reach, never easier. A lasting failure seen by a minority is still notified, as partial: two sites and
 a witness, with one site lost, have a Raft majority but only one vote. The peers that are left over
 when a majority recovers are late rather than a minority: their time starts again with the recovery.
+
+A majority may have seen the service up throughout a partial outage. So unless every peer sees it up, that
+outage does not end while an up vote is suspect: it may be spreading.
 """
 
 from __future__ import annotations
@@ -45,16 +48,18 @@ def judge(
     now_wall: float,
     partial_after_s: float,
     opened_by: int = 0,
+    is_partial: bool = False,
     recovered_wall: float = 0.0,
     probed_within_s: float = 0.0,
     outdated_walls: tuple[float, float] = (0.0, 0.0),
 ) -> Verdict:
     """The status of the eligible `votes` out of `n` configured peers, with its reason.
 
-    `opened_by`: how many votes the open incident rests on, 0 when there is none. `recovered_wall`: when the
-    failing peers became a minority, 0 if they never were more. A vote from before then says nothing new until
-    its peer has probed again, so it gets `probed_within_s` more. `outdated_walls`: a vote does not cause a
-    partial outage if it counts from after the first of these times, and was cast before the second.
+    `opened_by`: how many votes the open incident rests on, 0 when there is none. `is_partial`: that incident
+    is a partial outage. `recovered_wall`: when the failing peers became a minority, 0 if they never were
+    more. A vote from before then says nothing new until its peer has probed again, so it gets
+    `probed_within_s` more. `outdated_walls`: a vote does not cause a partial outage if it counts from after
+    the first of these times, and was cast before the second.
     """
     counts = _NONE.copy()
     for vote in votes:
@@ -73,6 +78,9 @@ def judge(
         # A peer whose latest probe has failed has seen no recovery.
         clearly_up = sum(vote.opinion is Opinion.UP and not vote.suspect for vote in votes)
         level = Level.UP if clearly_up >= opened_by else None
+    if level is Level.UP and is_partial and counts[Opinion.UP] < n:
+        may_be_spreading = any(vote.opinion is Opinion.UP and vote.suspect for vote in votes)
+        level = None if may_be_spreading else level
     return Verdict(level=level, reason=reason_for(level, counts, n), since_wall=since_wall, counts=counts)
 
 

@@ -27,6 +27,23 @@ def test_a_single_vote_ends_an_incident_only_if_its_probe_succeeded(
     assert quorum.judge(votes, 3, now_wall=WALL, partial_after_s=120.0, opened_by=1).level is level
 
 
+@pytest.mark.parametrize(
+    ("third", "suspect", "is_partial", "level"),
+    [
+        (Opinion.UNKNOWN, True, True, None),
+        (Opinion.UNKNOWN, False, True, Level.UP),
+        (Opinion.UNKNOWN, True, False, Level.UP),
+        (Opinion.UP, True, True, Level.UP),
+    ],
+)
+def test_a_partial_outage_that_loses_its_witness_lasts_while_it_may_be_spreading(
+    *, third: Opinion, suspect: bool, is_partial: bool, level: Level | None
+) -> None:
+    votes = [Vote(opinion=Opinion.UP, suspect=suspect), Vote(opinion=Opinion.UP), Vote(opinion=third)]
+    verdict = quorum.judge(votes, 3, now_wall=WALL, partial_after_s=120.0, opened_by=1, is_partial=is_partial)
+    assert verdict.level is level
+
+
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7])
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
 def test_half_is_no_majority(level: Level, n: int) -> None:
