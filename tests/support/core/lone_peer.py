@@ -11,7 +11,9 @@ from support.core.builders import WALL, Book, down, instant, service, settings, 
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import (
     Level,
+    Opinion,
     Outcome,
+    PeerRow,
     State,
     Verdict,
 )
@@ -38,6 +40,12 @@ def config(*services: Any, channels: dict[str, str] | None = None, **fields: Any
     found = settings(*(services or (WEB, DB)), channels=channels, **fields)
     quorum = WithoutQuorum(after_s=10.0, notify=next(iter(found.channels)))
     return replace(found, cluster=replace(found.cluster, without_quorum=quorum))
+
+
+def with_own_row(state: State, status: ClusterStatus, me: str) -> State:
+    """A peer with a majority has reported, unless the test has given it another row."""
+    rows = {me: PeerRow(default=Opinion.UP)} if status.has_quorum else {}
+    return replace(state, peers=rows | state.peers)
 
 
 class Peer:
@@ -87,7 +95,8 @@ class Peer:
         for _ in range(seconds):
             self.now += 1
             now = replace(instant(self.now), wall=instant(self.now).wall + self.ahead_s)
-            scene = Context(self.state, self.settings, view(held_verdicts=held_verdicts), now)
+            state = with_own_row(self.state, status, self.settings.me)
+            scene = Context(state, self.settings, view(held_verdicts=held_verdicts), now)
             for outgoing in self.loss.step(scene, status, own):
                 taken = next((name for name in outgoing.channels if name not in self.broken), "")
                 self.loss.sending.sent(

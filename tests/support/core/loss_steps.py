@@ -15,7 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 from support.core.alerter import Alerter
 from support.core.builders import down, view
-from support.core.lone_peer import ALONE, WELL
+from support.core.lone_peer import ALONE, WELL, with_own_row
 from support.core.records import ledger
 
 from watchtower.core.alerting.context import Context
@@ -111,7 +111,7 @@ class Scene:
         alerts = {name: posted(name) for name in (*fails, *up) if is_posted(name)} | (self.state.alerts or {})
         failing = {name: down(alerts[name].starts_wall if name in alerts else 90) for name in fails}
         votes = OwnVotes(down=failing, up=frozenset(up), **own)
-        state = replace(self.state, alerts=alerts)
+        state = replace(with_own_row(self.state, self.status, "b"), alerts=alerts)
         for now in map(at, (*range(int(self.turns.stepped_wall), int(wall), 5), wall)):
             context = Context(state, self.settings, view("b", now.boot, held_verdicts=self.held), now)
             self.turns.observe(context, self.status, votes, ())

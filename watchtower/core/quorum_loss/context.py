@@ -127,12 +127,15 @@ class StepContext(Struct, frozen=True, kw_only=True):
         probes_s = (service.confirm.failures + 1) * (service.timeout_s + service.confirm.recheck_s)
         if self.turns.majority.held_s(self.boot) >= WITHHELD_S + probes_s:
             return False
-        opinions = {peer: state.row(peer).vote(subject).opinion for peer in placement.voters(state, service)}
-        # A peer's votes are unknown until it has joined again, and while it alone sees most services down.
-        is_doubted = any(
-            opinions.get(peer) is Opinion.UNKNOWN for peer in self.turns.others.present(self.boot)
-        )
-        return is_doubted or subject in self.own.down or Opinion.DOWN in opinions.values()
+        if subject in self.own.down:
+            return True
+        if any(row.vote(subject).opinion is Opinion.DOWN for row in state.peers.values()):
+            return True
+        # A peer has no vote until it has joined again, while it alone sees most services down, and on a
+        # service that it has probed only for lack of a majority.
+        running = (self.settings.me, *self.turns.others.present(self.boot))
+        opinions = (placement.vote(state, peer, service).opinion for peer in running if service.allows(peer))
+        return Opinion.UNKNOWN in opinions
 
     def has_status_from_before(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the votes may predate a recent alert, whose sender answers and would report its end."""

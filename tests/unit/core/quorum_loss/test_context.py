@@ -96,9 +96,10 @@ def test_up_votes_prove_nothing_until_the_returned_peers_could_confirm_a_failure
     assert scene.step(100 + back_s).is_agreed_up(subject) is is_up
 
 
+@pytest.mark.parametrize("peer", ["a", "b"], ids=["another", "itself"])
 @pytest.mark.parametrize(("default", "is_up"), [(Opinion.UNKNOWN, False), (Opinion.UP, True)])
-def test_a_peer_that_answers_without_a_vote_may_see_a_failure(default, is_up) -> None:
-    state = replace(ledger(), peers={"a": PeerRow(default=default)})
+def test_a_running_peer_without_a_vote_may_see_a_failure(peer, default, is_up) -> None:
+    state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP), peer: PeerRow(default=default)})
     assert Scene(**STABLE, **SECOND, **UP, state=state).step().is_agreed_up("web") is is_up
 
 
