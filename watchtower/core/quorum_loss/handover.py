@@ -58,7 +58,13 @@ class Handover:
             if alert.taken_by not in self._pagers
             for subject in subjects_in(alert, OPEN)
             if subject != CLUSTER_SUBJECT and not self._ledger.contradicts(subject, alert)
+            # The ledger may ask before the next step has marked the subject as ENDING.
+            if not self._has_later_recovery(subject, alert)
         }
+
+    def _has_later_recovery(self, subject: str, alert: UnconfirmedAlert) -> bool:
+        """True if a recovery has followed the alert on its channel. The alert's sender may not know that."""
+        return self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0) > alert.at_wall
 
     def observe(self, context: Context) -> None:
         """Look for alerts of the ledger that the loss of the majority has made wrong."""
@@ -158,8 +164,8 @@ class Handover:
             self._records.mark_ending(alert, up)
 
     def _may_have_ended(self, step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:
-        if self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0) > alert.at_wall:
-            return True  # the alert's sender may not know of that recovery
+        if self._has_later_recovery(subject, alert):
+            return True
         # Just after the majority is back, the status of an ongoing outage may date from before the loss.
         is_outdated = step.is_ongoing(subject) or step.has_status_from_before(subject, alert)
         return step.is_agreed_up(subject) and not is_outdated

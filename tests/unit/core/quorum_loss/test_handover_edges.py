@@ -34,6 +34,14 @@ def test_the_ledger_learns_the_time_of_the_latest_open_alert() -> None:
     assert notified(Scene(*alerts, **STABLE)) == {("web", "chat"): 90}
 
 
+@pytest.mark.parametrize(("recovered_wall", "is_counted"), [(80, True), (81, False)])
+def test_an_alert_that_an_unconfirmed_recovery_follows_is_not_counted(recovered_wall, is_counted) -> None:
+    scene = Scene(record(at_wall=80), **STABLE)
+    scene.step()
+    handover = handover_of(scene, Recovery("web", "chat", recovered_wall))
+    assert handover.notified(scene.state, frozenset()) == ({("web", "chat"): 80} if is_counted else {})
+
+
 @pytest.mark.parametrize(("channel", "kind"), [("chat", NoticeKind.RESOLVED), ("hook", NoticeKind.MISSED)])
 def test_an_alert_that_a_recovery_of_the_ledger_follows_is_not_counted(channel, kind) -> None:
     end = item("end", channel=channel, kind=kind, members=("n",), settled_wall=101)
