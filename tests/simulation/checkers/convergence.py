@@ -102,7 +102,9 @@ def _may_stay_open(history: History, replay: Replay, incident: Incident) -> bool
         return grant(Exemption.FLAPPING, at, delays.flapping(history, incident.service, outages))
     if "clock" in incident.reason:
         return grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
-    return keeps_crashing(history, incident.service, incident.reason, at)
+    # An incident that is degraded already keeps its reason when a crash loop follows.
+    reason = CRASHES if incident.level is Level.DEGRADED else incident.reason
+    return keeps_crashing(history, incident.service, reason, at)
 
 
 def keeps_crashing(history: History, subject: str, reason: str, at: float) -> bool:
