@@ -291,7 +291,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     `up`: those of the requested services that are up.
     `suspects`: the services with a probe pending that may change the vote. They can be in `down` too.
     `unhealthy_reason`: why some of its probes are inconclusive. `down` has none of those.
-    `probe_again`: what to probe early, to rule out its own network.
+    `probe_again`: what to probe early, to rule out its own network or a success that is outdated.
     `seen_by`: for the services that this peer may not probe, the peer whose vote it has adopted.
     """
 

@@ -301,6 +301,7 @@ class QuorumLossNotices:
                 return None
             return OwnVotes() if self._loss.is_idle else self._vantage.own_votes((), now)
         own = self._vantage.own_votes((service.name for service in settings.watched), now)
+        own = self._vantage.without_older_successes(own, self._loss.alerted_boot())
         self._critical = {one for one in own.down if severity(one, Level.DOWN, settings) is Severity.CRITICAL}
         return None if is_early and before == self._critical else own
 

@@ -67,7 +67,7 @@ class Track:
         self.failing_since_boot = 0.0
         """The start of the streak that settled the current opinion."""
         self._settled_wall = 0.0
-        self._probed_boot = self.failure_began_boot = now_boot
+        self.probed_boot = self.failure_began_boot = now_boot
         self.voided = ""
         """The resolver fault that invalidated a probe. It is cleared when the opinion is confirmed again."""
         self.slow_lookup_boot = math.inf
@@ -136,7 +136,7 @@ class Track:
     def fresh_until_boot(self) -> float:
         """When the latest conclusive result becomes too old to vote on."""
         max_age_s = STALE_AFTER_INTERVALS * self.service.interval_s + self.service.timeout_s
-        return self._probed_boot + max(max_age_s, STALE_AFTER_AT_LEAST_S)
+        return self.probed_boot + max(max_age_s, STALE_AFTER_AT_LEAST_S)
 
     def take(self, result: Result, now_boot: float) -> float | None:
         """Record a result and return the delay of a recheck, if one is needed. Unknown changes no opinion."""
@@ -172,11 +172,11 @@ class Track:
         self._voided_count = 0
         if seen is self.opinion and self._is_steady and not result.finding and result.kind is ResultKind.OK:
             # This is by far the most common case: the service stays up, and no streak needs to grow.
-            self._last, self._probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
+            self._last, self.probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
             return None
         is_same = self._last is not None and self._last.finding == result.finding
         self._same_findings = self._same_findings + 1 if is_same else 1
-        self._last, self._probed_boot, self._inconclusive = result, now_boot, ""
+        self._last, self.probed_boot, self._inconclusive = result, now_boot, ""
         is_up, is_down = seen is Opinion.UP, seen is Opinion.DOWN
         if not is_up:
             self.failure_began_boot = now_boot - result.duration_ms / 1000
@@ -241,7 +241,7 @@ class Track:
         """The settled opinion with its evidence; suspect while the latest result contradicts it."""
         if now_boot > self.fresh_until_boot:
             reason = self._inconclusive or "none could be started"
-            text = f"no probe for {now_boot - self._probed_boot:.0f} s: {reason}"
+            text = f"no probe for {now_boot - self.probed_boot:.0f} s: {reason}"
             return Vote(opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=text[:EVIDENCE_TEXT_MAX])
         if self._down_vote is None and self.opinion is Opinion.DOWN:
             self._down_vote = self._fresh_vote()

@@ -37,7 +37,7 @@ from watchtower.core.versions import FINDINGS_SINCE
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.health import Cause, Health, Reach
 from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
-from watchtower.probes.proof import Proof
+from watchtower.probes.proof import UNPROVABLE_PROBES, Proof
 from watchtower.probes.queues import PacedQueue, Priorities
 from watchtower.probes.track import STALE_AFTER_AT_LEAST_S, Track
 from watchtower.probes.unreported import VOTES_MAX, Unreported, votes_that_fit
@@ -283,6 +283,18 @@ class Vantage:
         related = (name for name in self._notable if name in graph.needs or name in graph.dependents)
         suspects = frozenset(name for name in related if self._is_suspect(name, own, now))
         return replace(own, suspects=suspects, unhealthy_reason=unhealthy_reason)
+
+    def without_older_successes(self, own: OwnVotes, alerted_boot: Mapping[str, float]) -> OwnVotes:
+        """A success from before another peer's alert shows no recovery, so the service is probed again."""
+        older = [
+            name
+            for name, boot in alerted_boot.items()
+            if name in own.up and self._tracks[name].probed_boot < boot
+        ]
+        if not older:
+            return own
+        again = (*own.probe_again, *older[:UNPROVABLE_PROBES])
+        return replace(own, up=own.up.difference(older), probe_again=again)
 
     def _is_suspect(self, name: str, own: OwnVotes, now: Instant) -> bool:
         track = self._tracks[name]

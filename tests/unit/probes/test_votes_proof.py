@@ -44,6 +44,16 @@ def all_up(*names: str) -> Alone:
     return watch
 
 
+def test_a_success_from_before_the_alert_of_another_peer_shows_no_recovery() -> None:
+    watch = all_up("web", "db")
+    alerted_boot = {"web": watch.boot + 0.5, "removed": watch.boot + 0.5}
+    own = watch.vantage.without_older_successes(watch.own("web", "db"), alerted_boot)
+    assert own == OwnVotes(up=frozenset({"db"}), probe_again=("web",))
+    watch.take("web", UP)
+    own = watch.vantage.without_older_successes(watch.own("web", "db"), alerted_boot)
+    assert own == OwnVotes(up=frozenset({"web", "db"}))
+
+
 def test_a_failure_counts_once_something_else_has_answered_while_it_lasted() -> None:
     """An answer from before it proves nothing, and nor does one after which it was not probed again."""
     watch = all_up("web", "db")

@@ -63,6 +63,7 @@ class QuorumLossSender:
         unsent: Iterable[Unsent] = (),
         maybe_outdated: tuple[str, ...] | None = None,
     ) -> None:
+        self._me = me
         self._turns = SenderTurns(me, stepped_wall, maybe_outdated)
         self._records = AlertRecords(me, new_id, alerts)
         self._recoveries = SentRecoveries(recoveries)
@@ -73,6 +74,8 @@ class QuorumLossSender:
         self._missed_alerts = MissedAlerts()
         self._incidents = LocalIncidents()
         self._shared, self._adopted = PinnedVotes(), placement.AdoptedVotes()
+        self._learned_boot: dict[str, float] = {}
+        """By id, when this peer learned of each alert of another peer."""
         self._state = State()
         self._latest_step: StepContext | None = None
         self._scope = scope.Scope()
@@ -269,6 +272,14 @@ class QuorumLossSender:
         if self._turns.others.note_slow(peer, answer, took_s, now.boot) and answer:
             self._learn(answer, now)
 
+    def alerted_boot(self) -> dict[str, float]:
+        """By subject, when this peer learned of the latest alert that another peer has sent about it."""
+        learned = [alert for alert in self._records.unresolved if alert.id in self._learned_boot]
+        learned.sort(key=lambda alert: self._learned_boot[alert.id])
+        return {subject: self._learned_boot[alert.id] for alert in learned for subject in alert.subjects}
+
     def _learn(self, answer: PeerState, now: Instant) -> None:
         self.posted.learn(answer.kept or {}, self._state, now.wall)
         self._records.learn(answer.alerts)
+        others = (alert.id for alert in self._records if alert.by != self._me)
+        self._learned_boot = {id_: self._learned_boot.get(id_, now.boot) for id_ in others}
