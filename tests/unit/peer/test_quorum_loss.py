@@ -54,7 +54,7 @@ def notices_of_b(clock, file, *, own=OwnVotes, leader="", ask_patiently=None) ->
         lambda: view("b", 100.0),
         cluster=Mock(state=State(), status=lambda: ClusterStatus(had_quorum=True, leader=leader)),
         dispatcher=Mock(),
-        vantage=Mock(own_votes=lambda *_: own()),
+        vantage=Mock(own_votes=lambda *_: own(), without_older_successes=lambda votes, _: votes),
         probe_now=Mock(),
         cover=lambda _: None,
         others=Mock(
