@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import time
 from typing import Any
 
 from msgspec.structs import replace
@@ -63,8 +64,7 @@ def add_trouble(made: World) -> None:
     ):
         made.turn(state=add_post(made.snap.state, AddPost(post=one))[0])
     match = (Matcher(label="service", patterns=("internal-1",)),)
-    made.turn(
-        settings=replace(
-            made.snap.settings, maintenance=(Window(match=match, cron="0 2 * * 0", for_s=7_200),)
-        )
-    )
+    # A world may have the real time, and the window must lie ahead of it.
+    weekday = time.strftime("%w", time.gmtime(made.snap.now.wall + 2 * DAY_S))
+    window = Window(match=match, cron=f"0 2 * * {weekday}", for_s=7_200)
+    made.turn(settings=replace(made.snap.settings, maintenance=(window,)))
