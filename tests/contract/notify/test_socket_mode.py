@@ -224,13 +224,19 @@ def test_a_peer_that_stops_says_so_to_those_who_wait(slack, monkeypatch):
     wait_for(lambda: not slack.connections, 10, "no connection")
 
 
+def renewed_without_a_majority(slack, client):
+    """The connection that replaces the first one after a refused click."""
+    old = slack.connection()
+    client.world.lose_quorum()
+    assert slack.click(old, BUTTON).response()
+    new = slack.connection(but=old)
+    wait_for(lambda: slack.connections == [new], 10, "the end of the old connection")
+    return new
+
+
 def test_without_a_majority_the_last_connected_peer_stays(slack):
     with Client(slack) as client:
-        old = slack.connection()
-        client.world.lose_quorum()
-        assert slack.click(old, BUTTON).response()
-        new = slack.connection(but=old)
-        wait_for(lambda: slack.connections == [new], 10, "the end of the old connection")
+        new = renewed_without_a_majority(slack, client)
         slack.greeting = {"type": "hello", "num_connections": 3}
         assert slack.click(new, BUTTON).response()
         wait_for(lambda: not slack.connections, 10, "no connection")
@@ -265,11 +271,7 @@ def test_a_series_of_refused_clicks_skips_the_pause_only_once(slack, monkeypatch
     monkeypatch.setattr(socket_mode, "PAUSES_S", (600.0,))
     monkeypatch.setattr(socket_mode, "AWAY_S", 600.0)
     with Client(slack) as client:
-        old = slack.connection()
-        client.world.lose_quorum()
-        assert slack.click(old, BUTTON).response()
-        new = slack.connection(but=old)
-        wait_for(lambda: slack.connections == [new], 10, "the end of the old connection")
+        new = renewed_without_a_majority(slack, client)
         for _ in range(10):
             assert slack.click(new, BUTTON).response()
         assert slack.opens == 2

@@ -103,12 +103,17 @@ def _may_stay_open(history: History, replay: Replay, incident: Incident) -> bool
     if "clock" in incident.reason:
         return grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
     # An incident that is degraded already keeps its reason when a crash loop follows.
-    reason = CRASHES if incident.level is Level.DEGRADED else incident.reason
-    return keeps_crashing(history, incident.service, reason, at)
+    if incident.level is Level.DEGRADED:
+        return _is_in_crash_loop(history, incident.service, at)
+    return keeps_crashing(history, incident.service, incident.reason, at)
 
 
 def keeps_crashing(history: History, subject: str, reason: str, at: float) -> bool:
     """Whether an incident truly says that a peer keeps crashing."""
+    return reason.startswith(CRASHES) and _is_in_crash_loop(history, subject, at)
+
+
+def _is_in_crash_loop(history: History, subject: str, at: float) -> bool:
     starts = [(life.born, life.born) for life in history.processes.values() if f"peer/{life.peer}" == subject]
     looping = starts[CRASH_LOOP_STARTS - 1 :]
-    return reason.startswith(CRASHES) and history.exemptions.grant(Exemption.CRASH_LOOP, at, looping)
+    return history.exemptions.grant(Exemption.CRASH_LOOP, at, looping)
