@@ -1,4 +1,4 @@
-"""The rows of the `speed` table for a large file: `check`, `status`, `apply`, the form, and `service add`.
+"""The rows of the `speed` table for a large file: `check`, `status`, `apply`, the form, and `service`.
 
 Three real peers probe every service over HTTP once a minute. A change counts until all of them run it.
 """
@@ -28,6 +28,7 @@ FORM_LIMIT_S = 300.0
 NO_WORSE = {"times": 1.1}
 """Two runs of the same build differ by up to a tenth."""
 ADDED = 20
+SYNCED = 5_000
 ADDS_LIMIT_S = 300.0
 
 
@@ -64,6 +65,38 @@ def adds(run: Run) -> Iterator[Row]:
             limit_s = max(60.0, 1.1 * new / times)
             old = _adds_s(run.baseline, cluster(run.new_folder()), targets, limit_s) if run.baseline else None
             yield Row(f"twenty `service add` at once, {size:,} services", "s", old, new, times=times)
+
+
+def syncs(run: Run) -> Iterator[Row]:
+    """`service sync` against an `apply` that adds the same entries, each on new peers of this build."""
+    with Targets(run.new_folder()).serving() as targets, HttpSink() as sink:
+        urls = [targets.url("http", number) for number in range(SYNCED)]
+        entries = [
+            f"  s{number}:\n    url: {url}\n    severity: warning\n" for number, url in enumerate(urls)
+        ]
+        times_s: dict[str, list[float]] = {"apply": [], "sync": [], "again": []}
+        for verb in ("apply", "sync") * 3:
+            notify = f"hook: json://127.0.0.1:{sink.port}/"
+            cluster = Cluster(run.new_folder(), services="job: {heartbeat: 1d}", notify=notify)
+            file = cluster.folder / "input.yaml"
+            if verb == "apply":
+                added = "".join(f"{one}    labels:\n      synced_from: all\n" for one in entries)
+                file.write_text(cluster.file("a").read_text().replace("services:\n", f"services:\n{added}"))
+                words = ["apply", str(file), "--yes"]
+            else:
+                file.write_text("services:\n" + "".join(entries))
+                words = ["service", "sync", "all", str(file), "--override-files"]
+            with CURRENT.running(cluster):
+                began = time.monotonic()
+                _command_s(CURRENT, cluster, 0, *words)
+                times_s[verb].append(_until_running_s(cluster, began, APPLY_LIMIT_S))
+                assert cluster.get("c", f"/api/v1/services/s{SYNCED - 1}", timeout_s=60.0)["name"]
+                if verb == "sync":
+                    times_s["again"].append(_command_s(CURRENT, cluster, 0, *words))
+    apply_s, sync_s, again_s = map(statistics.median, times_s.values())
+    yield Row(f"`apply` of {SYNCED:,} new services", "s", None, apply_s)
+    yield Row("`service sync` of the same", "s", None, sync_s, at_most=1.25 * apply_s)
+    yield Row("`service sync` again, unchanged", "s", None, again_s)
 
 
 def _adds_s(build: Build, cluster: Cluster, targets: Targets, limit_s: float) -> float:

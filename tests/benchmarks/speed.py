@@ -32,6 +32,7 @@ PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     # Large files.
     "large-file": large_file.rows,
     "adds": large_file.adds,
+    "sync": large_file.syncs,
     # Idle peers.
     "idle": idle_peers.rows,
     # Probes.

@@ -18,7 +18,7 @@ from watchtower.config.placeholders import mask, unmask
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import changes
 from watchtower.revisions.host_file import HostFile
-from watchtower.revisions.service_edits import service_entry, unmasked, with_service
+from watchtower.revisions.service_edits import service_entry, unmasked, with_services
 
 SECRET = "8f3a1c5e7b9d2f4a6c8e0b1d3f5a7c9e"
 CLUSTER = f"cluster: {{name: c, secret: {SECRET}, peers: {{a: {{raft: 'h:1', http: 'http://h:2'}}}}}}\n"
@@ -142,8 +142,8 @@ def test_an_edit_gives_the_same_text_and_shows_the_same(now, name, keys, copied)
     assert service_entry(parser.abridged(old, {name}).text, name, "") == service_entry(old, name, "")
     assert outcome(unmasked, mask(old), old, parser) == outcome(unmask, mask(old), old)
     for edit in (keys, service_entry(old, copied, "").keys):
-        found = outcome(lambda edit: unmasked(with_service(old, name, edit, parser), old, parser), edit)
-        wanted = outcome(lambda edit: unmask(with_service(old, name, edit), old), edit)
+        found = outcome(lambda edit: unmasked(with_services(old, {name: edit}, parser), old, parser), edit)
+        wanted = outcome(lambda edit: unmask(with_services(old, {name: edit}), old), edit)
         # An edit of an alias masks all that it reads, which puts a secret block text in quotes.
         assert found == wanted or ("|+" in found and "*" in now[name] and not changes(found, wanted))
         assert outcome(changes, old, found, parser.folded) == outcome(changes, old, found)
@@ -202,7 +202,7 @@ def test_an_added_service_is_the_only_one_that_is_built_and_few_are_parsed(tmp_p
         patch.object(document, "_key_error", wraps=document._key_error) as parsed_keys,
         patch.object(services, "build_service", wraps=services.build_service) as built,
     ):
-        new = with_service(old, "new", {"url": "tcp://db:3"}, file.parser)
+        new = with_services(old, {"new": {"url": "tcp://db:3"}}, file.parser)
         assert [one.path for one in changes(old, new, file.parser.folded)] == ["services.new"]
         after = file.load(new)
     assert (built.call_count, parsed_keys.call_count < 100) == (1, True)

@@ -1,4 +1,4 @@
-"""`watchtower import`: convert the files of another monitor, or a Route 53 zone."""
+"""`watchtower import`: convert the files of another monitor, or an inventory of what there is to monitor."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from watchtower.cli.options import is_typed, read_settings
 from watchtower.cli.output import print_json
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.clock import SystemClock
-from watchtower.importers import coverage, gatus, kuma, route53
+from watchtower.core.formatting import clean, listed, redact
+from watchtower.importers import coverage, gatus, ingress, kuma, route53, targets
 from watchtower.importers.http_differences import note_http_differences
 from watchtower.importers.prometheus import alertmanager, blackbox
 from watchtower.importers.result import Result
@@ -30,6 +31,10 @@ SOURCES: Final[dict[str, Callable[[Sequence[Path]], Result]]] = {
     "prometheus": blackbox.convert,
     "alertmanager": alertmanager.convert,
 }
+INVENTORIES: Final = {"kubernetes": ingress.convert, "targets": targets.convert}
+EXIT_UNMONITORED: Final = 3
+"""1 and 2 mean that the import has failed."""
+_NAMED_MAX: Final = 20
 
 
 class _Text(Struct):
@@ -47,36 +52,78 @@ class _Services(Struct):
 
 
 @click.command("import")
-@click.argument("source", type=click.Choice([*SOURCES, "route53"], case_sensitive=False))
+@click.argument("source", type=click.Choice([*SOURCES, *INVENTORIES, "route53"], case_sensitive=False))
 @click.argument("files", nargs=-1, required=True, type=click.Path(readable=False))
-@click.option("--missing", is_flag=True, help="Leave out the names that are already monitored.")
+@click.option("--missing", is_flag=True, help="Leave out what is already monitored.")
+@click.option(
+    "--fail-on-missing", is_flag=True, help="Like --missing, and exit with 3 if anything is unmonitored."
+)
+@click.option(
+    "--scheme",
+    type=click.Choice(["https", "http"]),
+    help="Use this for targets without a scheme, and for hosts whose manifest declares no TLS.",
+)
 @file_or_client_options
-def import_(*, source: str, files: tuple[str, ...], missing: bool, client: Client, as_json: bool) -> None:
-    """Convert the files of another monitor, or a Route 53 zone. Prints a configuration.
+def import_(
+    *,
+    source: str,
+    files: tuple[str, ...],
+    missing: bool,
+    fail_on_missing: bool,
+    scheme: str | None,
+    client: Client,
+    as_json: bool,
+) -> None:
+    """Convert another monitor, Ingresses, targets or a Route 53 zone. Prints a configuration.
 
     What was not converted is listed with the reason, on standard error and at the top of the configuration.
 
-    The options are for route53, which takes names or ids of hosted zones instead of FILES. While a revision
-    is in force, --missing queries the peers and needs an admin token. With --config it reads only that file.
+    The options are for three sources. kubernetes reads Ingresses and HTTPRoutes, and targets reads
+    Prometheus' file_sd and http_sd; both take - for standard input. route53 takes names or ids of hosted
+    zones instead of FILES.
+
+    While a revision is in force, --missing queries the peers and needs an admin token. With --config it
+    reads only that file.
 
     Example: watchtower import kuma kuma.db > watchtower.yaml
 
     Example: watchtower import route53 example.com --missing
     """
-    if source != "route53" and (missing or as_json):
-        raise click.UsageError("--missing and --json work only with route53")
+    missing |= fail_on_missing
+    if source in SOURCES and (missing or as_json):
+        raise click.UsageError("--missing and --json work only with route53, kubernetes and targets")
     if not missing and any(map(is_typed, ("config_path", "urls", "token"))):
-        raise click.UsageError("--config, --url and --token work only with route53 --missing")
-    if source == "route53":
-        result = _from_zones(files, _coverage(client) if missing else coverage.Coverage())
+        inventory = source if source in INVENTORIES else "route53"
+        raise click.UsageError(f"--config, --url and --token work only with {inventory} --missing")
+    if scheme and source not in INVENTORIES:
+        raise click.UsageError("--scheme works only with kubernetes and targets")
+    monitored = _coverage(client) if missing else coverage.Coverage()
+    if source in INVENTORIES:
+        result = INVENTORIES[source]([Path(file) for file in files], monitored, scheme)
+    elif source == "route53":
+        result = _from_zones(files, monitored)
     else:
         result = _from_files(source, files)
+    _print(result, is_partial=missing, as_json=as_json)
+    if fail_on_missing and (names := list(dict.fromkeys((*result.services, *result.unmonitored)))):
+        shown = [clean(redact(name)) for name in names[:_NAMED_MAX]]
+        click.echo(f"\nUnmonitored: {listed(shown, _NAMED_MAX, len(names))}", err=True)
+        raise click.exceptions.Exit(EXIT_UNMONITORED)
+
+
+def _print(result: Result, *, is_partial: bool, as_json: bool) -> None:
     if as_json:
-        skipped = [{"name": one.name, "reason": one.text} for one in result.skipped]
-        print_json({"services": result.services, "skipped": skipped, "notes": result.notes})
+        skipped, partial = (
+            [{"name": one.name, "reason": one.text} for one in remarks]
+            for remarks in (result.skipped, result.lost)
+        )
+        print_json(
+            {"services": result.services, "skipped": skipped, "partial": partial, "notes": result.notes}
+        )
         return
+    text = f"{coverage.PARTIAL}\n{write(result)}" if is_partial else write(result)
     # As bytes: the file is UTF-8 whatever the locale is.
-    click.echo(write(result).encode(), nl=False)
+    click.echo(text.encode(), nl=False)
     click.echo("\n".join(result.report()), err=True)
 
 

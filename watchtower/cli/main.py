@@ -33,7 +33,7 @@ SECTIONS: Final = {
     "Setting up": {
         "demo": ("demo", "Run a sample cluster on this machine."),
         "init": ("init", "Write a first configuration file."),
-        "import": ("import_", "Convert the files of another monitor, or a Route 53 zone."),
+        "import": ("import_", "Convert another monitor, Ingresses, targets or a Route 53 zone."),
         "bundle": ("install", "Pack the configuration file and its secrets for `install`."),
         "install": ("install", "Install and start the peer of this host, under systemd."),
         "run": ("run", "Run one peer in the foreground."),
@@ -41,7 +41,7 @@ SECTIONS: Final = {
     "Configuration": {
         "check": ("check", "Validate the configuration file."),
         "apply": ("revisions", "Apply the configuration in FILE to all peers."),
-        "service": ("revisions_service", "Add, change, pause or remove one service."),
+        "service": ("revisions_service", "Add, change, pause or remove one service, or sync many."),
         "config": ("revisions", "Show the configuration and its history, or roll it back."),
         "probe": ("probe", "Probe URL once and show the result."),
         "route": ("route", "Test the routing of alerts."),

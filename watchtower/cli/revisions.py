@@ -71,8 +71,9 @@ _change_options = combine(
 @click.option(
     "--no-overwrite", is_flag=True, help="Refuse if this may undo a change that was made meanwhile."
 )
+@click.option("--keep-synced", is_flag=True, help="Keep the services of `service sync` that FILE lacks.")
 @_change_options
-def apply(*, client: Client, file: Path, **options: Any) -> None:
+def apply(*, client: Client, file: Path, keep_synced: bool, **options: Any) -> None:
     """Apply the configuration in FILE to all peers.
 
     Lists the changes and asks each peer whether it can run them. The peers also read their secret files
@@ -93,7 +94,7 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
         )
         revision = _change(
             peers,
-            {"text": text},
+            {"text": text} | ({"keep_synced": True} if keep_synced else {}),  # earlier releases refuse it
             file=file.name,
             pulled=revisions_origin.recall(peers, file, "pulled"),
             source=f"{file}{' with its includes' * is_joined}",
@@ -365,7 +366,7 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
         click.echo(without_controls("\n".join(("", *lines, ""))), err=err)
     for warning in plan["warnings"]:
         click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)
-    if marks:
+    if any(not one.get("source") for one in plan.get("overwrites", ())):
         hint = "To keep them, run `watchtower config pull` before you edit the file"
         click.echo(
             f"Warning: the lines marked with ! lose changes that were made meanwhile. {hint}", err=True

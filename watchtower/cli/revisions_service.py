@@ -1,10 +1,11 @@
-"""`watchtower service`: change one service on all peers, and leave the rest of the configuration alone."""
+"""`watchtower service`: change services on all peers, and leave the rest of the configuration alone."""
 
 from __future__ import annotations
 
 import re
 import time
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -31,7 +32,7 @@ from watchtower.cli.revisions_client import (
     print_changes,
     safe_line,
 )
-from watchtower.core.formatting import duration
+from watchtower.core.formatting import duration, listed
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.core.revisions.service_keys import DOCUMENTS, SWITCHES
@@ -39,11 +40,13 @@ from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.values import read_name
 
 SERVICES: Final = CONFIG + "/services"
+SOURCES: Final = CONFIG + "/sources"
 REQUEST_TIMEOUT_S: Final = 300.0
 """A peer may hold a request for two minutes before it begins the revision."""
 FAILING_FOR_S: Final = 10.0
 """How long no peer may accept the change. This outlasts an election."""
 _RETRY_S: Final = 0.5
+_NAMED_MAX: Final = 20
 _BUSY: Final = ("too busy", "not ready")
 _KEY: Final = re.compile(r"[\w-]+(?:\.[^.\s]+){0,5}")
 
@@ -77,13 +80,7 @@ _key_options = combine(
         help="Any key, such as labels.team=shop or 'expect=[status == 200]'. Can be repeated.",
     ),
 )
-_change_options = combine(
-    click.option(
-        "--if-match",
-        metavar="ETAG",
-        callback=_checked_etag,
-        help="Refuse if the service no longer has this ETag.",
-    ),
+_request_options = combine(
     dry_run_option,
     click.option(
         "--wait",
@@ -96,11 +93,20 @@ _change_options = combine(
     author_option,
     client_options,
 )
+_change_options = combine(
+    click.option(
+        "--if-match",
+        metavar="ETAG",
+        callback=_checked_etag,
+        help="Refuse if the service no longer has this ETag.",
+    ),
+    _request_options,
+)
 
 
 @click.group(cls=Group, default="list")
 def service() -> None:
-    """Add, change, pause or remove one service.
+    """Add, change, pause or remove one service, or sync many.
 
     A change comes into force on all peers, and needs an admin token. Repeating a command changes nothing.
     """
@@ -178,6 +184,47 @@ def resume(**options: Any) -> None:
 def remove(**options: Any) -> None:
     """Remove a service, unless others need it."""
     _change("DELETE", None, **options)
+
+
+@service.command
+@click.argument("source", callback=_checked_name)
+@click.argument("file", type=click.Path(allow_dash=True, path_type=Path), default="-")
+@click.option("--prune", is_flag=True, help="Remove the services of SOURCE that FILE no longer has.")
+@click.option(
+    "--override-files", is_flag=True, help="If the peers run their local files, override those by a revision."
+)
+@_request_options
+def sync(*, source: str, file: Path, prune: bool, override_files: bool, **options: Any) -> None:
+    """Make the services of SOURCE match FILE, in one revision.
+
+    SOURCE is a name of your choice. FILE is the output of `import kubernetes` or `import targets`; the
+    default is -, standard input. Other services, pauses, and keys that were added by hand are kept.
+
+    Example: watchtower import targets targets.json | watchtower service sync inventory -
+    """
+    from watchtower.importers.inventory import read_services  # noqa: PLC0415 - slow; only this needs it
+
+    body = {"services": read_services(file), "prune": prune, "override_files": override_files}
+    doc = _submit("PUT", f"{SOURCES}/{source}", body, {}, **options)
+    for name, reason in doc["skipped"].items():
+        click.echo(safe_line(f"Warning: {name} is skipped: {reason}"), err=True)
+    for line in _left_alone(doc, source, prune=prune):
+        click.echo(safe_line(line), err=options["as_json"])
+
+
+def _left_alone(doc: dict[str, Any], source: str, *, prune: bool) -> Iterator[str]:
+    parts, gone = [f"{doc['unchanged']} unchanged"], doc["gone"]
+    if doc["monitored_by"]:
+        parts.append(f"{len(doc['monitored_by'])} monitored by other services")
+    if doc["skipped"]:
+        parts.append(f"{len(doc['skipped'])} skipped")
+    if gone:
+        are, stay, them = ("are", "stay", "them") if gone[1:] else ("is", "stays", "it")
+        hint = "" if prune else f" (remove {them} with --prune)"
+        parts.append(f"{len(gone)} {are} gone from {source} and {stay} monitored{hint}")
+    yield "; ".join(parts)
+    if gone:
+        yield f"Gone: {listed(gone, _NAMED_MAX)}"
 
 
 @service.command("list")
@@ -273,20 +320,36 @@ def _change(
     method: str,
     keys: ServiceKeys | None,
     *,
-    client: Client,
     name: str,
-    as_json: bool,
+    if_match: str | None,
     is_new: bool = False,
     **options: Any,
 ) -> None:
-    body = {"author": options["author"], "dry_run": options["dry_run"]} | ({"keys": keys} if keys else {})
-    headers = {"If-Match": options["if_match"]} if options["if_match"] else {}
+    headers = {"If-Match": if_match} if if_match else {}
     headers |= {"If-None-Match": "*"} if is_new else {}
+    doc = _submit(method, f"{SERVICES}/{name}", {"keys": keys} if keys else {}, headers, **options)
+    if not doc["revision"] and not doc["changes"]:
+        state = "already has these settings" if keys else "does not exist"
+        click.echo(f"Nothing to change: {name} {state}.", err=options["as_json"])
+    if keys and "enabled" not in keys and doc["service"] and doc["service"]["keys"].get("enabled") == "false":
+        click.echo(f"{name} stays paused until `watchtower service resume {name}`.", err=options["as_json"])
+
+
+def _submit(
+    method: str,
+    path: str,
+    body: dict[str, Any],
+    headers: dict[str, str],
+    *,
+    client: Client,
+    as_json: bool,
+    **options: Any,
+) -> Any:
+    """Send a change, await its revision, and print both. Returns the peer's answer."""
+    body = body | {"author": options["author"], "dry_run": options["dry_run"]}
     started = time.monotonic()
     with admin_peers(client) as peers:
-        doc = _send(
-            peers, f"{SERVICES}/{name}", body, method=method, headers=headers, wait_s=options["wait_s"]
-        )
+        doc = _send(peers, path, body, method=method, headers=headers, wait_s=options["wait_s"])
         if own := doc["revision"]:  # others may share it, and only this answer is about the caller's part
             doc["revision"] = await_outcome(peers, own) | {"by": own["by"], "summary": own["summary"]}
     if as_json:
@@ -295,15 +358,11 @@ def _change(
     for warning in doc["warnings"]:
         click.echo(f"Warning: {safe_line(warning)}", err=True)
     if doc["revision"]:
-        lines = list(outcome_lines(doc["revision"], time.monotonic() - started))
+        for line in outcome_lines(doc["revision"], time.monotonic() - started):
+            click.echo(safe_line(line), err=as_json)
     elif doc["changes"]:
-        lines = ["Dry run: the change is valid, and was not applied."]
-    else:
-        lines = [f"Nothing to change: {name} {'already has these settings' if keys else 'does not exist'}."]
-    if keys and "enabled" not in keys and doc["service"] and doc["service"]["keys"].get("enabled") == "false":
-        lines.append(f"{name} stays paused until `watchtower service resume {name}`.")
-    for line in lines:
-        click.echo(safe_line(line), err=as_json)
+        click.echo("Dry run: the change is valid, and was not applied.", err=as_json)
+    return doc
 
 
 def _send(

@@ -107,15 +107,14 @@ def _check_parts(content: Mapping[str, Any], faults: Faults) -> None:
                 faults.at((section, name, "needed_by"), InvalidValue(what, "name the services that need it"))
 
 
-def needing(content: Mapping[str, Any], needed: str) -> list[str]:
-    """The parts that name `needed` in their `needs` or `failover_needs`."""
-    return [
-        name
-        for section, name, entry in _parts(content)
-        if any(
-            key != "needed_by" and other == needed for key, _, other in _related_parts(entry, (section, name))
-        )
-    ]
+def dependents_by_name(content: Mapping[str, Any]) -> dict[str, list[str]]:
+    """For each name, the parts that have it in their `needs` or `failover_needs`."""
+    found: dict[str, list[str]] = {}
+    for section, name, entry in _parts(content):
+        related = _related_parts(entry, (section, name))
+        for needed in {other for key, _, other in related if key != "needed_by"}:
+            found.setdefault(needed, []).append(name)
+    return found
 
 
 def _check_needs(content: Mapping[str, Any], faults: Faults) -> None:

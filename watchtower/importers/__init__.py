@@ -2,5 +2,5 @@
 
 Each source has a `convert(paths)` that fills a Result (result.py) with values made by text.py. validation.py
 removes the entries that `watchtower check` would refuse, and writer.py writes the YAML.
-route53.py reads hosted zones instead of files, and leaves out what coverage.py finds monitored.
+route53.py, ingress/ and targets.py read inventories instead, and leave out what coverage.py finds monitored.
 """

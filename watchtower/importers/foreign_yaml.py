@@ -1,4 +1,4 @@
-"""Reads the YAML of other programs: anchors, merge keys, several documents.
+"""Reads the YAML and JSON of other programs: anchors, merge keys, several documents.
 
 Every scalar stays the text that was written, so `23:00` and `0123` keep their meaning; null is None.
 Errors name a line and never quote it, because it may hold a secret.
@@ -7,7 +7,11 @@ Errors name a line and never quote it, because it may hold a secret.
 from __future__ import annotations
 
 import codecs
-from collections.abc import Callable, Iterator
+import json
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,9 +32,14 @@ from watchtower.importers.result import CannotImport
 
 SUFFIXES: Final = (".yaml", ".yml")
 BYTES_MAX: Final = 16 * 1024 * 1024
+JSON_BYTES_MAX: Final = 128 * 1024 * 1024
+"""kubectl prints about 4 KiB for an Ingress."""
+FILES_MAX: Final = 10_000
 VALUES_MAX: Final = 1_000_000
 """Values are counted with aliases resolved, because a few lines of aliases can expand to billions."""
 ENTRIES_MAX: Final = 100_000
+_STDIN: Final = Path("-")
+_NOT_BLANK: Final = re.compile(r"\S")
 _TOO_LONG: Final = f"a list or mapping has more than {ENTRIES_MAX:,} entries"
 
 
@@ -50,6 +59,68 @@ def documents(path: Path, prepare: Callable[[str], str] = str) -> list[dict[str,
 def lists(path: Path, prepare: Callable[[str], str] = str) -> list[list[Any]]:
     """The documents of a file that has a list at its top level."""
     return parse(prepare(_read(path)), str(path), items)
+
+
+def files(paths: Sequence[Path], suffixes: Sequence[str] = SUFFIXES) -> list[Path]:
+    """The named files, and those with one of `suffixes` below the named folders."""
+
+    def below(path: Path) -> list[Path]:
+        if not path.is_dir():
+            return [path]
+        return sorted(file for file in path.rglob("*") if file.suffix in suffixes and file.is_file())
+
+    # A mounted ConfigMap has each file twice, once as a link.
+    found = {file.resolve(): file for path in paths for file in below(path)}
+    if len(found) > FILES_MAX:
+        raise CannotImport(f"more than {FILES_MAX} files")
+    return list(found.values())
+
+
+def inputs(paths: Sequence[Path]) -> Iterator[tuple[str, Any]]:
+    """Each document in files, folders or standard input, after the name of its file."""
+    for path in files(paths, (*SUFFIXES, ".json")):
+        text, where = read_input(path), input_name(path)
+        if not text.strip():
+            raise CannotImport(f"{where} is empty; the program that writes it may have failed")
+        yield from ((where, document) for document in values(text, where))
+
+
+def input_name(path: Path) -> str:
+    """What an error calls a file, or `-`."""
+    return "standard input" if path == _STDIN else str(path)
+
+
+def read_input(path: Path) -> str:
+    """The text of a file or of `-`, for `values`."""
+    return _read(path, JSON_BYTES_MAX)
+
+
+def values(text: str, where: str) -> list[Any]:
+    """The documents in a text. JSON is parsed much faster than YAML, so there may be more of it."""
+    with suppress(ValueError, RecursionError):  # the YAML parser reports the cause
+        return list(_json_values(text))
+    if len(text) > BYTES_MAX:
+        raise CannotImport(f"{where} is larger than {BYTES_MAX >> 20} MiB, which only valid JSON may be")
+    return parse(text, where)
+
+
+def _json_values(text: str) -> Iterator[Any]:
+    """Several commands, or jq, print one value after another."""
+    decoder = json.JSONDecoder(
+        parse_int=str, parse_float=str, parse_constant=str, object_pairs_hook=_json_object
+    )
+    end = 0
+    while start := _NOT_BLANK.search(text, end):
+        value, end = decoder.raw_decode(text, start.start())
+        if value:
+            yield value
+
+
+def _json_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found = {key: str(value).lower() if isinstance(value, bool) else value for key, value in pairs}
+    if len(found) < len(pairs):
+        raise ValueError("a duplicate key")
+    return found
 
 
 def mapping(value: object) -> dict[str, Any]:
@@ -89,19 +160,20 @@ def _shape(value: object) -> str:
     )
 
 
-def _read(path: Path) -> str:
+def _read(path: Path, bytes_max: int = BYTES_MAX) -> str:
+    where = input_name(path)
     try:
-        with path.open("rb") as file:
-            data = file.read(BYTES_MAX + 1)
+        with nullcontext(sys.stdin.buffer) if path == _STDIN else path.open("rb") as file:
+            data = file.read(bytes_max + 1)
     except OSError as error:
-        raise CannotImport(f"cannot read {path}: {error.strerror}") from None
-    if len(data) > BYTES_MAX:
-        raise CannotImport(f"{path} is larger than {BYTES_MAX >> 20} MiB")
+        raise CannotImport(f"cannot read {where}: {error.strerror}") from None
+    if len(data) > bytes_max:
+        raise CannotImport(f"{where} is larger than {bytes_max >> 20} MiB")
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
         return normalized(data.decode("utf-16" if is_utf16 else "utf-8"))
     except UnicodeDecodeError:
-        raise CannotImport(f"{path} is not text in UTF-8 or UTF-16") from None
+        raise CannotImport(f"{where} is not text in UTF-8 or UTF-16") from None
 
 
 def parse(text: str, where: str, shape: Callable[[object], Any] = lambda one: one) -> list[Any]:

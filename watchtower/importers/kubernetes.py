@@ -14,10 +14,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchtower.core.formatting import listed
-from watchtower.importers.foreign_yaml import BYTES_MAX, SUFFIXES, VALUES_MAX, documents, parse
+from watchtower.importers.foreign_yaml import BYTES_MAX, SUFFIXES, VALUES_MAX, documents, files, parse
 from watchtower.importers.result import CannotImport, Result
 
-FILES_MAX: Final = 10_000
 _DEPTH_MAX: Final = 16
 _TEXTS: Final = (*SUFFIXES, ".yaml.gz", "values", "valuesContent", "stringConfig", "config", "configRawYaml")
 """The suffixes of the keys whose text is YAML."""
@@ -51,12 +50,8 @@ class Search:
 
     def run(self, paths: Sequence[Path]) -> Iterator[Found]:
         """Search these files and folders. The report lists the files with nothing to import."""
-        # A mounted ConfigMap has each file twice, once as a link.
-        files = {file.resolve(): file for path in paths for file in _files(path)}
-        if len(files) > FILES_MAX:
-            raise CannotImport(f"more than {FILES_MAX} files")
         empty = []
-        for file in files.values():
+        for file in files(paths):
             self._values = 0
             for top in documents(file, self._prepare):
                 found = list(self._within(Found(file, top)))
@@ -122,12 +117,6 @@ def merge_values(defaults: dict[str, Any], values: dict[str, Any]) -> dict[str, 
         is_both = isinstance(value, dict) and isinstance(merged.get(key), dict)
         merged[key] = merge_values(merged[key], value) if is_both else value
     return merged
-
-
-def _files(path: Path) -> list[Path]:
-    if not path.is_dir():
-        return [path]
-    return sorted(file for file in path.rglob("*") if file.suffix in SUFFIXES and file.is_file())
 
 
 def _size(value: Any) -> int:

@@ -53,6 +53,8 @@ class Result:
         self.sections: dict[str, Any] = {}
         self.comments: dict[str, str] = {}
         self.skipped: list[Remark] = []
+        self.unmonitored: list[str] = []
+        """The skipped entries of an inventory that no service covers."""
         self.lost: list[Remark] = []
         self.notes: list[str] = []
         self._changed: dict[str, list[str]] = {}
@@ -106,8 +108,10 @@ class Result:
         if names := listed(sorted(self.variables.files), _NAMES_MAX):
             self.note(f"these files are read with the configuration, so reload it after a rotation: {names}")
 
-    def skip(self, kind: str, name: str, reason: str) -> None:
-        """Record that an entry was not converted."""
+    def skip(self, kind: str, name: str, reason: str, *, is_unmonitored: bool = False) -> None:
+        """Record that an entry was not converted, and whether somebody has to add its service by hand."""
+        if is_unmonitored:
+            self.unmonitored.append(name)
         self.skipped.append(Remark(kind, name, reason))
 
     def lose(self, kind: str, name: str, what: str) -> None:
@@ -175,7 +179,7 @@ def _remark_lines(remarks: list[Remark]) -> Iterator[str]:
         if len(names) <= _NAMES_MAX:
             yield from (_item(f"{kind} {name}: {text}") for name in names)
         else:
-            yield _item(f"each of {plural(len(names), kind)}: {text}")
+            yield _item(f"each of {_count(len(names), kind)}: {text}")
             wrapped = textwrap.wrap(", ".join(map(_printable, names)), 110, break_on_hyphens=False)
             yield from (f"    {one}" for one in wrapped)
 
@@ -193,7 +197,11 @@ def _counted(remarks: list[Remark]) -> str:
     names: dict[str, set[str]] = {}
     for remark in sorted(remarks, key=lambda one: one.kind != "monitor"):
         names.setdefault(remark.kind, set()).add(remark.name)
-    return ", ".join(plural(len(found), kind) for kind, found in names.items())
+    return ", ".join(_count(len(found), kind) for kind, found in names.items())
+
+
+def _count(number: int, kind: str) -> str:
+    return plural(number, kind, f"{kind}es" if kind.endswith("ss") else "")
 
 
 def _item(text: str) -> str:

@@ -15,9 +15,8 @@ from watchtower.aws.client import AwsClient
 from watchtower.aws.inventory import ADDRESS_TYPES, UNREAD_POLICIES, Record, Zone, dns_name
 from watchtower.aws.partitions import SUFFIX
 from watchtower.core.formatting import clean, listed, plural, suggestion
-from watchtower.core.settings import SERVICES_MAX
 from watchtower.core.status import Clock
-from watchtower.importers.coverage import Coverage, host_name
+from watchtower.importers.coverage import WILDCARD, Coverage, host_name
 from watchtower.importers.result import CannotImport, Result, check_monitor_count, unique_key
 from watchtower.importers.validation import remove_invalid
 
@@ -78,16 +77,13 @@ def convert(zones: Sequence[Zone], coverage: Coverage, result: Result) -> None:
             result.add_service(key, service, comment=comment)
     check_monitor_count(len(result.services))
     remove_invalid(result)
-    result.summary = plural(len(result.services), "service")
-    if monitored := len(seen & coverage.hosts):
-        result.summary += f"; already monitored: {plural(monitored, 'name')}"
     if result.services:
         result.note(
             "DNS does not say what a host serves, so check each service. "
             "To ignore a name, keep its service with `enabled: false`."
         )
-    if coverage.services + len(result.services) > SERVICES_MAX >= len(result.services):
-        result.note(f"With the existing services, these exceed the limit of {SERVICES_MAX:,} for a cluster.")
+    monitored = len(seen & coverage.hosts)
+    coverage.summarize(result, plural(monitored, "name") if monitored else "")
 
 
 def _hosts(zone: Zone, zones: Sequence[Zone], coverage: Coverage, result: Result) -> list[str]:
@@ -110,7 +106,7 @@ def _hosts(zone: Zone, zones: Sequence[Zone], coverage: Coverage, result: Result
         elif not name.startswith("*."):
             result.skip("name", name, "not a valid host name")
         elif name not in matched:
-            result.skip("name", name, "a wildcard; add a service for a name that it answers for")
+            result.skip("name", name, WILDCARD, is_unmonitored=True)
     _note(result, "Skipped as validation, DKIM or service records", validations)
     _note(result, "Skipped for having no A, AAAA or CNAME record", addressless)
     return hosts
@@ -132,9 +128,8 @@ def _services(
         records = routed.get(name) or _address_records(zone, name)
         targets = _targets(records)
         if name in stores:
-            result.skip(
-                "name", name, f"a database or broker ({stores[name]}); add it with its port and login"
-            )
+            reason = f"a database or broker ({stores[name]}); add it with its port and login"
+            result.skip("name", name, reason, is_unmonitored=True)
             continue
         if name not in routed:
             service = {"url": urls.get(name, f"https://{name}")}

@@ -68,6 +68,14 @@ def first_host(url: str) -> str:
     return (found[1] or found[2] or "").lower() if found else ""
 
 
+def without_login(target: str) -> str:
+    """The target without the login and the query, which may be secret."""
+    address, _, query = target.partition("?")
+    if "@" in query and re.search(r"@|:(?!//|\d+/)", address):
+        address += "@***"  # the ? may be part of a password
+    return re.sub(r"(?s)^(\w+://)?.*@", r"\1", address)
+
+
 def user_info(user: str, password: str) -> str:
     """`user:password@` for a URL, or "" if both are empty."""
     info = quote(user, safe="") + (f":{quote(password, safe='')}" if password else "")

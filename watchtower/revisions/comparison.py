@@ -22,6 +22,7 @@ from watchtower.core.revisions.editing import FileComparison
 from watchtower.revisions.changes import changes, value_at
 from watchtower.revisions.overwrites import differences, long_content
 from watchtower.revisions.service_edits import masked_content
+from watchtower.revisions.sync import source_of
 
 COMPARED_CHARACTERS_MAX: Final = 40_000_000
 _FIRST_CHANNEL: Final = ("notify",)
@@ -78,7 +79,8 @@ class _Origin:
 
 
 def _differing(old: dict[str, Any], new: dict[str, Any]) -> list[KeyPath]:
-    paths = [path for path, _ in differences((), old, new)]
+    # A file need not have the synced services: `apply --keep-synced` adds them.
+    paths = [path for path, (was, now) in differences((), old, new) if now is not None or not source_of(was)]
     if not isinstance(new["notify"], dict):
         return paths
     common = old["notify"].keys() & new["notify"].keys()

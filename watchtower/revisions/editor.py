@@ -16,7 +16,7 @@ from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, without_cluster_secret
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
-from watchtower.core.formatting import clean, joined, listed, with_more
+from watchtower.core.formatting import clean, joined, listed, plural, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.records.revisions import (
@@ -44,10 +44,12 @@ from watchtower.core.revisions.editing import (
     Difference,
     FileComparison,
     KindForm,
+    Overwrite,
     Plan,
     ServiceDraft,
     ServiceEntry,
     ServiceKeys,
+    SyncReport,
     TextProblem,
     editor_secret,
 )
@@ -56,7 +58,7 @@ from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
-from watchtower.revisions import secret_files
+from watchtower.revisions import secret_files, sync
 from watchtower.revisions.changes import Change, changes, ignored, is_same
 from watchtower.revisions.channel_edits import (
     mail_url,
@@ -76,8 +78,8 @@ from watchtower.revisions.service_edits import (
     edited,
     service_entry,
     unmasked,
-    with_entry,
-    with_service,
+    with_entries,
+    with_services,
 )
 from watchtower.revisions.service_forms import channel_forms, kind_forms, page_forms
 from watchtower.revisions.texts import MissingTextError, RevisionTexts
@@ -120,6 +122,7 @@ class ConfigEditor:
         # A change is planned and then proposed, with the same texts.
         self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
         self._unmask = lru_cache(maxsize=1)(partial(unmasked, parser=self._parser))
+        self._with_synced = lru_cache(maxsize=1)(partial(sync.with_synced, parser=self._parser))
         self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._folded))
 
     async def text(self, revision: Revision | None = None) -> str:
@@ -178,6 +181,9 @@ class ConfigEditor:
         overwritten, unmarked = await overwrites(
             history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._folded
         )
+        is_edit = file is None and change.text is not None  # its author has seen the synced services
+        dropped = {} if is_edit else await to_thread(sync.dropped, old, new, self._folded)
+        overwritten = _with_dropped(overwritten, dropped)
         secrets = {peer: one.secrets for peer, one in answers.items() if one and one.secrets}
         # A new revision makes every peer read its files again, even one that is away or older.
         lines = (*(one.text for one in changed), *secret_files.change_lines(secrets))
@@ -189,6 +195,7 @@ class ConfigEditor:
             may_overwrite=bool(overwritten or unmarked),
             warnings=(
                 *unmarked,
+                *([_dropped_warning(dropped, is_file=file is not None)] if dropped else ()),
                 *_undone_shares(state.revisions, change, changed),
                 *([_BEGINS_TO_OVERRIDE] if file and runs_files and lines and not changed else ()),
                 *([f"{listed(kept, _WARNINGS_MAX)}: {_KEPT}"] if kept else ()),
@@ -255,20 +262,23 @@ class ConfigEditor:
     ) -> ServiceDraft:
         """The current text, or that `after` a draft, with these keys set or for None without the service."""
         old = after.text if after else await self._text()
-        text = await to_thread(with_service, old, name, keys, self._parser)
-        try:
-            new = await to_thread(self._unmask, text, old)
-        except InvalidConfig:  # the plan and the proposal report where the placeholder is wrong
-            new = text
-        changed = await to_thread(self._changes, old, new)
-        return ServiceDraft(new, await self._entry(new, name), tuple(one.text for one in changed))
+        draft = await self._draft(old, await to_thread(with_services, old, {name: keys}, self._parser))
+        return replace(draft, entry=await self._entry(draft.text, name))
+
+    async def with_source(
+        self, source: str, services: Mapping[str, object], *, prune: bool
+    ) -> tuple[ServiceDraft, SyncReport]:
+        """The current text, in which `source` has these services."""
+        old = await self._text()
+        text, report = await to_thread(sync.synced, old, source, services, self._parser, prune=prune)
+        return await self._draft(old, text), report
 
     async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
         """The current text with these keys set and these alerts sent there, or without the channel."""
         settings = self._snapshot().settings
 
         def edit(content: Content) -> Content:
-            content = with_entry(content, CHANNELS, name, keys)
+            content = with_entries(content, CHANNELS, {name: keys})
             return with_alerts(content, name, alerts, settings) if alerts else content
 
         if alerts:  # this may change the `alert` of any service
@@ -277,7 +287,7 @@ class ConfigEditor:
 
     async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
         """The current text with these keys set, or for None without the status page."""
-        edit = partial(with_entry, section=STATUS_PAGES, name=name, keys=keys)
+        edit = partial(with_entries, section=STATUS_PAGES, edits={name: keys})
         return await self._edited(edit)
 
     async def mail_fields(self, name: str) -> dict[str, str]:
@@ -304,6 +314,14 @@ class ConfigEditor:
         return await self._checks.try_service(
             await to_thread(self._unmask, text, await self._current()), name
         )
+
+    async def _draft(self, old: str, text: str) -> ServiceDraft:
+        try:
+            new = await to_thread(self._unmask, text, old)
+        except InvalidConfig:  # the plan and the proposal report where the placeholder is wrong
+            new = text
+        changed = await to_thread(self._changes, old, new)
+        return ServiceDraft(new, None, tuple(one.text for one in changed))
 
     async def _entry(self, text: str, name: str, section: str = SERVICES) -> ServiceEntry | None:
         secret = editor_secret(self._snapshot().settings)
@@ -359,6 +377,8 @@ class ConfigEditor:
         """The text that the change would put in force, and the keys that keep a pulled secret of `old`."""
         if change.text is not None:
             text = await to_thread(self._unmask, normalized(change.text), old)
+            if change.keep_synced:
+                text = await to_thread(self._with_synced, text, old)
             return await to_thread(with_running_secrets, text, old, self._parse) if file else (text, [])
         if change.release:
             return await self._texts.text(None), []
@@ -392,6 +412,21 @@ def _summary(change: ChangeBody, changed: Sequence[Change]) -> str:
     summary = "; ".join(with_more(shown, len(lines)))
     removed = sum(line.startswith("-") for line in lines[_SUMMARY_LINES:])
     return f"{summary} ({removed} removed)" if removed else summary
+
+
+def _with_dropped(overwritten: Sequence[Overwrite], dropped: Mapping[str, str]) -> tuple[Overwrite, ...]:
+    """Synced services are marked whatever the history has, since frequent syncs soon fill it."""
+    marks = {one.path: one for one in overwritten}
+    for path, source in dropped.items():
+        revisions = marks[path].revisions if path in marks else ()
+        marks[path] = Overwrite(path, revisions, f"synced from {source}", source)
+    return tuple(marks.values())
+
+
+def _dropped_warning(dropped: Mapping[str, str], *, is_file: bool) -> str:
+    sources = listed(sorted(set(dropped.values())), _WARNINGS_MAX)
+    warning = f"this drops {plural(len(dropped), 'service')} synced from {sources}"
+    return f"{warning}. To prevent that, use `apply --keep-synced`" if is_file else warning
 
 
 def _undone_shares(revisions: Revisions, change: ChangeBody, changed: Sequence[Change]) -> tuple[str, ...]:

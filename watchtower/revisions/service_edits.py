@@ -1,4 +1,4 @@
-"""Edits of one entry in the text of a configuration. What an edit does not concern stays byte for byte.
+"""Edits of entries in the text of a configuration. What an edit does not concern stays byte for byte.
 
 A YAML writer would reformat the whole file, so the text is spliced at the positions of the parser's events.
 The result is parsed again, and refused unless it has exactly the intended content.
@@ -10,7 +10,7 @@ import hmac
 import json
 import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -24,7 +24,7 @@ from watchtower.config.document import Parse, Sequence, Table, Tree, as_content,
 from watchtower.config.folding import Abridged, FoldingParser
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.placeholders import PLACEHOLDER, mask, masked_values, placeholders_in, unmask
-from watchtower.config.references import needing
+from watchtower.config.references import dependents_by_name
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.sources import normalized
 from watchtower.config.syntax.events import NULLS, InvalidYaml
@@ -42,6 +42,8 @@ _REFUSAL: Final = "this entry cannot be changed on its own as it is written: edi
 
 Content = dict[str, Any]
 """A whole configuration as it is written: texts, lists and mappings."""
+Edits = Mapping[str, ServiceKeys | None]
+"""The keys to set in each entry; None removes the entry."""
 
 
 class _Null(str):
@@ -100,15 +102,15 @@ def masked_content(tree: Table, part: Tree) -> Any:
 
 def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
     """The parts whose entries say that they need `name`."""
-    return needing(as_content(_tree(text, parse), empty=""), name)
+    return dependents_by_name(as_content(_tree(text, parse), empty="")).get(name, [])
 
 
-def with_service(text: str, name: str, keys: ServiceKeys | None, parser: FoldingParser | None = None) -> str:
-    """A valid `text` with a service added or changed, or for None removed. Raises ConfigError."""
-    part = parser.abridged(text, {name}) if parser else Abridged(text)
+def with_services(text: str, edits: Edits, parser: FoldingParser | None = None) -> str:
+    """A valid `text` with services added, changed or removed. Raises ConfigError."""
+    part = parser.abridged(text, edits) if parser else Abridged(text)
 
     def edit(content: Content) -> Content:
-        content = with_entry(content, SERVICES, name, keys)
+        content = with_entries(content, SERVICES, edits)
         if len(content[SERVICES]) + part.fewer > SERVICES_MAX:
             raise ConfigError(
                 f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first"
@@ -131,13 +133,14 @@ def unmasked(text: str, original: str, parser: FoldingParser) -> str:
     return unmask(text, original, parser.whole)
 
 
-def with_entry(content: Content, section: str, name: str, keys: ServiceKeys | None) -> Content:
-    """`content` with an entry of `section` added or changed, or for None removed."""
+def with_entries(content: Content, section: str, edits: Edits) -> Content:
+    """`content` with entries of `section` added, changed or removed."""
     entries = dict(content.get(section) or {})
-    old = entries.get(name)
-    if keys is None:
-        entries.pop(name, None)
-    else:
+    for name, keys in edits.items():
+        if keys is None:
+            entries.pop(name, None)
+            continue
+        old = entries.get(name)
         merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key) != ""}
         entries[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
     return content | {section: entries}

@@ -377,3 +377,5 @@ async def json_body(request: web.Request, kind: type[_Body]) -> _Body:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         # The error may quote the request, for example an unknown key.
         raise BadBody(f"the body must be a JSON object with {fields}: {clean(str(error))}") from None
+    except RecursionError:
+        raise BadBody("the body is nested too deeply") from None

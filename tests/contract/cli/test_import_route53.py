@@ -221,6 +221,15 @@ def test_zones_of_one_name_are_told_apart(aws: Account) -> None:
     assert list(services(imported(aws, "Bücher.test"))) == ["xn--bcher-kva.test"]
 
 
+def test_an_unmonitored_name_can_be_an_exit_code(aws: Account, tmp_path: Path) -> None:
+    add_hosts(aws, aws.zone("shop.test"), ["web", "*.apps"])
+    for hosts, code in (("one.apps", 3), ("web", 3), ("web one.apps", 0)):
+        entries = {host: f"https://{host}.shop.test" for host in hosts.split()}
+        (tmp_path / "watchtower.yaml").write_text(json.dumps({"services": entries}))
+        done = imported(aws, "shop.test --fail-on-missing", tmp_path, code)
+        assert done.stdout == imported(aws, "shop.test --missing", tmp_path).stdout
+
+
 def test_a_failure_is_not_an_empty_list(aws: Account, tmp_path: Path) -> None:
     aws.zone("shop.test")
     aws.control("deny", actions=["route53:ListResourceRecordSets"])

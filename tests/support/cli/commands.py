@@ -38,11 +38,11 @@ def watchtower(*arguments: str, cwd: Path | None = None, timeout_s: float = 120.
     )
 
 
-def in_process(*arguments: str, cwd: Path | None = None, **environ: str) -> Done:
+def in_process(*arguments: str, cwd: Path | None = None, typed: str | bytes = "", **environ: str) -> Done:
     """Like `watchtower`, without the cost of starting Python. Only one may run at a time."""
     runner = CliRunner(env=dict.fromkeys(FOREIGN) | environ)
     with contextlib.chdir(cwd or Path.cwd()):
-        done = runner.invoke(main, arguments, prog_name="watchtower", catch_exceptions=False)
+        done = runner.invoke(main, arguments, typed, prog_name="watchtower", catch_exceptions=False)
     return Done(arguments, done.exit_code, done.stdout, done.stderr)
 
 

@@ -12,7 +12,7 @@ from watchtower.config.placeholders import mask, unmask
 from watchtower.core.revisions.editing import ServiceEntry, ServiceKeys
 from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
-from watchtower.revisions.service_edits import service_entry, with_service
+from watchtower.revisions.service_edits import service_entry, with_services
 
 PAUSE: ServiceKeys = {"enabled": "false"}
 NEW: ServiceKeys = {"url": "tcp://h:1"}
@@ -62,18 +62,18 @@ def _file(services: str) -> str:
 
 @pytest.mark.parametrize(("before", "keys", "after"), CASES)
 def test_only_the_service_changes(before: str, keys: ServiceKeys | None, after: str) -> None:
-    assert with_service(_file(before), "a", keys) == _file(after)
+    assert with_services(_file(before), {"a": keys}) == _file(after)
 
 
 @pytest.mark.parametrize("text", ["# empty", "http: {}"])
 def test_the_section_is_added_if_there_is_none(text: str) -> None:
-    assert with_service(text, "a", NEW) == f"{text}\nservices:\n  a: tcp://h:1\n"
+    assert with_services(text, {"a": NEW}) == f"{text}\nservices:\n  a: tcp://h:1\n"
 
 
 @given(st.sampled_from(CASES), st.text(min_size=1) | st.text("a:#-,[{'\" \n😀", min_size=1))
 def test_what_is_typed_stays_one_value(case: tuple[str, object, str], typed: str) -> None:
     """No input becomes YAML syntax."""
-    text = with_service(_file(case[0]), "a", {"title": typed, "warn": [typed]})
+    text = with_services(_file(case[0]), {"a": {"title": typed, "warn": [typed]}})
     assert as_content(parsed(text))["services"]["a"]["title"] == typed
     masked = as_content(parsed(mask(text)))["services"]["a"]["warn"]
     assert as_content(parsed(text))["services"]["a"]["warn"] == [typed]
@@ -97,9 +97,9 @@ def test_a_secret_is_not_written_out_at_a_public_key() -> None:
     """The alias is masked only as long as its anchor stands at a secret key."""
     text = "services:\n  a: {url: 'http://h', headers: {X: &k hunter2}}\n  b: {url: 'http://h', title: *k}\n"
     with pytest.raises(ConfigError, match="would be visible"):
-        unmask(with_service(text, "a", None), text)
+        unmask(with_services(text, {"a": None}), text)
     text = text.replace("title: *k", "headers: {X: *k}")
-    assert "{X: hunter2}" in unmask(with_service(text, "a", None), text)
+    assert "{X: hunter2}" in unmask(with_services(text, {"a": None}), text)
 
 
 def test_the_etag_follows_the_keys_of_the_service_alone() -> None:
@@ -112,6 +112,6 @@ def test_the_etag_follows_the_keys_of_the_service_alone() -> None:
 
 def test_one_service_too_many_is_refused_with_the_limit() -> None:
     text = "services:\n" + "".join(f"  s{number}: u\n" for number in range(SERVICES_MAX - 1))
-    full = with_service(text, "last", NEW)
+    full = with_services(text, {"last": NEW})
     with pytest.raises(ConfigError, match="limit of 25,000 services"):
-        with_service(full, "extra", NEW)
+        with_services(full, {"extra": NEW})

@@ -24,7 +24,8 @@ KEPT: Final = "__secret_kept__"
 class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A change: a whole file, the number of an earlier revision, or the return to the local files.
 
-    With `base`, the change is refused if another one was applied since.
+    With `base`, the change is refused if another one was applied since. With `keep_synced`, the synced
+    services that `text` lacks are added to it.
     """
 
     text: str | None = None
@@ -32,6 +33,7 @@ class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     release: bool = False
     base: Annotated[int, Meta(ge=0)] | None = None
     author: Annotated[str, Meta(max_length=200)] = ""
+    keep_synced: bool = False
 
 
 class TextProblem(Struct, frozen=True):
@@ -65,11 +67,15 @@ class Difference(Struct, frozen=True):
 
 
 class Overwrite(Struct, frozen=True):
-    """The change of a plan at `path` loses what one of `revisions` did since the author's last file."""
+    """The change of a plan at `path` loses what one of `revisions` did since the author's last file.
+
+    With a `source`, it drops a service that is synced from there.
+    """
 
     path: str
     revisions: tuple[int, ...]
     text: str
+    source: str = ""
 
 
 class Plan(Struct, frozen=True, kw_only=True):
@@ -123,11 +129,23 @@ class ServiceEntry(Struct, frozen=True):
 
 
 class ServiceDraft(Struct, frozen=True):
-    """The whole `text` after an edit of one service, which is not masked, and the service in it."""
+    """The whole `text` after an edit, which is not masked. `entry`: the service, if only one is edited."""
 
     text: str
     entry: ServiceEntry | None
     changes: tuple[str, ...]
+
+
+class SyncReport(Struct, frozen=True):
+    """What a sync leaves alone. `gone`: the services that the source no longer has.
+
+    `monitored_by` has the other service with the same URL, and `skipped` the reason, by name.
+    """
+
+    unchanged: int
+    gone: tuple[str, ...]
+    monitored_by: dict[str, str]
+    skipped: dict[str, str]
 
 
 class Alerts(StrEnum):
@@ -214,6 +232,11 @@ class Editor(Protocol):
         self, name: str, keys: ServiceKeys | None, after: ServiceDraft | None = None
     ) -> ServiceDraft:
         """The current text, or that `after` a draft, with these keys set or for None without the service."""
+
+    async def with_source(
+        self, source: str, services: Mapping[str, object], *, prune: bool
+    ) -> tuple[ServiceDraft, SyncReport]:
+        """The current text, in which `source` has these services."""
 
     async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
         """The current text with these keys set and these alerts sent there, or without the channel."""

@@ -22,7 +22,7 @@ from watchtower.importers.prometheus.probe_objects import is_wanted, native_conf
 from watchtower.importers.prometheus.relabeling import relabel
 from watchtower.importers.result import MONITORS_MAX, CannotImport, Result, check_monitor_count
 from watchtower.importers.section import Section, key_list
-from watchtower.importers.text import Expanded, duration, host_port, slug
+from watchtower.importers.text import Expanded, duration, host_port, slug, without_login
 from watchtower.importers.variables import marked, shown
 from watchtower.probes.probe import ConditionTimeoutError
 
@@ -186,11 +186,7 @@ def _monitors(
 
 
 def _shown(target: str) -> str:
-    """The target without the login and the query, which may be secret."""
-    address, _, query = shown(target).partition("?")
-    if "@" in query and re.search(r"@|:(?!//|\d+/)", address):
-        address += "@***"  # the ? may be part of a password
-    return re.sub(r"(?s)^(\w+://)?.*@", r"\1", address)
+    return without_login(shown(target))
 
 
 def _monitor(labels: dict[str, str], modules: dict[str, object]) -> _Monitor:

@@ -203,6 +203,8 @@ class ConfigApi(Resource):
         """Raises HttpError if the change is malformed or too large, or this peer cannot write."""
         if (change.text is not None) + (change.rollback is not None) + change.release != 1:
             raise BadBody("send exactly one of text, rollback and release")
+        if change.keep_synced and change.text is None:
+            raise BadBody("keep_synced works only with text")
         if change.text and len(change.text.encode()) > TEXT_BYTES_MAX:
             raise HttpError(413, "too large", "a revision may be at most 10 MiB")
         if change.rollback is not None:

@@ -10,7 +10,7 @@ from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.core.revisions.service_keys import merging, replacing
-from watchtower.revisions.service_edits import with_service
+from watchtower.revisions.service_edits import with_services
 
 WRITTEN: ServiceKeys = {"url": "u", "labels": {"a": "1", "b": "2"}, "needs": ["x"], "enabled": "false"}
 _WORDS = st.sampled_from(["a", "b", "1", "x.y"])
@@ -44,5 +44,5 @@ def test_replacing_ends_a_pause_only_if_it_says_so() -> None:
 @example("services:\n  z: u\n", {"labels": {"a": "b"}}, {"labels": {}})
 @given(st.sampled_from(["services:\n  z: u\n", "services: {z: u}\n"]), _KEYS, _KEYS)
 def test_any_keys_can_replace_any_others(text: str, first: ServiceKeys, second: ServiceKeys) -> None:
-    text = with_service(with_service(text, "a", first), "a", replacing(first, second))
+    text = with_services(with_services(text, {"a": first}), {"a": replacing(first, second)})
     assert as_content(parsed(text))["services"] == {"z": "u", "a": second}

@@ -14,7 +14,7 @@ from watchtower.config.masking import parsed
 from watchtower.config.placeholders import unmask
 from watchtower.core.revisions.service_keys import still_needed
 from watchtower.probes import kinds
-from watchtower.revisions.service_edits import dependents, service_entry, with_service
+from watchtower.revisions.service_edits import dependents, service_entry, with_services
 from watchtower.revisions.service_forms import kind_forms
 from watchtower.web.pages.entry_form import Field, sent_texts
 from watchtower.web.pages.service_form import ServiceForm
@@ -60,7 +60,7 @@ def _saved(folder: Path, name: str, typed: dict[str, str]) -> Any:
     sent = {prefix + key: one.text for key, one in fields.items() for prefix in ("", "was-")}
     sent |= {key: text.replace("{}", sent.get(key, "")) for key, text in typed.items()}
     sent = sent_texts((key, text.replace("\n", "\r\n")) for key, text in sent.items())
-    text = unmask(with_service(FILE, name, _form(folder, name, sent).changes()), FILE)
+    text = unmask(with_services(FILE, {name: _form(folder, name, sent).changes()}), FILE)
     load_text(folder, text, peer=None)
     return as_content(parsed(text))["services"][name]
 

@@ -1,0 +1,111 @@
+"""`import targets | service sync`, and a later `apply`, against three real peers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from support.cli.commands import in_process, refusing_address, watchtower
+from support.cluster.processes import ADMIN_TOKEN, Cluster, running
+
+pytestmark = pytest.mark.timeout(300)
+
+SERVER = f"http://{refusing_address()}"
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    notify = f"hook: json://{refusing_address()}/"
+    made = Cluster(tmp_path_factory.mktemp("sync"), services="database: {heartbeat: 1d}", notify=notify)
+    with running(made, timeout_s=60):
+        yield made
+        assert not any("Traceback" in made.log(peer) for peer in made.names)
+
+
+@pytest.fixture
+def peers(shared: Cluster) -> Cluster:
+    """They run their local files, of which mine.yaml is a copy."""
+    if in_force(shared):
+        run(shared, "config use-files --yes")
+    (shared.folder / "mine.yaml").write_text(shared.file("a").read_text())
+    return shared
+
+
+def in_force(peers: Cluster) -> int:
+    return peers.get("a", "/api/v1/config/revisions")["in_force"]
+
+
+def access(peers: Cluster, at: str = "a") -> dict[str, str]:
+    return {"WATCHTOWER_URL": f"127.0.0.1:{peers.http[at]}", "WATCHTOWER_TOKEN": ADMIN_TOKEN}
+
+
+def run(peers: Cluster, line: str, typed: str = "", code: int = 0) -> str:
+    done = in_process(*line.split(), typed=typed, cwd=peers.folder, **access(peers))
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout if line.startswith("import") else done.stdout + done.stderr
+
+
+def targets(names: str) -> str:
+    return json.dumps(
+        [{"targets": [f"{SERVER}/{one}"], "labels": {"__meta_watchtower_name": one}} for one in names.split()]
+    )
+
+
+def sync(peers: Cluster, names: str, options: str = "", code: int = 0) -> str:
+    return run(
+        peers, f"service sync inventory - {options}", run(peers, "import targets -", targets(names)), code
+    )
+
+
+def test_services_come_and_go(peers: Cluster) -> None:
+    assert "Add --override-files" in sync(peers, "a b c d", code=1)
+    assert "was not applied" in sync(peers, "a b c d", "--override-files --dry-run")
+    assert not in_force(peers)
+    assert "overrides the local files" in sync(peers, "a b c d", "--override-files")
+    first = in_force(peers)
+    run(peers, "service change a --needs database --set enabled=false")
+    assert sync(peers, "d c b a") == "4 unchanged\n"
+    said = sync(peers, "a b c checkout")
+    assert said.startswith(f"+ services.checkout   {SERVER}/checkout\nin force on a, b, c")
+    assert "3 unchanged; 1 is gone from inventory and stays monitored (remove it with --prune)" in said
+    assert "- services.d " in sync(peers, "a b c checkout", "--prune")
+    assert in_force(peers) == first + 3
+    assert peers.get("c", "/api/v1/status")["paused"] == ["a"]
+
+    url = f"--url=127.0.0.1:{peers.http['b']}"
+    run(peers, f"import targets - --fail-on-missing {url}", targets("a b"))
+    partial = run(peers, f"import targets - --fail-on-missing {url}", targets("a b d"), code=3)
+    assert "without --missing" in run(peers, "service sync inventory --prune", partial, code=1)
+    assert "a variable" in run(peers, "service sync inventory", f"services:\n  x: {SERVER}/${{HOME}}", code=1)
+    assert in_force(peers) == first + 3
+
+
+def test_apply_marks_or_keeps_the_synced_services(peers: Cluster) -> None:
+    sync(peers, "a", "--override-files")
+    file, mark = peers.folder / "mine.yaml", f"{SERVER}/a\n  ! synced from inventory\n"
+    file.write_text(file.read_text().replace("heartbeat: 1d", "heartbeat: 2d"))
+    assert mark in run(peers, "apply mine.yaml --yes --no-overwrite", code=1)
+    assert "services.a" not in run(peers, "apply mine.yaml --yes --no-overwrite --keep-synced")
+    assert "Nothing to change" in run(peers, "apply mine.yaml --yes --keep-synced")
+    assert sync(peers, "a") == "1 unchanged\n"
+    assert mark in run(peers, "apply mine.yaml --dry-run")
+    assert mark in run(peers, "config use-files --dry-run")
+    run(peers, "config pull --config mine.yaml")
+    assert "synced_from: inventory" in file.read_text()
+
+
+def test_sources_and_single_changes_at_once_all_succeed(peers: Cluster) -> None:
+    def change(number: int) -> int:
+        name = f"s{number}"
+        (peers.folder / name).write_text(f"services:\n  {name}: {SERVER}/{name}")
+        line = f"sync {name} {name} --prune --override-files" if number % 2 else f"add {name} {SERVER}"
+        return watchtower(
+            "service", *line.split(), cwd=peers.folder, **access(peers, "abc"[number % 3])
+        ).returncode
+
+    with ThreadPoolExecutor(6) as pool:
+        assert list(pool.map(change, range(6))) == [0] * 6
+    text = run(peers, "config show")
+    assert all(f"  s{number}:" in text for number in range(6))

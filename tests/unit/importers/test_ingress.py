@@ -1,0 +1,201 @@
+"""`watchtower import kubernetes`, from the text of manifests to services, report and exit code."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+import yaml
+from support.cli.commands import in_process
+
+from watchtower.config.loader import load
+from watchtower.revisions.discovered import read_entry
+
+ALB, NGINX = "alb.ingress.kubernetes.io/", "nginx.ingress.kubernetes.io/"
+GATEWAY_API = "gateway.networking.k8s.io/v1"
+
+
+def manifest(kind, spec, annotations=None, name="web", api=GATEWAY_API):
+    metadata = {"name": name, "namespace": "shop", "annotations": annotations}
+    return {"apiVersion": api, "kind": kind, "metadata": metadata, "spec": spec}
+
+
+def ingress(hosts="a.test", paths="/", notes=None, tls=None, name="web"):
+    http = {"paths": [{"path": path} for path in paths.split()]}
+    spec = {"rules": [{"host": host, "http": http} for host in hosts.split(" ")], "tls": tls}
+    return manifest("Ingress", spec, notes, name, "networking.k8s.io/v1")
+
+
+def route(hosts="a.test", rule=None, **parent):
+    spec = {"hostnames": hosts.split(), "parentRefs": [{"name": "edge"} | parent], "rules": [rule or {}]}
+    return manifest("HTTPRoute", spec)
+
+
+def gateway(host="", port=443, class_name="envoy"):
+    listeners = [
+        {"name": "plain", "protocol": "HTTP", "port": 80, "hostname": host},
+        {"name": "tls", "protocol": "HTTPS", "port": port, "hostname": host},
+    ]
+    return manifest("Gateway", {"gatewayClassName": class_name, "listeners": listeners}, name="edge")
+
+
+def imported(objects, *options):
+    done = in_process("import", "kubernetes", "-", *options, typed=json.dumps(objects))
+    assert done.returncode == 0, done.stderr
+    return yaml.safe_load(done.stdout)["services"], done.stderr
+
+
+@pytest.mark.parametrize(
+    ("objects", "urls"),
+    [
+        ([ingress("a.test b.test", tls=[{"hosts": ["b.test"]}])], "http://a.test https://b.test"),
+        ([ingress("a.test x.a.test", tls=[{"hosts": ["*.test"]}])], "https://a.test http://x.a.test"),
+        ([ingress(tls=[{}])], "https://a.test"),
+        ([ingress(paths="")], "http://a.test"),
+        ([ingress(paths="/* /api/* /bücher")], "http://a.test http://a.test/api/ http://a.test/b%C3%BCcher"),
+        ([ingress(notes={ALB + "certificate-arn": "arn"})], "https://a.test"),
+        ([ingress(notes={ALB + "listen-ports": '[{"HTTP": 80}, {"HTTPS":8443}]'})], "https://a.test:8443"),
+        ([ingress(notes={NGINX + "force-ssl-redirect": "false"})], "http://a.test"),
+        (
+            [ingress(paths="/ /api", notes={"watchtower/path": "/api/up"})],
+            "http://a.test http://a.test/api/up",
+        ),
+        (
+            [ingress(paths="/ /api", notes={"watchtower/path": "/apiary"})],
+            "http://a.test/apiary http://a.test/api",
+        ),
+        ([ingress(paths="/ /(x|y)", notes={"watchtower/path": "/x"})], "http://a.test http://a.test/x"),
+        ([ingress(), route()], "https://a.test"),
+        ([route(sectionName="http")], "http://a.test"),
+        ([route(), gateway(port=8443)], "https://a.test:8443"),
+        ([route(), gateway(port=8443, class_name="traefik")], "https://a.test"),
+        ([route(sectionName="plain"), gateway()], "http://a.test"),
+        ([route(""), gateway("g.test")], "https://g.test"),
+        ([route("*.test"), gateway("g.test")], "https://g.test"),
+        ([route("x.y.test"), gateway("*.test")], "https://x.y.test"),
+        (
+            [route() | {"status": {"parents": [{"parentRef": {"sectionName": "plain"}}]}}, gateway()],
+            "https://a.test",
+        ),
+    ],
+)
+def test_urls(objects, urls):
+    services, _ = imported(objects)
+    assert [one["url"] for one in services.values()] == urls.split()
+    assert imported(objects[::-1])[0] == services
+
+
+@pytest.mark.parametrize(
+    ("objects", "reason", "code"),
+    [
+        ([ingress("")], "it has no host", 3),
+        ([ingress("*.a.test")], "a wildcard", 3),
+        ([ingress("*.known.test")], "a wildcard", 0),
+        ([ingress("a.${DOMAIN}")], "a variable", 3),
+        ([ingress("me@a.test")], "not a valid host", 3),
+        ([ingress(paths="/__secret_0123456789ab__")], "a placeholder", 3),
+        ([ingress("w.known.test", "/other(/|$)(.*)")], "a pattern", 3),
+        ([ingress("w.known.test", "/api(/|$)(.*)")], "a pattern", 0),
+        ([ingress(paths="/.well-known/acme-challenge/x")], "a temporary challenge", 0),
+        ([ingress(paths="/shop.Cart/*")], "gRPC", 3),
+        ([ingress(notes={NGINX + "backend-protocol": "GRPCS"})], "gRPC", 3),
+        ([ingress(notes={NGINX + "canary": "true"})], "a canary", 0),
+        ([ingress(notes={"watchtower/ignore": True})], "Opted out: Ingress shop/web", 0),
+        ([ingress() | {"spec": "text"}], "`spec` is not a mapping", 3),
+        ([route(""), gateway("*.a.test")], "a wildcard", 3),
+        ([route(), gateway("b.test")], "no listener", 3),
+        ([route("")], "no Gateway in the input", 3),
+        ([route(kind="Service")], "service mesh", 0),
+        ([route(rule={"matches": [{"method": "POST"}]})], "methods", 3),
+        ([route(rule={"filters": [{"requestRedirect": {"scheme": "https"}}]})], "only redirects", 0),
+        ([manifest("IngressRoute", {}, api="traefik.io/v1alpha1")], "not supported", 3),
+        ([ingress("w.known.test", "/api")], "already monitored: 1 endpoint", 0),
+    ],
+)
+def test_what_is_skipped_has_a_reason_and_an_exit_code(objects, reason, code, tmp_path):
+    (tmp_path / "watchtower.yaml").write_text("services: {known: 'https://W.known.test/api/up'}")
+    done = in_process(
+        "import", "kubernetes", "-", "--fail-on-missing", typed=json.dumps(objects), cwd=tmp_path
+    )
+    assert (done.returncode, yaml.safe_load(done.stdout)) == (code, {"services": {}})
+    assert reason in done.stderr
+
+
+def test_a_service_covers_only_the_path_that_it_reaches(tmp_path):
+    (file := tmp_path / "w.yaml").write_text("services: {a.test: 'https://a.test/api/up', b: 'tls://b.test'}")
+    services, _ = imported([ingress(paths="/ /api /ap"), ingress("b.test")], "--missing", f"--config={file}")
+    assert list(services) == ["a-test-2", "a.test_ap", "b.test"]
+
+
+def test_a_name_outlasts_tls_annotations_and_the_kind():
+    changed = ingress(tls=[{}], notes={"watchtower/path": "/up"}, name="renamed")
+    for objects in ([ingress()], [changed], [route(), gateway(port=8443)]):
+        assert list(imported(objects)[0]) == ["a.test"]
+
+
+def test_the_scheme_option_yields_to_declared_tls():
+    objects = [ingress(), ingress("b.test", tls=[{}]), route("c.test")]
+    for scheme in ("http", "https"):
+        urls = [one["url"] for one in imported(objects, "--scheme", scheme)[0].values()]
+        assert urls == [f"{scheme}://a.test", "https://b.test", f"{scheme}://c.test"]
+
+
+def test_the_output_loads_and_can_be_synced(tmp_path):
+    services, _ = imported([ingress(notes={"watchtower/status": "302, 2XX"})])
+    assert read_entry(services["a.test"]).statuses == ("2xx", "302")
+    (file := tmp_path / "w.yaml").write_text(json.dumps({"services": services}))
+    service = load(file, peer=None, environ={}, is_peer=False).services["a.test"]
+    assert (service.severity, service.target.follow_redirects) == ("warning", 0)
+    assert service.labels == (("namespace", "shop"),)
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("path", "/${ADMIN_TOKEN}"),
+        ("path", "/?x=${file:secret}"),
+        ("path", "/?x=__secret_0123456789ab__"),
+        ("path", "@b.test/"),
+        ("path", "/x\n    exec: [id]"),
+        ("status", "200 or body contains x"),
+        ("ignore", "maybe"),
+        ("severity", "critical"),
+    ],
+)
+def test_a_wrong_annotation_changes_nothing(key, value):
+    services, report = imported([ingress(notes={f"watchtower/{key}": value})])
+    assert services == imported([ingress()])[0]
+    assert f"`watchtower/{key}` is ignored" in report
+
+
+def test_each_form_of_input_gives_the_same():
+    objects = [ingress(), ingress("b.test")]
+    bare = [{key: one[key] for key in ("metadata", "spec")} for one in objects]
+    for text in (
+        json.dumps({"kind": "List", "items": objects}, indent="\t").encode("utf-16"),
+        json.dumps({"apiVersion": "networking.k8s.io/v1", "kind": "IngressList", "items": bare}),
+        "\n".join(map(json.dumps, objects)),
+        "Pulled: chart\r\n---\r\n# Source: empty\r\n---\r\n" + yaml.dump_all([{"kind": "Secret"}, *objects]),
+    ):
+        done = in_process("import", "kubernetes", "-", "--json", typed=text)
+        assert json.loads(done.stdout)["services"] == imported(objects)[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("", "standard input is empty"),
+        ('{"kind": "List", "items": []}', "found no Ingress"),
+        ("kind: Service", "only Service"),
+        ("NAME  HOSTS\nweb  a.test", "`-o json`"),
+        ('{"kind": "Status", "code": 403}', "an error of the Kubernetes API"),
+        ('{"kind": "IngressList", "metadata": {"continue": "x"}}', "only one page"),
+        (yaml.dump({"items": [ingress()]}), "truncated"),
+        (json.dumps([ingress()])[:-9], "at line"),
+        ("kind: Ingress\nmetadata: {{ .Values.x }}", "render it first"),
+    ],
+)
+def test_a_failed_source_is_not_an_empty_list(text, cause):
+    done = in_process("import", "kubernetes", "-", typed=text)
+    assert (done.returncode, done.stdout) == (1, "")
+    assert cause in done.stderr

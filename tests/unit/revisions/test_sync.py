@@ -1,0 +1,142 @@
+"""What a sync does to the text of a configuration."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+from hypothesis import given
+from hypothesis import strategies as st
+
+from watchtower.config.folding import FoldingParser
+from watchtower.errors import ConfigError
+from watchtower.revisions.discovered import Discovered
+from watchtower.revisions.service_edits import with_services
+from watchtower.revisions.sync import dropped, synced, with_synced
+
+FILE = "services:\n  mine:   https://mine.test/  # ask Ann\ncomponents: {vpn: {}}\n"
+URL = "https://a.test"
+
+
+def sync(text, wanted, source="inventory", *, prune=False):
+    return synced(text, source, wanted, FoldingParser(), prune=prune)
+
+
+def services(text):
+    return yaml.safe_load(text)["services"]
+
+
+_ENTRIES = st.builds(
+    Discovered,
+    st.sampled_from([URL, f"{URL}/x?y=*&z"]),
+    st.sampled_from([(), ("401",), ("200", "302")]),
+    st.dictionaries(st.sampled_from(["team", "status"]), st.sampled_from(["a", "b: #c", "null"])),
+).map(Discovered.entry)
+
+
+@given(
+    st.sampled_from([FILE, "services: {}\n", "services: {mine: 'tcp://h:1'}\n", "notify: {}\n"]),
+    st.lists(st.dictionaries(st.sampled_from("abc"), _ENTRIES, min_size=1), min_size=1, max_size=4),
+)
+def test_the_result_depends_only_on_the_last_input(file, inputs):
+    text = file
+    for wanted in inputs:
+        text, _ = sync(text, wanted, prune=True)
+        again, report = sync(text, dict(reversed(wanted.items())), prune=True)
+        assert (again, report.unchanged) == (text, len(wanted))
+    assert services(text) == services(sync(file, inputs[-1])[0])
+
+
+def test_other_services_are_not_touched():
+    text, _ = sync(FILE, {"theirs": "tcp://h:1"}, "other")
+    wanted = {"mine": URL, "theirs": URL, "vpn": URL, "twin": "https://mine.test"}
+    after, report = sync(text, wanted, prune=True)
+    assert after == text
+    assert FILE.splitlines()[1] in after
+    assert (list(report.skipped), report.monitored_by) == (["mine", "theirs", "vpn"], {"twin": "mine"})
+
+
+def test_what_was_added_by_hand_survives():
+    text, _ = sync(FILE, {"a": {"url": URL, "expect": "status == 401", "labels": {"env": "test"}}})
+    assert services(text)["a"]["severity"] == "warning"
+    by_hand = {"enabled": "false", "severity": "", "needs": "mine", "expect": ["status == 401", "time < 1s"]}
+    text = with_services(text, {"a": by_hand | {"labels": services(text)["a"]["labels"] | {"team": "web"}}})
+    text, _ = sync(text, {"a": {"url": f"{URL}/up", "expect": "status == 204", "labels": {"team": "db"}}})
+    assert services(text)["a"] == {
+        "url": f"{URL}/up",
+        "enabled": False,
+        "needs": "mine",
+        "expect": ["status == 204", "time < 1s"],
+        "labels": {"team": "web", "synced_from": "inventory", "synced_keys": "status=204"},
+    }
+
+
+def test_a_status_by_hand_wins():
+    text = with_services(sync(FILE, {"a": URL})[0], {"a": {"expect": ["status == 403"]}})
+    for expect in ("status == 302", "status == 403", None):
+        text, _ = sync(text, {"a": {"url": URL, "expect": expect}})
+        assert services(text)["a"]["expect"] == ["status == 403"]
+        assert "follow_redirects" not in text
+
+
+@pytest.mark.parametrize(
+    ("by_hand", "url", "moves"),
+    [
+        ({"auth": {"bearer": "${KEY}"}}, f"{URL}/up", True),
+        ({"auth": {"bearer": "${KEY}"}}, "https://b.test", False),
+        ({"headers": {"X-Key": "k"}}, "http://a.test", False),
+        ({"url": "https://ann:pw@a.test"}, URL, False),
+        ({"url": "", "heartbeat": "1d"}, URL, False),
+        ({"interval": "1m"}, "https://b.test", True),
+    ],
+)
+def test_credentials_stay_with_their_server(by_hand, url, moves):
+    text = with_services(sync(FILE, {"a": URL})[0], {"a": by_hand})
+    after, report = sync(text, {"a": url}, prune=True)
+    assert (after != text, "a" not in report.skipped) == (moves, moves)
+
+
+def test_only_prune_removes_and_not_what_is_needed():
+    text, _ = sync(FILE, dict.fromkeys("abcde", URL))
+    text = with_services(text, {"mine": {"needs": "b"}, "b": {"needs": "c"}, "d": {"needs": "e"}})
+    after, report = sync(text, {"a": URL})
+    assert (after, report.gone) == (text, tuple("bcde"))
+    after, report = sync(text, {"a": URL}, prune=True)
+    assert (list(services(after)), report.gone) == (["mine", *"abc"], tuple("bc"))
+    assert report.skipped["c"].startswith("b needs it")
+
+
+def test_a_service_that_was_renamed_by_hand_is_still_synced():
+    text = sync(FILE, {"a": URL})[0].replace("  a:\n", "  nice:\n    formerly: a\n")
+    after = services(sync(text, {"a": f"{URL}/up"}, prune=True)[0])
+    assert (list(after), after["nice"]["url"]) == (["mine", "nice"], f"{URL}/up")
+
+
+@pytest.mark.parametrize(
+    ("entry", "cause"),
+    [
+        ({"exec": ["/bin/true"]}, "no `url`"),
+        ("exec:///bin/true", "kind of probe"),
+        (URL + "/${hunter2}", "a variable"),
+        (URL + "/?x=__secret_0123456789ab__", "a placeholder"),
+        ({"url": URL, "labels": {"x": "${file:hunter2}"}}, "a variable"),
+        ({"url": URL, "labels": {"synced_keys": "team"}}, "reserved"),
+        ({"url": URL, "labels": ["x"]}, "not a mapping"),
+        ({"url": URL, "labels": dict.fromkeys("abcdefghijk", "x")}, "too many"),
+        ({"url": URL, "ca": "hunter2"}, "cannot choose `ca`"),
+        ({"url": URL, "severity": "critical"}, "cannot choose `severity`"),
+        ({"url": URL, "expect": ["status == 200", "body contains x"]}, "only a status"),
+    ],
+)
+def test_the_input_is_data(entry, cause):
+    with pytest.raises(ConfigError, match=f"services.a: .*{cause}") as raised:
+        sync(FILE, {"a": entry})
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_file_drops_or_keeps_the_synced_services():
+    parser, new = FoldingParser(), FILE.replace("mine", "next")
+    old = with_services(sync(FILE, {"a": URL})[0], {"a": {"headers": {"X-Key": "k"}, "enabled": "false"}})
+    assert dropped(old, new, parser.folded) == {"services.a": "inventory"}
+    kept = with_synced(new, old, parser)
+    assert services(kept) == services(new) | {"a": services(old)["a"]}
+    assert dropped(old, kept, parser.folded) == {}

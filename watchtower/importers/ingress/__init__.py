@@ -1,0 +1,170 @@
+"""`import kubernetes`: a service for each host and path of Ingresses and HTTPRoutes.
+
+ingresses.py and http_routes.py read each kind into the rules of rules.py.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from watchtower.core.addresses import check_host
+from watchtower.core.formatting import listed
+from watchtower.core.keys import InvalidValue
+from watchtower.importers.coverage import PORTS, WILDCARD, Coverage, canonical_host
+from watchtower.importers.foreign_yaml import inputs
+from watchtower.importers.ingress import http_routes, ingresses
+from watchtower.importers.ingress.rules import Manifest, Rule
+from watchtower.importers.inventory import (
+    Endpoint,
+    Options,
+    add_services,
+    note_ignored,
+    read_options,
+    reason_of,
+    stable_name,
+)
+from watchtower.importers.result import CannotImport, Result, check_monitor_count
+from watchtower.importers.section import Section
+from watchtower.revisions.discovered import check_literal
+
+_OPTIONS: Final = "watchtower/"
+_GATEWAY_API: Final = "gateway.networking.k8s.io"
+_ROUTES: Final = ("Route", "Ingress", "IngressRouteTCP", "VirtualService", "HTTPProxy")
+_NAMESPACE: Final = re.compile(r"[a-z0-9-]{1,63}")
+_KINDS_MAX: Final = 10
+
+
+def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Result:
+    """Convert manifests. `scheme` is for the hosts whose manifests declare no TLS."""
+    result = Result("Kubernetes")
+    manifests = _routes_and_gateways(paths)
+    gateways = {(one.namespace, one.name): one for one in manifests if one.kind == "Gateway"}
+    endpoints, ignored, count = list[Endpoint](), [], 0
+    for manifest in (one for one in manifests if one.kind != "Gateway"):
+        options = read_options(manifest.annotations.content, _OPTIONS, manifest.origin, result)
+        if options.is_ignored:
+            ignored.append(" ".join(manifest.origin))
+            continue
+        try:
+            rules = _rules(manifest, gateways)
+        except CannotImport as error:
+            result.skip(*manifest.origin, str(error), is_unmonitored=True)
+            continue
+        check_monitor_count(count := count + len(rules))
+        for rule, path in _with_paths(rules, options.path):
+            if reason := _why_skipped(rule, path):
+                is_unmonitored = not rule.is_auxiliary and not coverage.has(rule.host, rule.prefix)
+                place = f"{rule.host}{rule.path}: " if rule.host or rule.path else ""
+                result.skip(*manifest.origin, place + reason, is_unmonitored=is_unmonitored)
+            else:
+                endpoints.append(_endpoint(manifest, rule, replace(options, path=path), scheme))
+    note_ignored(ignored, result)
+    add_services(endpoints, coverage, result)
+    return result
+
+
+def _routes_and_gateways(paths: Sequence[Path]) -> list[Manifest]:
+    """This includes the kinds of routes that cannot be read, which the report must name."""
+    manifests: list[Manifest] = []
+    for where, document in inputs(paths):
+        try:
+            manifests += _manifests(document, Section({}))
+        except CannotImport as error:
+            raise CannotImport(f"{where}: {error}") from None
+    routes = [one for one in manifests if one.kind.endswith(_ROUTES)]
+    if not routes:
+        others = listed(sorted({one.kind for one in manifests}), _KINDS_MAX)
+        raise CannotImport("found no Ingress or HTTPRoute" + (f", only {others}" if others else ""))
+    return routes + [one for one in manifests if (one.group, one.kind) == (_GATEWAY_API, "Gateway")]
+
+
+def _rules(manifest: Manifest, gateways: http_routes.Gateways) -> list[Rule]:
+    """The group matters, because Knative and Linkerd have kinds of the same names."""
+    if manifest.kind == "Ingress" and manifest.group in ("networking.k8s.io", "extensions"):
+        return ingresses.rules(manifest)
+    if manifest.kind == "HTTPRoute" and manifest.group == _GATEWAY_API:
+        return http_routes.rules(manifest, gateways)
+    raise CannotImport("this `kind` or `apiVersion` is not supported")
+
+
+def _manifests(value: object, parent: Section) -> Iterator[Manifest]:
+    """The objects in a document. In a list of the API, such as an IngressList, they have no `kind`."""
+    if isinstance(value, list):
+        value = {"kind": "List", "items": value}
+    if not isinstance(value, dict):
+        raise CannotImport("this is not a manifest; run kubectl with `-o json` or `-o yaml`")
+    content = Section(value)
+    kind = content.text("kind") or parent.text("kind").removesuffix("List")
+    if kind == "Status":
+        raise CannotImport("this is an error of the Kubernetes API, not a list")
+    if content.section("metadata").text("continue"):
+        raise CannotImport("this is only one page of a list")
+    if not kind and "items" in value:  # kubectl writes `kind` last
+        raise CannotImport("the list has no `kind`; it may be truncated")
+    if kind.endswith("List"):
+        for item in content.entries("items"):
+            yield from _manifests(item, content)
+    elif kind.isidentifier():
+        metadata = content.section("metadata")
+        yield Manifest(
+            group=(content.text("apiVersion") or parent.text("apiVersion")).partition("/")[0],
+            kind=kind,
+            namespace=metadata.text("namespace"),
+            name=metadata.text("name"),
+            annotations=metadata.section("annotations"),
+            content=content,
+        )
+
+
+def _with_paths(rules: Sequence[Rule], path: str) -> Iterator[tuple[Rule, str]]:
+    """Each rule with the annotated `path` if no other of its host fits that better, or else with ""."""
+
+    def fit(rule: Rule) -> tuple[object, ...]:
+        serves = f"{path.partition('?')[0]}/".startswith(rule.prefix.removesuffix("/") + "/")
+        return not rule.obstacle, len(rule.prefix) if serves else -1, rule.is_pattern, rule.path
+
+    best = {rule.host: rule.path for rule in sorted(rules, key=fit)}
+    probed = {(rule.host, rule.path) for rule in rules if not rule.obstacle}
+    for rule in dict.fromkeys(rules):
+        if not rule.obstacle or (rule.host, rule.path) not in probed:
+            yield rule, path if rule.path == best[rule.host] else ""
+
+
+def _why_skipped(rule: Rule, path: str) -> str:
+    if rule.obstacle or not rule.host:
+        return rule.obstacle or "it has no host"
+    if rule.host.startswith("*"):
+        return WILDCARD
+    try:
+        check_literal(rule.host + rule.path)
+    except InvalidValue as error:
+        return reason_of(error)
+    try:
+        check_host(canonical_host(rule.host))
+    except InvalidValue:
+        return "not a valid host name"
+    if rule.is_pattern and not path:
+        return f"the path is a pattern; name a path in the annotation {_OPTIONS}path"
+    return ""
+
+
+def _endpoint(manifest: Manifest, rule: Rule, options: Options, scheme: str | None) -> Endpoint:
+    """The name has neither scheme nor port, so that it outlasts the move to TLS or to another gateway."""
+    host, listener = canonical_host(rule.host), rule.listener
+    if not scheme or listener.has_tls:
+        scheme = listener.scheme
+    return Endpoint(
+        origin=manifest.origin,
+        name=stable_name(host, rule.path if rule.is_pattern else rule.prefix),
+        scheme=scheme,
+        host=host,
+        port=listener.port if scheme == listener.scheme else PORTS[scheme],
+        ports=tuple(PORTS.values()),
+        path=rule.prefix,
+        options=options,
+        labels={"namespace": manifest.namespace} if _NAMESPACE.fullmatch(manifest.namespace) else {},
+    )

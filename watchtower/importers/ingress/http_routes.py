@@ -1,0 +1,103 @@
+"""The rules of an HTTPRoute of the Gateway API. Its Gateway has the scheme, the port and maybe the host."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Final
+
+from watchtower.importers.ingress.rules import (
+    CHALLENGE,
+    HTTP,
+    HTTPS,
+    MESH,
+    REDIRECTS,
+    Listener,
+    Manifest,
+    Rule,
+    is_challenge,
+    read_port,
+)
+from watchtower.importers.result import check_monitor_count
+from watchtower.importers.section import Section
+
+_PROTOCOLS: Final = {"HTTP": HTTP, "HTTPS": HTTPS}
+_TRAEFIK_PORTS: Final = {8000: 80, 8443: 443}
+"""Traefik's listeners name the ports of its container, which its chart exposes as the usual ones."""
+
+Gateways = Mapping[tuple[str, str], Manifest]
+"""By namespace and name."""
+
+
+def rules(route: Manifest, gateways: Gateways) -> list[Rule]:
+    """A rule for each host and match. Raises CannotImport."""
+    parents = route.spec.sections("parentRefs") or [Section({})]
+    parents = [one for one in parents if one.text("kind") != "Service"]
+    if not parents:
+        return [Rule("", "", obstacle=MESH)]
+    offered = [one for parent in parents for one in _listeners(parent, route.namespace, gateways)]
+    offered.sort(key=lambda one: (not one[1].has_tls, one[1].scheme != "https", one[1].port))
+    hosts: dict[str, Listener] = {}
+    found = []
+    for wanted in route.spec.texts("hostnames") or [""]:
+        common = [(host, one) for name, one in offered if (host := _intersection(wanted, name)) is not None]
+        for host, listener in common:
+            hosts.setdefault(host, listener)
+        if not common:
+            found.append(Rule(wanted, "", obstacle="no listener of its Gateway accepts it"))
+    if hosts.pop("", None) and not hosts:
+        return [Rule("", "", obstacle=_why_hostless(route))]
+    matches = list(_matches(route))
+    check_monitor_count(len(hosts) * len(matches))
+    return found + [replace(one, host=host, listener=hosts[host]) for host in hosts for one in matches]
+
+
+def _why_hostless(route: Manifest) -> str:
+    if all(one.obstacle == REDIRECTS for one in _matches(route)):
+        return REDIRECTS
+    return "it has no host, and no Gateway in the input gives it one"
+
+
+def _listeners(parent: Section, namespace: str, gateways: Gateways) -> Iterator[tuple[str, Listener]]:
+    """The host name, or "", of each listener that a route attaches to."""
+    name, section, port = parent.text("name"), parent.text("sectionName"), parent.text("port")
+    gateway = gateways.get((parent.text("namespace") or namespace, name)) or gateways.get(("", name))
+    if gateway is None or parent.text("kind", "Gateway") != "Gateway":
+        is_plain = port in ("80", "8080") or re.search(r"\bhttp\b|^web$", section)
+        guess = HTTP if is_plain else replace(HTTPS, has_tls=False)
+        yield "", replace(guess, port=read_port(port)) if port else guess
+        return
+    exposed = _TRAEFIK_PORTS if gateway.spec.text("gatewayClassName") == "traefik" else {}
+    for one in gateway.spec.sections("listeners"):
+        listener = _PROTOCOLS.get(one.text("protocol"))
+        if listener and section in ("", one.text("name")) and port in ("", one.text("port")):
+            number = read_port(one.text("port"))
+            yield one.text("hostname"), replace(listener, port=exposed.get(number, number))
+
+
+def _intersection(first: str, second: str) -> str | None:
+    """The narrower of two host names that overlap. "" is any host, and `*` stands for one or more labels."""
+    for wide, narrow in ((first, second), (second, first)):
+        if wide in ("", narrow) or (wide.startswith("*.") and narrow.endswith(wide[1:])):
+            return narrow
+    return None
+
+
+def _matches(route: Manifest) -> Iterator[Rule]:
+    for rule in route.spec.sections("rules") or [Section({})]:
+        for match in rule.sections("matches") or [Section({})]:
+            path = match.section("path")
+            is_pattern = path.text("type") == "RegularExpression"
+            yield Rule("", path.text("value") or "/", is_pattern=is_pattern, obstacle=_obstacle(rule, match))
+
+
+def _obstacle(rule: Section, match: Section) -> str:
+    if is_challenge(match.section("path").text("value")):
+        return CHALLENGE
+    for redirect in (one.section("requestRedirect") for one in rule.sections("filters")):
+        if redirect.text("scheme") == "https" and not (redirect.take("hostname") or redirect.take("path")):
+            return REDIRECTS
+    if match.take("headers") or match.take("queryParams") or match.text("method", "GET") != "GET":
+        return "it matches only certain headers, parameters or methods"
+    return ""

@@ -1,0 +1,94 @@
+"""The rules of an Ingress. The annotations are those that each controller documents."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from watchtower.importers.ingress.rules import (
+    CANARY,
+    CHALLENGE,
+    HTTP,
+    HTTPS,
+    PATTERN,
+    REDIRECTS,
+    Listener,
+    Manifest,
+    Rule,
+    is_challenge,
+    read_port,
+)
+from watchtower.importers.section import Section
+
+_ALB: Final = "alb.ingress.kubernetes.io/"
+_AZURE: Final = "appgw.ingress.kubernetes.io/"
+_NGINX: Final = "nginx.ingress.kubernetes.io/"
+_TRAEFIK: Final = "traefik.ingress.kubernetes.io/"
+_TLS: Final = {
+    _ALB + "certificate-arn": ".",
+    _ALB + "ssl-redirect": ".",
+    _AZURE + "appgw-ssl-certificate": ".",
+    _NGINX + "force-ssl-redirect": "true",
+    _NGINX + "ssl-passthrough": "true",
+    _TRAEFIK + "router.tls": "true",
+    _TRAEFIK + "router.entrypoints": "websecure|https",
+    "ingress.gcp.kubernetes.io/pre-shared-cert": ".",
+    "kubernetes.io/ingress.allow-http": "false",
+    "networking.gke.io/managed-certificates": ".",
+}
+"""The annotations that turn on TLS without `spec.tls`, each with a pattern for its value."""
+_GRPC: Final = {_ALB + "backend-protocol-version": "grpc", _NGINX + "backend-protocol": "grpc"}
+_GRPC_PATH: Final = re.compile(r"/[a-z][\w.]*\.[A-Z][a-z]\w*/\*?")
+"""GKE declares gRPC only on the Service, but its paths look like /package.Service/."""
+_CANARY: Final = {_NGINX + "canary": "true"}
+
+
+def rules(ingress: Manifest) -> list[Rule]:
+    """A rule for each host and path. Raises CannotImport."""
+    spec, annotations = ingress.spec, ingress.annotations
+    # A certificate without hosts is for all of them.
+    secured = {host for one in spec.sections("tls") for host in one.texts("hosts") or ["*"]}
+    found = []
+    for rule in spec.sections("rules"):
+        host = rule.text("host")
+        has_certificate = not secured.isdisjoint(("*", host, f"*.{host.partition('.')[2]}"))
+        listener = _listener(annotations, has_certificate=has_certificate)
+        # A host without paths goes to the default backend.
+        for entry in rule.section("http").sections("paths") or [Section({})]:
+            path = entry.text("path") or "/"
+            if path.endswith("/*"):  # a prefix, as AWS and GKE write it
+                path = path.removesuffix("*")
+            found.append(
+                Rule(host, path, listener, bool(PATTERN.search(path)), _obstacle(entry, annotations))
+            )
+    return found or [Rule("", "")]
+
+
+def _has_any(annotations: Section, patterns: dict[str, str]) -> bool:
+    return any(re.search(pattern, annotations.text(key).lower()) for key, pattern in patterns.items())
+
+
+def _listener(annotations: Section, *, has_certificate: bool) -> Listener:
+    for listener in (HTTPS, HTTP):
+        ports = re.findall(
+            rf'"{listener.scheme.upper()}"\s*:\s*(\d+)', annotations.text(_ALB + "listen-ports")
+        )
+        if ports:
+            return replace(listener, port=min(map(read_port, ports)))
+    listener = HTTPS if has_certificate or _has_any(annotations, _TLS) else HTTP
+    port = annotations.text(_AZURE + "override-frontend-port")
+    return replace(listener, port=read_port(port)) if port else listener
+
+
+def _obstacle(entry: Section, annotations: Section) -> str:
+    backend = entry.section("backend")
+    if is_challenge(entry.text("path")):
+        return CHALLENGE
+    if (backend.section("service").text("name") or backend.text("serviceName")) == "ssl-redirect":
+        return REDIRECTS
+    if _has_any(annotations, _CANARY):
+        return CANARY
+    if _has_any(annotations, _GRPC) or _GRPC_PATH.fullmatch(entry.text("path")):
+        return "its backend speaks gRPC; add a grpc:// service"
+    return ""

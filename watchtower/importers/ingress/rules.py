@@ -1,0 +1,86 @@
+"""What Ingresses and HTTPRoutes have in common: rules that lead a host and a path to a backend."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from watchtower.importers.result import CannotImport
+from watchtower.importers.section import Section
+
+PATTERN: Final = re.compile(r"\.[*+?]|[\\^$*+?()\[\]{}|]")
+"""Finds where a path stops being literal."""
+REDIRECTS: Final = "it only redirects to HTTPS"
+CHALLENGE: Final = "a temporary challenge for a certificate"
+CANARY: Final = "a canary of another Ingress"
+MESH: Final = "a route within a service mesh"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Manifest:
+    """A Kubernetes object. `helm template` often leaves out its `namespace`."""
+
+    group: str
+    kind: str
+    namespace: str
+    name: str
+    annotations: Section
+    content: Section
+
+    @property
+    def origin(self) -> tuple[str, str]:
+        """Its kind and name for the report."""
+        return self.kind, f"{self.namespace}/{self.name}".removeprefix("/")
+
+    @property
+    def spec(self) -> Section:
+        """Raises CannotImport if it is not a mapping."""
+        return self.content.section("spec")
+
+
+@dataclass(frozen=True)
+class Listener:
+    """Where clients connect. Without `has_tls` the scheme is a guess: TLS may end before the cluster."""
+
+    scheme: str
+    port: int
+    has_tls: bool = False
+
+
+HTTP: Final = Listener("http", 80)
+HTTPS: Final = Listener("https", 443, has_tls=True)
+
+
+@dataclass(frozen=True)
+class Rule:
+    """`obstacle` says why a plain GET would not test its backend."""
+
+    host: str
+    path: str
+    listener: Listener = HTTP
+    is_pattern: bool = False
+    obstacle: str = ""
+
+    @property
+    def prefix(self) -> str:
+        """The literal start of the path."""
+        literal = PATTERN.split(self.path.removeprefix("^"))[0] if self.is_pattern else self.path
+        return "/" + literal.removeprefix("/")
+
+    @property
+    def is_auxiliary(self) -> bool:
+        """Whether it needs no service of its own."""
+        return self.obstacle in (REDIRECTS, CHALLENGE, CANARY, MESH)
+
+
+def is_challenge(path: str) -> bool:
+    """cert-manager creates such a rule for a few minutes whenever it renews a certificate."""
+    return path.startswith("/.well-known/acme-challenge")
+
+
+def read_port(text: str) -> int:
+    """Raises CannotImport."""
+    if not re.fullmatch(r"[1-9][0-9]{0,4}", text):
+        raise CannotImport("the port of its listener is not a number")
+    return int(text)

@@ -1,0 +1,195 @@
+"""Turns the endpoints of an inventory into services, and reads those back for `service sync`.
+
+Invariant: the name of an endpoint depends on that endpoint alone, never on the others or on their order.
+Otherwise adding one would hand the history and the incidents of a service to another.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from operator import attrgetter
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, unquote
+
+from watchtower.core.formatting import listed, plural, shown_key
+from watchtower.core.keys import InvalidValue
+from watchtower.core.values import NAME
+from watchtower.importers.coverage import PARTIAL, PORTS, Coverage
+from watchtower.importers.foreign_yaml import flag, input_name, read_input, values
+from watchtower.importers.result import CannotImport, Result, check_monitor_count, unique_key
+from watchtower.importers.text import host_port
+from watchtower.revisions.discovered import Discovered, check_literal, check_url, read_statuses
+
+_SCHEMES: Final = ("https", "http", "tcp")
+"""Of two endpoints with one name, that with the earlier scheme is monitored."""
+_STEM_MAX: Final = 54
+_LISTED_MAX: Final = 20
+
+
+@dataclass(frozen=True)
+class Options:
+    """What the owner of an endpoint has asked for, by annotations or labels."""
+
+    path: str = ""
+    statuses: tuple[str, ...] = ()
+    is_ignored: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class Endpoint:
+    """A `path` of a server, and all below it. `origin` is the kind and name of what declares it.
+
+    `ports` are the further ports at which a service counts as monitoring it.
+    """
+
+    origin: tuple[str, str]
+    name: str
+    scheme: str
+    host: str
+    port: int
+    path: str
+    ports: tuple[int, ...] = ()
+    options: Options = Options()
+    labels: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def url(self) -> str:
+        """What is probed."""
+        server = host_port(self.host, None if self.port == PORTS.get(self.scheme) else self.port)
+        path = quote(self.options.path or self.path, safe="/%?=&:@!$'()*+,;", errors="replace")
+        return f"{self.scheme}://{server}{'' if path == '/' else path}"
+
+
+def stable_name(host: str, path: str, port: int | None = None) -> str:
+    """A name like `shop.example.com.8443_api_v1`. One that had to be cut or respelled ends in a hash."""
+    address = host + (f".{port}" if port else "") + path.removesuffix("/")
+    name = address.replace("/", "_")
+    if NAME.fullmatch(name) and "_" not in address and "__" not in name and name != "cluster":
+        return name
+    without_query = name.partition("?")[0]  # it may hold a secret
+    stem = re.sub(r"[^a-z0-9._-]+|__+", "-", without_query.lower())[:_STEM_MAX].strip("-._")
+    return f"{stem or 'host'}-{hashlib.sha256(address.encode(errors='replace')).hexdigest()[:8]}"
+
+
+def read_options(
+    given: Mapping[str, object], prefix: str, origin: tuple[str, str], result: Result
+) -> Options:
+    """The options among annotations or labels. A wrong one is reported, and does not end the monitoring."""
+    found: dict[str, Any] = {}
+    for key in (key for key in given if key.startswith(prefix)):
+        text = str(given[key] or "").strip()
+        try:
+            match key.removeprefix(prefix):
+                case "path":
+                    found["path"] = _read_path(text)
+                case "status":
+                    found["statuses"] = read_statuses(text)
+                case "ignore":
+                    found["is_ignored"] = flag(text)
+                case _:
+                    result.lose(*origin, f"`{key}` is ignored: there is no such option")
+        except (CannotImport, InvalidValue) as error:
+            result.lose(*origin, f"`{key}` is ignored: {reason_of(error)}")
+    return Options(**found)
+
+
+def _read_path(text: str) -> str:
+    if not text.startswith("/"):
+        raise CannotImport("a path starts with /")
+    check_url(f"https://host{text}")
+    return text
+
+
+def reason_of(error: CannotImport | InvalidValue) -> str:
+    """An error as a remark of the report."""
+    return f"{error.what}; {error.fix}" if isinstance(error, InvalidValue) else str(error)
+
+
+def add_services(endpoints: Sequence[Endpoint], coverage: Coverage, result: Result) -> None:
+    """Add a service for each endpoint that `coverage` lacks."""
+    check_monitor_count(len(endpoints))
+    distinct = _distinct(endpoints, result)
+    monitored = _monitored(distinct, coverage)
+    taken = coverage.taken | {one.name for one in distinct}
+    for one in distinct:
+        if one.name not in monitored:
+            key = unique_key(one.name, taken, "service") if one.name in coverage.taken else one.name
+            taken.add(key)
+            result.services[key] = Discovered(one.url, one.options.statuses, one.labels).entry()
+            result.comments[key] = " ".join(one.origin)
+    coverage.summarize(result, plural(len(monitored), "endpoint") if monitored else "")
+
+
+def note_ignored(names: Sequence[str], result: Result) -> None:
+    """List what has opted out."""
+    if names:
+        result.note(f"Opted out: {listed(names, _LISTED_MAX)}.")
+
+
+def _distinct(endpoints: Sequence[Endpoint], result: Result) -> list[Endpoint]:
+    """One valid endpoint for each name, sorted by name."""
+
+    def preference(one: Endpoint) -> tuple[object, ...]:
+        return one.options == Options(), _SCHEMES.index(one.scheme), one.port, repr(one)
+
+    chosen: dict[str, Endpoint] = {}
+    for one in sorted(endpoints, key=preference):
+        try:
+            check_literal(one.path)
+            check_url(one.url)
+        except InvalidValue as error:
+            result.skip(*one.origin, reason_of(error), is_unmonitored=True)
+            continue
+        first = chosen.setdefault(one.name, one)
+        if (first.url, first.options, first.labels) != (one.url, one.options, one.labels):
+            is_same_server = first.host == one.host and first.port in (one.port, *one.ports)
+            is_same = is_same_server and first.path.removesuffix("/") == one.path.removesuffix("/")
+            reason = f"the service {one.name} is already made of {' '.join(first.origin)}"
+            result.skip(*one.origin, reason, is_unmonitored=not is_same)
+    return sorted(chosen.values(), key=attrgetter("name"))
+
+
+def _monitored(endpoints: Sequence[Endpoint], coverage: Coverage) -> set[str]:
+    """The names of the endpoints that a service probes. A request reaches only the longest matching path."""
+    servers: dict[tuple[str, int], dict[str, list[Endpoint]]] = {}
+    names = set()
+    for one in endpoints:
+        requested = (one.path, one.options.path or one.path)
+        paths = {unquote(path.partition("?")[0]).removesuffix("/") for path in requested}
+        for server in {(one.host, port) for port in (one.port, *one.ports)} & coverage.paths.keys():
+            if one.scheme == "tcp":
+                names.add(one.name)
+            for path in paths:
+                servers.setdefault(server, {}).setdefault(path, []).append(one)
+    for server, by_path in servers.items():
+        for path in coverage.paths[server]:
+            prefix = path
+            while prefix and prefix not in by_path:
+                prefix = prefix.rpartition("/")[0]
+            reached = by_path.get(prefix, [])
+            # Peers mask queries, so only its name tells which of several a service probes.
+            names.update(one.name for one in reached if len(reached) == 1 or one.name in coverage.taken)
+    return names
+
+
+def read_services(path: Path) -> dict[str, Any]:
+    """The `services:` of a complete import. Raises CannotImport."""
+    text, where = read_input(path), input_name(path)
+    if PARTIAL in text.splitlines():
+        raise CannotImport(f"{where} lacks the services that are monitored: import it without --missing")
+    match values(text, where):
+        case [{"services": services, **others}] if isinstance(services or {}, dict):
+            if others:
+                section = shown_key(str(next(iter(others))))
+                raise CannotImport(f"{where} may have only `services`, not `{section}`")
+            if services:
+                return dict(services)
+        case [_, *_]:
+            raise CannotImport(
+                f"{where} is not one mapping of `services:`; convert it with `watchtower import`"
+            )
+    raise CannotImport(f"{where} has no services. The source may have failed, so nothing is changed")
