@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: ed49ead55c91e558
+# Checksum: 40f6596f463246a6
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -8,7 +8,8 @@ import secrets
 import shutil
 import subprocess
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +17,10 @@ import pytest
 from manifest import CHART, MANIFEST, TEMPLATE, VALUES, generated
 from ruamel.yaml import YAML
 from support.cluster.networks import Networks
-from support.cluster.processes import wait_for
+from support.cluster.processes import Target, wait_for
 from support.repo.source import ROOT
 from support.servers.kubernetes import ControlPlane, Kubelet, control_plane
+from support.sinks.http import HttpSink
 
 from watchtower.config.loader import load
 
@@ -26,7 +28,9 @@ pytestmark = pytest.mark.full
 
 ZONES = ["west", "1", "east"]
 NODES = {f"node-{number}": sorted(ZONES)[number // 4] for number in range(12)}
-SECRET = {name: secrets.token_hex() for name in ("CLUSTER_SECRET", "ADMIN_TOKEN", "METRICS_TOKEN")}
+SECRET = {
+    name: secrets.token_hex() for name in ("CLUSTER_SECRET", "ADMIN_TOKEN", "METRICS_TOKEN", "PING_KEY")
+}
 IMAGE = "--set=image.repository=registry.example.com/watchtower,image.tag=v1"
 CONFIG = "services:\n  first: {url: 'tcp://127.0.0.1:8080', interval: 2s, confirm: {peers: 3}}\n"
 EXPOSED = {
@@ -140,6 +144,9 @@ def test_nine_peers_run_in_the_zones_of_their_file(plane: ControlPlane, tmp_path
         ({"config": "http: {}"}, "move `http:` out of `config`"),
         ({"ingress": {"enabled": True}}, "set ingress.host"),
         ({"zones": ["a", "b"], "onePeerPerZone": True}, "a different zone for each peer"),
+        ({"discovery": {"enabled": True}, "config": "include: more.yaml"}, "add discovery.yaml"),
+        ({"discovery": {"enabled": True}, "http": {"ping_key": "x" * 16}}, "like ${PING_KEY}"),
+        ({"discovery": {"schedule": "@every 5m"}}, "schedule"),
     ],
 )
 def test_wrong_values_are_refused(plane: ControlPlane, values: dict[str, Any], error: str) -> None:
@@ -159,52 +166,69 @@ def test_an_ingress_is_not_put_in_front_of_peers_that_anyone_can_read(plane: Con
 
 
 class Release:
-    """The chart in the namespace `live`, whose pods run."""
+    """The chart in a namespace, whose pods run."""
 
-    def __init__(self, plane: ControlPlane, kubelet: Kubelet) -> None:
-        self.plane, self.kubelet = plane, kubelet
+    def __init__(self, plane: ControlPlane, kubelet: Kubelet, namespace: str, networks: Networks) -> None:
+        self.plane, self.kubelet, self.namespace, self.networks = plane, kubelet, namespace, networks
+
+    def until(self, condition: Callable[[], Any], what: str) -> Any:
+        """Run the pods until the condition holds."""
+        return wait_for(lambda: self.kubelet.sync() or condition(), 180, what, 0.5)
+
+    def with_hooks(self, call: Callable[[], Any]) -> Any:
+        """The result of a call of Helm that may wait for a Job."""
+        with ThreadPoolExecutor() as pool:
+            self.until((helm := pool.submit(call)).done, "Helm")
+        return helm.result()
+
+    def upgrade(self, **values: Any) -> str:
+        return self.with_hooks(lambda: upgrade(self.plane, self.namespace, **values))
 
     def change(self, **values: Any) -> int:
         """Upgrade and wait. Returns the lowest number of ready peers meanwhile."""
-        assert upgrade(self.plane, "live", **values) == ""
+        assert upgrade(self.plane, self.namespace, **values) == ""
+        return self.rolled_out()
+
+    def rolled_out(self) -> int:
         counts = []
 
         def is_complete() -> bool:
             self.kubelet.sync()
             counts.append(len(self.kubelet.ready))
-            one = self.plane.get("live", "statefulsets")["watchtower"]
+            one = self.plane.get(self.namespace, "statefulsets")["watchtower"]
             numbers = {one["status"].get(key) for key in ("replicas", "readyReplicas", "updatedReplicas")}
+            jobs = self.plane.get(self.namespace, "jobs")
             return (
                 one["status"].get("observedGeneration") == one["metadata"]["generation"]
                 and numbers | {counts[-1]} == {one["spec"]["replicas"]}
-                and all(job["status"].get("succeeded") for job in self.plane.get("live", "jobs").values())
+                and all(job["status"].get("succeeded") for name, job in jobs.items() if "-resize-" in name)
             )
 
-        wait_for(is_complete, 120, f"the upgrade to {values}", 0.5)
+        wait_for(is_complete, 120, "the rollout", 0.5)
         return min(counts)
 
     def read(self, path: str) -> Any:
         return json.loads(self.kubelet.fetch("0", f"/watch/api/v1/{path}", SECRET["ADMIN_TOKEN"]))
 
-    def wait_up(self, name: str) -> None:
-        def verdicts() -> dict[str, str]:
-            return {one["name"]: one["verdict"] for one in self.read("services")["services"]}
+    def verdicts(self) -> dict[str, str]:
+        return {one["name"]: one["verdict"] for one in self.read("services")["services"]}
 
-        wait_for(lambda: verdicts().get(name) == "up", 60, f"{name} is up")
+    def wait_up(self, name: str) -> None:
+        wait_for(lambda: self.verdicts().get(name) == "up", 60, f"{name} is up")
 
     def execute(self, *words: str) -> None:
-        environ = self.kubelet.environ(self.plane.get("live", "pods")["watchtower-0"])
+        environ = self.kubelet.environ(self.plane.get(self.namespace, "pods")["watchtower-0"])
         subprocess.run(self.kubelet.command("0", "watchtower", *words), env=environ, check=True)
 
 
 @pytest.fixture
-def release(plane: ControlPlane, tmp_path: Path) -> Iterator[Release]:
-    prepare(plane, "live")
+def release(plane: ControlPlane, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Release]:
+    prepare(plane, namespace := getattr(request, "param", "live"))
     with (
         Networks(tuple("012345")) as networks,
-        contextlib.closing(Kubelet(plane, "live", networks, tmp_path)) as kubelet,
+        contextlib.closing(Kubelet(plane, namespace, networks, tmp_path)) as kubelet,
     ):
-        yield Release(plane, kubelet)
+        yield Release(plane, kubelet, namespace, networks)
 
 
 def test_real_peers_start_and_follow_upgrades(plane: ControlPlane, release: Release, tmp_path: Path) -> None:
@@ -246,3 +270,167 @@ def test_real_peers_start_and_follow_upgrades(plane: ControlPlane, release: Rele
     assert len(release.read("cluster")["members"]) == 4
     release.execute("config", "use-files", "--yes")
     release.wait_up("first")
+
+
+def test_the_discovery_may_only_list_and_needs_its_ping_key(plane: ControlPlane) -> None:
+    prepare(plane, "rights")
+    release, discovery = "watchtower" + "x" * 35, {"enabled": True, "namespaces": ["default"]}
+    error = upgrade(plane, "rights", release, discovery=discovery, http={"ping_key": "${OTHER}"})
+    assert "needs OTHER in the Secret" in error
+    assert upgrade(plane, "rights", release, discovery=discovery) == ""
+
+    def rights(account: str, namespace: str) -> set[tuple[str, ...]]:
+        who = f"--as=system:serviceaccount:rights:{account}"
+        table = plane.run("kubectl", "auth", "can-i", "--list", who, "-n", namespace)
+        return {tuple(row.split()) for row in table.splitlines()}
+
+    granted = rights(f"{release}-sync", "default") - rights("default", "default")
+    assert {row[0].partition(".")[0]: row[3:] for row in granted} == dict.fromkeys(
+        ("ingresses", "httproutes", "gateways"), ("[list]",)
+    )
+    assert rights(f"{release}-sync", "rights") == rights("default", "rights")
+    (job,) = plane.get("rights", "cronjobs").values()
+    labels = job["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["labels"]
+    for service in plane.get("rights", "services").values():
+        assert not service["spec"]["selector"].items() <= labels.items()
+
+
+def ingress(namespace: str, name: str, host: str) -> dict[str, Any]:
+    """Its label hides it from the discovery of other tests."""
+    backend = {"service": {"name": "web", "port": {"name": "http"}}}
+    return {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "Ingress",
+        "metadata": {"name": name, "namespace": namespace, "labels": {"test": namespace}},
+        "spec": {
+            "rules": [
+                {"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}
+            ]
+        },
+    }
+
+
+def create_http_route(plane: ControlPlane, namespace: str, host: str) -> None:
+    """With a definition of the kind that has no schema."""
+    text = SERVICE_MONITORS.replace("monitoring.coreos.com", "gateway.networking.k8s.io")
+    text = text.replace("servicemonitors", "httproutes").replace("ServiceMonitor", "HTTPRoute")
+    definition = YAML(typ="safe").load(text)
+    definition["metadata"]["annotations"] = {"api-approved.kubernetes.io": "unapproved"}
+    plane.create(definition)
+    wait_for(lambda: not plane.attempt("kubectl", "get", "httproutes").returncode, 60, "the kind", 0.5)
+    spec = {"hostnames": [host], "parentRefs": [{"name": "edge", "port": 80}]}
+    route = {"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute", "spec": spec}
+    plane.create(ingress(namespace, "route", host) | route)
+
+
+class Discovering:
+    """A release with default timers, whose CronJob runs every minute. One server is behind all hosts."""
+
+    def __init__(self, release: Release, sink: HttpSink, server: Target) -> None:
+        self.release, self.sink, self.server = release, sink, server
+        hook = f"{release.networks.gateway}:{release.networks.forward(sink.port)}"
+        self.config = f"notify:\n  hook: json://{hook}/\n{CONFIG}"
+        self.values = {"enabled": True, "schedule": "* * * * *", "selector": f"test={release.namespace}"}
+
+    def subjects(self, service: str) -> list[str]:
+        """The status in each message about a service."""
+        titles = (one.json["title"] for one in self.sink.received)
+        return [title.split()[0] for title in titles if service in title]
+
+    def wait_logged(self, text: str) -> None:
+        folder = self.release.kubelet.file.parent
+        self.release.until(lambda: any(text in log.read_text() for log in folder.glob("*-sync-*.log")), text)
+
+    def wait_status(self, service: str, status: str | None) -> None:
+        self.release.until(lambda: self.release.verdicts().get(service) == status, f"{service} is {status}")
+
+    def wait_messages(self, service: str, count: int) -> None:
+        self.release.until(lambda: len(self.subjects(service)) >= count, f"message {count} about {service}")
+
+
+@pytest.fixture
+def discovering(release: Release) -> Iterator[Discovering]:
+    release.kubelet.outside += ["shop.test", "blog.test"]
+    with (
+        HttpSink() as sink,
+        contextlib.closing(Target(release.networks.gateway, 80)) as server,
+        release.kubelet.serving_logs(),
+    ):
+        yield Discovering(release, sink, server)
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("release", ["found"], indirect=True)
+def test_a_deleted_ingress_alerts_until_it_is_pruned(
+    plane: ControlPlane, release: Release, discovering: Discovering
+) -> None:
+    # The peers answer at localhost, whatever the server does. These fill the first page of the list.
+    own = {"alb.ingress.kubernetes.io/listen-ports": '[{"HTTP": 8080}]', "watchtower/path": "/livez"}
+    others = [ingress("found", f"a-{number}", "localhost") for number in range(500)]
+    plane.create(*(one | {"metadata": one["metadata"] | {"annotations": own}} for one in others))
+    release.change(config=discovering.config, http=EXPOSED["http"], discovery=discovering.values)
+    plane.create(ingress("found", "shop", "shop.test"))
+    discovering.wait_status("shop.test", "up")
+    discovering.wait_status("kubernetes-discovery", "up")
+    revision = release.read("config/revisions")["in_force"]
+    discovering.server.hang()
+    discovering.wait_messages("shop.test", 1)
+    discovering.server.close()
+    discovering.server.open()
+    discovering.wait_messages("shop.test", 2)
+
+    plane.run("kubectl", "delete", "ingress", "shop", "-n", "found")
+    discovering.wait_logged("1 is gone from kubernetes and stays monitored")
+    discovering.server.status = 404
+    discovering.wait_messages("shop.test", 3)
+    assert discovering.subjects("shop.test") == ["[DOWN]", "[UP]", "[DOWN]"]
+    assert release.read("config/revisions")["in_force"] == revision
+
+    assert release.upgrade(discovery={"prune": True}) == ""
+    discovering.wait_status("shop.test", None)
+    assert discovering.subjects("kubernetes-discovery") == []
+    plane.run("kubectl", "delete", "clusterrolebinding", "found:watchtower-sync")
+    discovering.wait_messages("kubernetes-discovery", 1)
+    assert "cannot list ingresses: HTTP Error 403" in discovering.sink.received[-1].body
+    assert "localhost" in release.verdicts()
+    assert discovering.subjects("shop.test")[3:] == ["[CLOSED]"]
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("release", ["values"], indirect=True)
+def test_an_upgrade_keeps_what_was_discovered_or_says_why_it_refuses(
+    plane: ControlPlane, release: Release, discovering: Discovering
+) -> None:
+    create_http_route(plane, "values", "blog.test")
+    release.change(config=discovering.config, http=EXPOSED["http"], readyAfterSeconds=5)
+    assert release.upgrade(discovery=discovering.values | {"namespaces": ["values"]}) == ""
+    release.rolled_out()
+    discovering.wait_status("blog.test", "up")
+    release.execute("service", "pause", "blog.test")
+
+    second = (
+        discovering.config.replace("first", "second") + "routes: [{match: {namespace: val*}, notify: hook}]"
+    )
+    assert release.upgrade(config=second) == ""
+    release.rolled_out()
+    release.wait_up("second")
+    release.with_hooks(lambda: plane.run("helm", "rollback", "watchtower", "-n", "values"))
+    release.rolled_out()
+    release.wait_up("first")
+
+    release.execute("service", "add", "by-hand", "--set", "heartbeat=1d")
+    error = release.upgrade(config=second)
+    assert "- services.by-hand" in error
+    assert "discovery.overwrite=true" in error
+    release.rolled_out()
+    assert {"first", "by-hand"} <= release.verdicts().keys()
+    assert release.upgrade(config=second, discovery={"overwrite": True}) == ""
+    release.rolled_out()
+    assert {"first", "second", "by-hand"} & release.verdicts().keys() == {"second"}
+
+    error = release.upgrade(config=second.replace("interval: 2s", "needs: blog.test"))
+    assert "services.second.needs" in error
+    assert "The values are not in force" in error
+    release.rolled_out()
+    assert release.read("status")["paused"] == ["blog.test"]
+    assert "config use-files" in release.upgrade(discovery={"enabled": False})

@@ -49,6 +49,25 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# A CronJob that monitors every Ingress and HTTPRoute: docs/guide/discovery.md. The Secret needs PING_KEY.
+discovery:
+  enabled: false
+  # In UTC.
+  schedule: "*/10 * * * *"
+  # If this is empty, all namespaces are read, which needs a ClusterRole.
+  namespaces: []
+  # A label selector for Ingresses and HTTPRoutes, such as monitored=true.
+  selector: ""
+  # https, if TLS ends before the cluster.
+  scheme: ""
+  # Whether a service is removed with its Ingress. Nothing then alerts if that is deleted by accident.
+  prune: false
+  # Whether `helm upgrade` may undo changes that were made in the browser or by a command.
+  overwrite: false
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 1Gi}
+
 # A restarted peer has no votes until it has probed. Use the interval of your slowest service.
 readyAfterSeconds: 60
 # No CPU limit: a throttled peer is unhealthy and loses its votes.

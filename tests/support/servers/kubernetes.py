@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import http.server
 import json
 import os
 import secrets
 import signal
+import socketserver
+import ssl
 import subprocess
 import sys
+import threading
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,7 +26,7 @@ from support.servers.databases import downloaded
 
 _PACKAGES = ("etcd", "kubernetes-server", "kubernetes-client", "kubernetes-helm")
 _CONTROLLERS = (
-    "statefulset,deployment,replicaset,job,disruption,serviceaccount,garbagecollector,"
+    "statefulset,deployment,replicaset,job,cronjob,disruption,serviceaccount,garbagecollector,"
     "persistentvolume-binder,pvc-protection"
 )
 
@@ -38,6 +42,7 @@ class ControlPlane:
         }
         self.token = secrets.token_hex()
         self.url = ""
+        self.folder = folder
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def attempt(self, *words: object, typed: str = "") -> subprocess.CompletedProcess[str]:
@@ -116,6 +121,9 @@ class Kubelet:
         self.file = folder / "watchtower.yaml"
         self.ready: set[str] = set()
         """The ids of the pods whose peers are ready."""
+        self.outside = ["kubernetes.default.svc"]
+        """The names that lead to the test process."""
+        self._api_port = networks.forward(int(plane.url.rpartition(":")[2]))
 
     def sync(self) -> None:
         """Start and stop processes, report their status, and update the file."""
@@ -127,6 +135,34 @@ class Kubelet:
             elif "nodeName" in pod["spec"]:
                 self._report(pod, *self._status(pod))
         self._write_file()
+
+    @contextlib.contextmanager
+    def serving_logs(self) -> Iterator[None]:
+        """Let `kubectl logs` and Helm read the output of pods."""
+        folder = self._folder
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self.send_response(200)
+                self.end_headers()
+                self.wfile.write((folder / f"{self.path.split('/')[3]}.log").read_bytes())
+
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self._plane.folder / "apiserver.crt", self._plane.folder / "apiserver.key")
+        (port,) = free_ports(1)
+        address = {"type": "InternalIP", "address": self._networks.gateway}
+        status = {"addresses": [address], "daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}
+        nodes = self._plane.get(self._namespace, "nodes")
+        self._plane.run(
+            "kubectl", "patch", "node", *nodes, "--subresource=status", "-p", json.dumps({"status": status})
+        )
+        with socketserver.TCPServer((self._networks.gateway, port), Handler) as server:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            try:
+                yield
+            finally:
+                server.shutdown()
 
     def close(self) -> None:
         """End every process."""
@@ -143,6 +179,7 @@ class Kubelet:
         """The variables of a pod."""
         (container,) = pod["spec"]["containers"]
         found = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONUNBUFFERED": "1"}
+        found |= {"KUBERNETES_SERVICE_HOST": self.outside[0], "KUBERNETES_SERVICE_PORT": str(self._api_port)}
         for source in container.get("envFrom", ()):
             found |= self._secret(source["secretRef"]["name"])
         for variable in container["env"]:
@@ -173,14 +210,28 @@ class Kubelet:
 
     def _write_file(self) -> None:
         for one in self._plane.get(self._namespace, "configmaps").values():
-            (new := self._folder / "new").write_text(one["data"][self.file.name])
-            new.replace(self.file)
+            for name, text in one["data"].items():
+                (new := self._folder / "new").write_text(text)
+                new.replace(self._folder / name)
+
+    def _with_account(self, pod: dict[str, Any], *words: str) -> tuple[str, ...]:
+        """The command with the token of its service account, if the pod mounts one."""
+        if pod["spec"].get("automountServiceAccountToken") is False:
+            return words
+        run = self._folder / pod["metadata"]["uid"]
+        (account := run / "secrets/kubernetes.io/serviceaccount").mkdir(parents=True)
+        create = ("kubectl", "create", "token", pod["spec"]["serviceAccountName"], "-n", self._namespace)
+        (account / "token").write_text(self._plane.run(*create))
+        (account / "ca.crt").symlink_to(self._plane.folder / "apiserver.crt")
+        return "sh", "-c", 'mount --no-mtab --bind "$0" /var/run && exec "$@"', str(run), *words
 
     def _write_hosts(self) -> None:
         ((name, one),) = self._plane.get(self._namespace, "statefulsets").items()
         domain = f"{one['spec']['serviceName']}.{self._namespace}.svc.cluster.local"
         lines = (f"{address} {name}-{key}.{domain}\n" for key, address in self._networks.address.items())
-        (self._folder / "hosts").write_text("".join(lines))
+        (self._folder / "hosts").write_text(
+            "".join(lines) + f"{self._networks.gateway} {' '.join(self.outside)}\n"
+        )
 
     def _status(self, pod: dict[str, Any]) -> tuple[str, bool]:
         (container,) = pod["spec"]["containers"]
@@ -205,7 +256,7 @@ class Kubelet:
             self._write_file()
             with (self._folder / f"{pod['metadata']['name']}.log").open("a") as log:
                 self._processes[uid] = subprocess.Popen(
-                    self.command(network, *words),
+                    self.command(network, *self._with_account(pod, *words)),
                     env=self.environ(pod),
                     cwd="/",
                     start_new_session=True,

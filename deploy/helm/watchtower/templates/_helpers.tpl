@@ -21,6 +21,11 @@
 {{ include "watchtower.peerService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* Takes a list of the context and the number of a peer. */}}
+{{- define "watchtower.peerUrl" -}}
+http://{{ include "watchtower.name" (first .) }}-{{ last . }}.{{ include "watchtower.peerDomain" (first .) }}:8080{{ include "watchtower.basePath" (first .) }}
+{{- end }}
+
 {{/* Takes a list of the zones and the number of a peer. */}}
 {{- define "watchtower.zone" -}}
 {{ index (first .) (mod (last .) (len (first .))) }}
@@ -37,6 +42,7 @@
 {{- $url := print $scheme "://" .Values.ingress.host (include "watchtower.basePath" .) }}
 {{- $http = dict "anonymous_read" false "public_url" $url }}
 {{- end }}
+{{- if (.Values.discovery).enabled }}{{ $_ := set $http "ping_key" "${PING_KEY}" }}{{ end }}
 {{- $http = mergeOverwrite $http (deepCopy .Values.http) (dict "listen" "[::]:8080") }}
 {{- if and .Values.serviceMonitor.enabled (eq (toString $http.anonymous_read) "false") }}
 {{- $token := dict "scope" "read" "token" "${METRICS_TOKEN}" }}
@@ -56,14 +62,24 @@ http:
 storage:
   # A folder of the peer's own: the top of a volume belongs to root.
   {{- merge (dict "path" "/var/lib/watchtower/data") .Values.storage | toYaml | nindent 2 }}
+{{- if and (.Values.discovery).enabled (not (regexMatch "(?m)^include:" .Values.config)) }}
+include: discovery.yaml
+{{- end }}
 {{ regexReplaceAll "(?m)^---\\s*$" (trimPrefix "\ufeff" .Values.config) "" | trimSuffix "\n" }}
 {{- end }}
 
-{{/* What all pods of the chart share. */}}
+{{/* What the pods share that do not use the API of Kubernetes. */}}
 {{- define "watchtower.podDefaults" -}}
 automountServiceAccountToken: false
+{{ include "watchtower.podScheduling" . }}
+{{- with .Values.serviceAccountName }}
+{{ dict "serviceAccountName" . | toYaml }}
+{{- end }}
+{{- end }}
+
+{{- define "watchtower.podScheduling" -}}
 enableServiceLinks: false
-{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $key }}
 {{ dict $key . | toYaml }}
 {{- end }}

@@ -16,3 +16,14 @@ data:
           {{- end }}
         {{- end }}
     {{- include "watchtower.settings" . | nindent 4 }}
+  {{- if (.Values.discovery).enabled }}
+  discovery.yaml: |
+    services:
+      # Helm values {{ include "watchtower.valuesChecksum" . }}
+      kubernetes-discovery:
+        heartbeat: {{ quote .Values.discovery.schedule }}
+        tz: UTC
+        grace: 10m
+        severity: warning
+        labels: {namespace: {{ quote .Release.Namespace }}}
+  {{- end }}

@@ -17,8 +17,7 @@ template:
         command: [python, -c, {{ .Files.Get "files/resize.py" | quote }}]
         args:
           {{- range until (int .Values.peers) }}
-          {{- $pod := print $name "-" . }}
-          - {{ print $pod "=http://" $pod "." (include "watchtower.peerDomain" $) ":8080" (include "watchtower.basePath" $) | quote }}
+          - {{ print $name "-" . "=" (include "watchtower.peerUrl" (list $ .)) | quote }}
           {{- end }}
         env:
           - name: WATCHTOWER_TOKEN

@@ -1,0 +1,44 @@
+{{- /* Synced services are part of a revision, which overrides the ConfigMap. So new values become a revision too. */}}
+{{- if (.Values.discovery).enabled }}
+{{- $name := include "watchtower.name" . }}
+{{- $rollout := mul .Values.peers (add .Values.readyAfterSeconds 20) -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-apply
+  namespace: {{ quote .Release.Namespace }}
+  annotations:
+    helm.sh/hook: post-upgrade,post-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  activeDeadlineSeconds: {{ add $rollout 600 }}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: {{ $name }}-apply}
+    spec:
+      restartPolicy: Never
+      {{- include "watchtower.podDefaults" . | nindent 6 }}
+      # The Job for earlier values must not work against this one.
+      terminationGracePeriodSeconds: 1
+      securityContext:
+        {{- include "watchtower.podSecurity" . | nindent 8 }}
+      containers:
+        - name: apply
+          {{- include "watchtower.containerDefaults" . | nindent 10 }}
+          command: [python, -c, {{ .Files.Get "files/apply.py" | quote }}]
+          args: [{{ dict "checksum" (include "watchtower.valuesChecksum" .) "rollout_s" $rollout "overwrite" .Values.discovery.overwrite | toJson | quote }}]
+          env:
+            {{- include "watchtower.adminEnv" . | nindent 12 }}
+            - {name: WATCHTOWER_CONFIG, value: /etc/watchtower/watchtower.yaml}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          resources: {{ toJson .Values.discovery.resources }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/watchtower, readOnly: true}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ $name }}}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+{{- end }}
