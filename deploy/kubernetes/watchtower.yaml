@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 40f6596f463246a6
+# Checksum: 3808c85924910537
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -22,6 +22,10 @@ from benchmarks.table import CURRENT, Build, Over, Row, Run
 from support.cluster.processes import ADMIN_TOKEN, Cluster, wait_for
 from support.sinks.http import HttpSink
 
+from watchtower.revisions.discovered import Discovered
+from watchtower.revisions.service_edits import as_yaml
+from watchtower.revisions.synced_entry import new_entry
+
 INTERVAL_S = 60
 APPLY_LIMIT_S = 180.0
 FORM_LIMIT_S = 300.0
@@ -70,21 +74,18 @@ def adds(run: Run) -> Iterator[Row]:
 def syncs(run: Run) -> Iterator[Row]:
     """`service sync` against an `apply` that adds the same entries, each on new peers of this build."""
     with Targets(run.new_folder()).serving() as targets, HttpSink() as sink:
-        urls = [targets.url("http", number) for number in range(SYNCED)]
-        entries = [
-            f"  s{number}:\n    url: {url}\n    severity: warning\n" for number, url in enumerate(urls)
-        ]
+        found = {f"s{number}": Discovered(targets.url("http", number)) for number in range(SYNCED)}
         times_s: dict[str, list[float]] = {"apply": [], "sync": [], "again": []}
         for verb in ("apply", "sync") * 3:
             notify = f"hook: json://127.0.0.1:{sink.port}/"
             cluster = Cluster(run.new_folder(), services="job: {heartbeat: 1d}", notify=notify)
             file = cluster.folder / "input.yaml"
             if verb == "apply":
-                added = "".join(f"{one}    labels:\n      synced_from: all\n" for one in entries)
+                added = as_yaml({name: new_entry(one, "all") for name, one in found.items()}, "  ")
                 file.write_text(cluster.file("a").read_text().replace("services:\n", f"services:\n{added}"))
                 words = ["apply", str(file), "--yes"]
             else:
-                file.write_text("services:\n" + "".join(entries))
+                file.write_text(as_yaml({"services": {name: one.entry() for name, one in found.items()}}))
                 words = ["service", "sync", "all", str(file), "--override-files"]
             with CURRENT.running(cluster):
                 began = time.monotonic()

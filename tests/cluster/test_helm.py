@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import secrets
 import shutil
 import subprocess
@@ -383,7 +384,7 @@ def test_a_deleted_ingress_alerts_until_it_is_pruned(
     discovering.wait_logged("1 is gone from kubernetes and stays monitored")
     discovering.server.status = 404
     discovering.wait_messages("shop.test", 3)
-    assert discovering.subjects("shop.test") == ["[DOWN]", "[UP]", "[DOWN]"]
+    assert discovering.subjects("shop.test") == ["[DOWN]", "[RECOVERED]", "[DOWN]"]
     assert release.read("config/revisions")["in_force"] == revision
 
     assert release.upgrade(discovery={"prune": True}) == ""
@@ -421,10 +422,10 @@ def test_an_upgrade_keeps_what_was_discovered_or_says_why_it_refuses(
     release.execute("service", "add", "by-hand", "--set", "heartbeat=1d")
     error = release.upgrade(config=second)
     assert "- services.by-hand" in error
-    assert "discovery.overwrite=true" in error
+    (consent,) = re.findall(r"--set discovery.overwrite=([\w-]+)", error)
     release.rolled_out()
     assert {"first", "by-hand"} <= release.verdicts().keys()
-    assert release.upgrade(config=second, discovery={"overwrite": True}) == ""
+    assert release.upgrade(config=second, discovery={"overwrite": consent}) == ""
     release.rolled_out()
     assert {"first", "second", "by-hand"} & release.verdicts().keys() == {"second"}
 

@@ -96,6 +96,16 @@ def test_apply_marks_or_keeps_the_synced_services(peers: Cluster) -> None:
     assert "synced_from: inventory" in file.read_text()
 
 
+def test_what_cannot_be_pruned_stays_and_holds_back_no_new_service(peers: Cluster) -> None:
+    sync(peers, "a b", "--override-files")
+    assert "Skipped b: the source may still have it" in sync(peers, "a B c", "--prune", code=3)
+    file = peers.folder / "mine.yaml"
+    file.write_text(file.read_text() + "\nroutes: [{match: b, notify: hook}]\n")
+    run(peers, "apply mine.yaml --yes --keep-synced")
+    assert "Skipped b: routes[0].match" in sync(peers, "a c d", "--prune", code=3)
+    assert sync(peers, "a b c d") == "4 unchanged\n"
+
+
 def test_sources_and_single_changes_at_once_all_succeed(peers: Cluster) -> None:
     def change(number: int) -> int:
         name = f"s{number}"

@@ -20,6 +20,7 @@ from watchtower.clock import SystemClock
 from watchtower.core.formatting import clean, listed, redact
 from watchtower.importers import coverage, gatus, ingress, kuma, route53, targets
 from watchtower.importers.http_differences import note_http_differences
+from watchtower.importers.inventory import hints_for_sync
 from watchtower.importers.prometheus import alertmanager, blackbox
 from watchtower.importers.result import Result
 from watchtower.importers.validation import remove_invalid
@@ -121,7 +122,7 @@ def _print(result: Result, *, is_partial: bool, as_json: bool) -> None:
             {"services": result.services, "skipped": skipped, "partial": partial, "notes": result.notes}
         )
         return
-    text = f"{coverage.PARTIAL}\n{write(result)}" if is_partial else write(result)
+    text = hints_for_sync(result, is_partial=is_partial) + write(result)
     # As bytes: the file is UTF-8 whatever the locale is.
     click.echo(text.encode(), nl=False)
     click.echo("\n".join(result.report()), err=True)

@@ -97,7 +97,7 @@ def apply(*, client: Client, file: Path, keep_synced: bool, **options: Any) -> N
             {"text": text} | ({"keep_synced": True} if keep_synced else {}),  # earlier releases refuse it
             file=file.name,
             pulled=revisions_origin.recall(peers, file, "pulled"),
-            source=f"{file}{' with its includes' * is_joined}",
+            source=f"{file}{' with its includes' * is_joined}{' plus the synced services' * keep_synced}",
             **options,
         )
     if revision:

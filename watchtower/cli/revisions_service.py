@@ -45,6 +45,7 @@ REQUEST_TIMEOUT_S: Final = 300.0
 """A peer may hold a request for two minutes before it begins the revision."""
 FAILING_FOR_S: Final = 10.0
 """How long no peer may accept the change. This outlasts an election."""
+EXIT_SKIPPED: Final = 3
 _RETRY_S: Final = 0.5
 _NAMED_MAX: Final = 20
 _BUSY: Final = ("too busy", "not ready")
@@ -199,23 +200,35 @@ def sync(*, source: str, file: Path, prune: bool, override_files: bool, **option
 
     SOURCE is a name of your choice. FILE is the output of `import kubernetes` or `import targets`; the
     default is -, standard input. Other services, pauses, and keys that were added by hand are kept.
+    Exits with 3 if some services were skipped.
 
     Example: watchtower import targets targets.json | watchtower service sync inventory -
     """
     from watchtower.importers.inventory import read_services  # noqa: PLC0415 - slow; only this needs it
 
-    body = {"services": read_services(file), "prune": prune, "override_files": override_files}
+    services, unconverted = read_services(file)
+    body = {
+        "services": services,
+        "unconverted": unconverted,
+        "prune": prune,
+        "override_files": override_files,
+    }
     doc = _submit("PUT", f"{SOURCES}/{source}", body, {}, **options)
-    for name, reason in doc["skipped"].items():
-        click.echo(safe_line(f"Warning: {name} is skipped: {reason}"), err=True)
     for line in _left_alone(doc, source, prune=prune):
         click.echo(safe_line(line), err=options["as_json"])
+    names_by_reason: dict[str, list[str]] = {}
+    for name, reason in doc["skipped"].items():
+        names_by_reason.setdefault(reason, []).append(name)
+    for reason, names in names_by_reason.items():
+        click.echo(safe_line(f"Skipped {listed(names, _NAMED_MAX)}: {reason}"), err=True)
+    if doc["skipped"]:
+        raise click.exceptions.Exit(EXIT_SKIPPED)
 
 
 def _left_alone(doc: dict[str, Any], source: str, *, prune: bool) -> Iterator[str]:
     parts, gone = [f"{doc['unchanged']} unchanged"], doc["gone"]
     if doc["monitored_by"]:
-        parts.append(f"{len(doc['monitored_by'])} monitored by other services")
+        parts.append(f"{len(doc['monitored_by'])} left to other services")
     if doc["skipped"]:
         parts.append(f"{len(doc['skipped'])} skipped")
     if gone:
@@ -223,6 +236,8 @@ def _left_alone(doc: dict[str, Any], source: str, *, prune: bool) -> Iterator[st
         hint = "" if prune else f" (remove {them} with --prune)"
         parts.append(f"{len(gone)} {are} gone from {source} and {stay} monitored{hint}")
     yield "; ".join(parts)
+    if pairs := [f"{name} to {other}" for name, other in doc["monitored_by"].items()]:
+        yield f"Left: {listed(pairs, _NAMED_MAX)}"
     if gone:
         yield f"Gone: {listed(gone, _NAMED_MAX)}"
 

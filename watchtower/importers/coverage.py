@@ -31,8 +31,6 @@ from watchtower.probes.kinds.dns import DnsTarget
 from watchtower.probes.kinds.login import LoginTarget
 from watchtower.probes.kinds.route53 import Route53Target
 
-PARTIAL: Final = "# watchtower import --missing"
-"""Marks an output that lacks the monitored services. A sync would take those for gone."""
 PORTS: Final = {"https": 443, "http": 80}
 WILDCARD: Final = "a wildcard; add a service for a name that it answers for"
 _HOST_KEYS: Final = ("address", "server_name", "sentinels", "primary", "secondary")

@@ -15,17 +15,18 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from watchtower.core.formatting import listed, plural, shown_key
+from watchtower.core.formatting import listed, plural, shown_key, without_secrets
 from watchtower.core.keys import InvalidValue
 from watchtower.core.values import NAME
-from watchtower.importers.coverage import PARTIAL, PORTS, Coverage
+from watchtower.importers.coverage import PORTS, Coverage, canonical_host
 from watchtower.importers.foreign_yaml import flag, input_name, read_input, values
 from watchtower.importers.result import CannotImport, Result, check_monitor_count, unique_key
 from watchtower.importers.text import host_port
-from watchtower.revisions.discovered import Discovered, check_literal, check_url, read_statuses
+from watchtower.revisions.discovered import Discovered, check_literal, check_url, paths_above, read_statuses
 
+_PARTIAL: Final = "# watchtower: only missing"
+_UNCONVERTED: Final = "# watchtower: unconverted "
 _SCHEMES: Final = ("https", "http", "tcp")
-"""Of two endpoints with one name, that with the earlier scheme is monitored."""
 _STEM_MAX: Final = 54
 _LISTED_MAX: Final = 20
 
@@ -53,6 +54,7 @@ class Endpoint:
     port: int
     path: str
     ports: tuple[int, ...] = ()
+    created: str = ""
     options: Options = Options()
     labels: dict[str, str] = field(default_factory=dict)
 
@@ -60,18 +62,20 @@ class Endpoint:
     def url(self) -> str:
         """What is probed."""
         server = host_port(self.host, None if self.port == PORTS.get(self.scheme) else self.port)
-        path = quote(self.options.path or self.path, safe="/%?=&:@!$'()*+,;", errors="replace")
+        path = _quoted(self.options.path or self.path)
         return f"{self.scheme}://{server}{'' if path == '/' else path}"
 
 
 def stable_name(host: str, path: str, port: int | None = None) -> str:
     """A name like `shop.example.com.8443_api_v1`. One that had to be cut or respelled ends in a hash."""
-    address = host + (f".{port}" if port else "") + path.removesuffix("/")
-    name = address.replace("/", "_")
-    if NAME.fullmatch(name) and "_" not in address and "__" not in name and name != "cluster":
+    server, path = host + (f".{port}" if port else ""), path.removesuffix("/")
+    # Names are in every message, and a query or a part of the path may be a secret.
+    public = without_secrets(f"https://{server}{path.partition('?')[0]}", ()).removeprefix("https://")
+    address, name = server + path, public.replace("/", "_")
+    is_exact = name.replace("_", "/") == address and "__" not in name
+    if is_exact and NAME.fullmatch(name) and name != "cluster":
         return name
-    without_query = name.partition("?")[0]  # it may hold a secret
-    stem = re.sub(r"[^a-z0-9._-]+|__+", "-", without_query.lower())[:_STEM_MAX].strip("-._")
+    stem = re.sub(r"[^a-z0-9._-]+|__+", "-", name.lower())[:_STEM_MAX].strip("-._")
     return f"{stem or 'host'}-{hashlib.sha256(address.encode(errors='replace')).hexdigest()[:8]}"
 
 
@@ -130,11 +134,21 @@ def note_ignored(names: Sequence[str], result: Result) -> None:
         result.note(f"Opted out: {listed(names, _LISTED_MAX)}.")
 
 
+def note_unconverted(host: str, path: str, result: Result) -> None:
+    """Record where a skipped entry is. It may have been converted before, and is not gone."""
+    if (host := canonical_host(host)) and not host.startswith("*"):
+        result.unconverted.add(host + _quoted(path.partition("?")[0]).removesuffix("/"))
+
+
+def _quoted(path: str) -> str:
+    return quote(path, safe="/%?=&:@!$'()*+,;", errors="replace")
+
+
 def _distinct(endpoints: Sequence[Endpoint], result: Result) -> list[Endpoint]:
-    """One valid endpoint for each name, sorted by name."""
+    """One valid endpoint for each name, sorted by name. TLS wins, and then, as in Kubernetes, the oldest."""
 
     def preference(one: Endpoint) -> tuple[object, ...]:
-        return one.options == Options(), _SCHEMES.index(one.scheme), one.port, repr(one)
+        return _SCHEMES.index(one.scheme), one.created, one.options == Options(), one.port, repr(one)
 
     chosen: dict[str, Endpoint] = {}
     for one in sorted(endpoints, key=preference):
@@ -143,6 +157,7 @@ def _distinct(endpoints: Sequence[Endpoint], result: Result) -> list[Endpoint]:
             check_url(one.url)
         except InvalidValue as error:
             result.skip(*one.origin, reason_of(error), is_unmonitored=True)
+            note_unconverted(one.host, one.path, result)
             continue
         first = chosen.setdefault(one.name, one)
         if (first.url, first.options, first.labels) != (one.url, one.options, one.labels):
@@ -167,19 +182,22 @@ def _monitored(endpoints: Sequence[Endpoint], coverage: Coverage) -> set[str]:
                 servers.setdefault(server, {}).setdefault(path, []).append(one)
     for server, by_path in servers.items():
         for path in coverage.paths[server]:
-            prefix = path
-            while prefix and prefix not in by_path:
-                prefix = prefix.rpartition("/")[0]
-            reached = by_path.get(prefix, [])
+            reached = next((by_path[above] for above in paths_above(path) if above in by_path), [])
             # Peers mask queries, so only its name tells which of several a service probes.
             names.update(one.name for one in reached if len(reached) == 1 or one.name in coverage.taken)
     return names
 
 
-def read_services(path: Path) -> dict[str, Any]:
-    """The `services:` of a complete import. Raises CannotImport."""
+def hints_for_sync(result: Result, *, is_partial: bool) -> str:
+    """Comments for `read_services` on what the output lacks. The output stays a file that can be included."""
+    lines = [_PARTIAL] if is_partial else [_UNCONVERTED + one for one in sorted(result.unconverted)]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def read_services(path: Path) -> tuple[dict[str, Any], list[str]]:
+    """The `services:` of a complete import, and what it has not converted. Raises CannotImport."""
     text, where = read_input(path), input_name(path)
-    if PARTIAL in text.splitlines():
+    if _PARTIAL in text.splitlines():
         raise CannotImport(f"{where} lacks the services that are monitored: import it without --missing")
     match values(text, where):
         case [{"services": services, **others}] if isinstance(services or {}, dict):
@@ -187,7 +205,7 @@ def read_services(path: Path) -> dict[str, Any]:
                 section = shown_key(str(next(iter(others))))
                 raise CannotImport(f"{where} may have only `services`, not `{section}`")
             if services:
-                return dict(services)
+                return dict(services), re.findall(f"(?m)^{_UNCONVERTED}(.+)", text)
         case [_, *_]:
             raise CannotImport(
                 f"{where} is not one mapping of `services:`; convert it with `watchtower import`"

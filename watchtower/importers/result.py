@@ -55,6 +55,8 @@ class Result:
         self.skipped: list[Remark] = []
         self.unmonitored: list[str] = []
         """The skipped entries of an inventory that no service covers."""
+        self.unconverted: set[str] = set()
+        """The hosts and paths of skipped entries. A sync keeps the services that it has there."""
         self.lost: list[Remark] = []
         self.notes: list[str] = []
         self._changed: dict[str, list[str]] = {}

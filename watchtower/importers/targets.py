@@ -10,13 +10,14 @@ from watchtower.core.addresses import is_address, split_url
 from watchtower.core.keys import InvalidValue
 from watchtower.core.rules.matching import BUILT_IN
 from watchtower.core.values import read_name
-from watchtower.importers.coverage import PORTS, Coverage, canonical_host
+from watchtower.importers.coverage import PORTS, Coverage, canonical_host, host_name
 from watchtower.importers.foreign_yaml import inputs
 from watchtower.importers.inventory import (
     Endpoint,
     Options,
     add_services,
     note_ignored,
+    note_unconverted,
     read_options,
     reason_of,
     stable_name,
@@ -51,6 +52,7 @@ def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Re
             endpoints.append(_endpoint(_url(target, scheme), origin, options, labels, result))
         except (CannotImport, InvalidValue) as error:
             result.skip(*origin, reason_of(error), is_unmonitored=not coverage.has(origin[1]))
+            note_unconverted(host_name(origin[1]), "", result)
     note_ignored(ignored, result)
     add_services(endpoints, coverage, result)
     return result

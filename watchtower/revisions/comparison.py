@@ -22,7 +22,7 @@ from watchtower.core.revisions.editing import FileComparison
 from watchtower.revisions.changes import changes, value_at
 from watchtower.revisions.overwrites import differences, long_content
 from watchtower.revisions.service_edits import masked_content
-from watchtower.revisions.sync import source_of
+from watchtower.revisions.synced_entry import source_of
 
 COMPARED_CHARACTERS_MAX: Final = 40_000_000
 _FIRST_CHANNEL: Final = ("notify",)

@@ -7,7 +7,7 @@ checks each entry again before it becomes a part of a revision. Errors never quo
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -23,12 +23,12 @@ from watchtower.core.values import line, read_label_name
 
 SOURCE_LABEL: Final = "synced_from"
 KEYS_LABEL: Final = "synced_keys"
-"""Lists the labels and statuses that the source has set, to tell them from those that were added by hand."""
+"""Records what the source has written, to tell it from what was set by hand."""
 LABELS_MAX: Final = 10
 """This leaves room for labels that are added by hand."""
 STATUSES_MAX: Final = 10
-_LABEL_NAMES_MAX: Final = 150
-"""Together with the statuses, this many characters fit into KEYS_LABEL."""
+_LABEL_NAMES_MAX: Final = 120
+"""Beside the rest of the record, this many characters fit into KEYS_LABEL."""
 _LABEL_VALUE: Final = line()
 _STATUS: Final = re.compile(r"[1-5](?:[0-9]{2}|xx)")
 _BY_HAND: Final = "set it with `watchtower service change` after the sync"
@@ -78,6 +78,8 @@ def read_entry(entry: object) -> Discovered:
         check_label(name, value, checked)
         checked[name] = value
     found = Discovered(url, _expected_statuses(keys.get("expect")), checked)
+    if found.statuses and url.startswith("tcp:"):
+        raise InvalidValue("a TCP connection has no status", "remove `expect`")
     allowed = found.entry()
     for key, value in keys.items():
         if key not in ("expect", "labels") and allowed.get(key) != str(value):
@@ -123,6 +125,14 @@ def read_statuses(text: str) -> tuple[str, ...]:
     if not 1 <= len(statuses) <= STATUSES_MAX or not all(map(_STATUS.fullmatch, statuses)):
         raise InvalidValue(f"expected 1 to {STATUSES_MAX} HTTP statuses", "write them like 2xx, 401")
     return tuple(statuses)
+
+
+def paths_above(path: str) -> Iterator[str]:
+    """The prefixes that match `path`, the longest first: `/a/b`, `/a` and ""."""
+    yield path
+    while path:
+        path = path.rpartition("/")[0]
+        yield path
 
 
 def _expected_statuses(expect: object) -> tuple[str, ...]:

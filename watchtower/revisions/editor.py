@@ -50,6 +50,7 @@ from watchtower.core.revisions.editing import (
     ServiceEntry,
     ServiceKeys,
     SyncReport,
+    SyncRequest,
     TextProblem,
     editor_secret,
 )
@@ -265,13 +266,19 @@ class ConfigEditor:
         draft = await self._draft(old, await to_thread(with_services, old, {name: keys}, self._parser))
         return replace(draft, entry=await self._entry(draft.text, name))
 
-    async def with_source(
-        self, source: str, services: Mapping[str, object], *, prune: bool
-    ) -> tuple[ServiceDraft, SyncReport]:
-        """The current text, in which `source` has these services."""
+    async def with_source(self, request: SyncRequest) -> tuple[ServiceDraft, SyncReport]:
+        """The current text, in which a source has these services."""
         old = await self._text()
-        text, report = await to_thread(sync.synced, old, source, services, self._parser, prune=prune)
-        return await self._draft(old, text), report
+        text, report = await to_thread(sync.synced, old, request, self._parser)
+        draft = await self._draft(old, text)
+        try:
+            if any(not line.startswith("+") for line in draft.changes):
+                await self._load(draft.text)
+        except InvalidConfig as error:
+            # A route or a page may name what is changed or pruned. New services must not wait for that.
+            text, report = await to_thread(sync.synced, old, request, self._parser, clean(error.summary))
+            draft = await self._draft(old, text)
+        return draft, report
 
     async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
         """The current text with these keys set and these alerts sent there, or without the channel."""

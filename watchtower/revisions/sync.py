@@ -1,16 +1,13 @@
 """Makes the services that a source owns match what it has discovered.
 
-Invariant: a sync changes only services whose SOURCE_LABEL names its source, and in those only the URL and
-what KEYS_LABEL lists. Both labels are a part of the text, so they survive a pull, a rollback and a restore.
+Invariant: a sync changes only services whose SOURCE_LABEL names its source. synced_entry.py says how.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from typing import Any, Final
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from urllib.parse import urlsplit
-
-from msgspec.structs import replace
 
 from watchtower.config.document import Parse, as_content, path_text
 from watchtower.config.folding import FoldingParser
@@ -18,63 +15,66 @@ from watchtower.config.masking import parsed
 from watchtower.config.references import dependents_by_name
 from watchtower.core.formatting import shown_key
 from watchtower.core.keys import InvalidValue
-from watchtower.core.revisions.editing import SERVICES, ServiceKeys, SyncReport
-from watchtower.core.revisions.service_keys import merging, still_needed
+from watchtower.core.revisions.editing import SERVICES, ServiceKeys, SyncReport, SyncRequest
+from watchtower.core.revisions.service_keys import still_needed
 from watchtower.core.values import read_name
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import long_form, value_at
 from watchtower.revisions.discovered import (
-    KEYS_LABEL,
     SOURCE_LABEL,
     Discovered,
     check_literal,
-    check_url,
+    paths_above,
     read_entry,
 )
 from watchtower.revisions.service_edits import NULL, Content, unmasked, with_services
-
-_STATUSES: Final = "status="
-_CREDENTIALS: Final = frozenset(("auth", "headers", "body", "cert", "send"))
-"""The keys with which a probe may send a secret."""
+from watchtower.revisions.synced_entry import as_list, conflict, new_entry, source_of, update
 
 
 def synced(
-    text: str, source: str, given: Mapping[str, object], parser: FoldingParser, *, prune: bool
+    text: str, request: SyncRequest, parser: FoldingParser, refusal: str = ""
 ) -> tuple[str, SyncReport]:
-    """A valid `text` in which `source` has the `given` services. Raises ConfigError."""
+    """A valid `text` in which the source has the services of `request`. Raises ConfigError.
+
+    With the `refusal` of an earlier result, services are only added, and the other edits are skipped.
+    """
     content = _content(text, parser.folded)
     services = _services(content)
-    wanted = _under_current_names(_read(given), services)
-    owned = {name: entry for name, entry in services.items() if source_of(entry) == source}
-    others = {name: entry for name, entry in services.items() if name not in owned}
-    taken = {*others, *(content.get("components") or ()), "cluster"}
-    monitored = {_comparable(entry.get("url", "")): name for name, entry in others.items()}
+    wanted = _under_current_names(_read(request.services), services)
+    owned = {name: entry for name, entry in services.items() if source_of(entry) == request.source}
+    absent = [name for name in owned if name not in wanted]
+    unconverted = set(request.unconverted)
+    unread = {name for name in absent if not unconverted.isdisjoint(_prefixes(owned[name].get("url", "")))}
+    gone = [name for name in absent if name not in unread]
 
+    skipped = dict.fromkeys(sorted(unread), "the source may still have it, but that entry was not converted")
     edits: dict[str, ServiceKeys | None] = {}
-    unchanged, elsewhere, skipped = 0, dict[str, str](), dict[str, str]()
-    for name, found in wanted.items():
-        if name in owned:
-            if reason := _why_url_stays(owned[name], found.url):
-                skipped[name] = reason
-            elif keys := _edit(owned[name], found):
-                edits[name] = keys
-            else:
-                unchanged += 1
-        elif other := monitored.get(_comparable(found.url)):  # a second service would alert twice
-            elsewhere[name] = other
-        elif name in taken:
-            skipped[name] = f"the name is in use, and does not belong to {source}"
-        else:
-            edits[name] = _new_entry(found, source)
+    known = [name for name in wanted if name in owned]
+    for name in known:
+        if reason := conflict(owned[name], wanted[name]):
+            skipped[name] = reason
+        elif keys := update(owned[name], wanted[name]):
+            edits[name] = keys
+    unchanged = sum(name not in edits and name not in skipped for name in known)
+    if request.prune:
+        skipped |= _still_needed(gone, dependents_by_name(content))
+        edits |= {name: None for name in gone if name not in skipped}
+    if refusal:
+        skipped |= dict.fromkeys(edits, refusal)
+        edits = {}
 
-    gone = [name for name in owned if name not in wanted]
-    if prune:
-        needed = _still_needed(gone, dependents_by_name(content))
-        edits |= {name: None for name in gone if name not in needed}
-        skipped |= needed
-        gone = [name for name in gone if name in needed]
+    gone = [name for name in gone if name not in edits]
+    others = {name: entry for name, entry in services.items() if name not in owned}
+    covered = _covered(wanted, others, {name: owned[name] for name in gone})
+    monitored_by = {name: other for name, other in covered.items() if name not in owned}
+    taken = {*others, *(content.get("components") or ()), "cluster"}
+    for name in (name for name in wanted if name not in owned and name not in monitored_by):
+        if name in taken:
+            skipped[name] = "something else has this name; rename that"
+        else:
+            edits[name] = new_entry(wanted[name], request.source)
     new = with_services(text, edits, parser) if edits else text
-    return new, SyncReport(unchanged, tuple(gone), elsewhere, skipped)
+    return new, SyncReport(unchanged, tuple(gone), monitored_by, skipped)
 
 
 def with_synced(new: str, old: str, parser: FoldingParser) -> str:
@@ -120,20 +120,11 @@ def _services(content: Content) -> dict[str, ServiceKeys]:
     return {name: long_form(SERVICES, entry) for name, entry in (content.get(SERVICES) or {}).items()}
 
 
-def source_of(entry: object) -> str:
-    """The source that owns a service, or ""."""
-    return str(value_at(entry, ("labels", SOURCE_LABEL)) or "")
-
-
-def _as_list(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value] if value else []
-
-
 def _former_names(services: Mapping[str, ServiceKeys]) -> dict[str, str]:
     return {
         str(former): name
         for name, entry in services.items()
-        for former in _as_list(value_at(entry, ("formerly",)))
+        for former in as_list(value_at(entry, ("formerly",)))
     }
 
 
@@ -145,59 +136,43 @@ def _under_current_names(
     return {renamed.get(name, name): one for name, one in found.items()}
 
 
-def _comparable(url: str) -> str:
-    return url.removesuffix("/")
+def _prefixes(url: str) -> Iterator[str]:
+    """The host of `url` with its path, and then with each path above that."""
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        yield from (f"{parts.hostname}{path}" for path in paths_above(parts.path))
 
 
-def _why_url_stays(entry: ServiceKeys, url: str) -> str:
-    """Why the source may not change the URL of its service to `url`, or ""."""
-    try:
-        check_url(entry.get("url", ""))
-    except InvalidValue:
-        return f"its target was set by hand; to take it over, remove its label {SOURCE_LABEL}"
-    old, new = urlsplit(entry["url"]), urlsplit(url)
-    is_same_server = old.netloc == new.netloc and new.scheme in (old.scheme, "https")
-    if not is_same_server and not _CREDENTIALS.isdisjoint(entry):
-        return "its credentials would go to another address; set that with `watchtower service change`"
-    return ""
+def _covered(
+    wanted: Mapping[str, Discovered], others: Mapping[str, ServiceKeys], gone: Mapping[str, ServiceKeys]
+) -> dict[str, str]:
+    """For each wanted service, another that probes it already. Both would alert for one outage.
+
+    As for `import --missing`, a request reaches the longest matching path. One that is `gone` may lead
+    nowhere, so it counts only if it has the same URL.
+    """
+    by_url = {entry.get("url"): name for name, entry in (*gone.items(), *others.items())}
+    covered = {name: by_url[one.url] for name, one in wanted.items() if one.url in by_url}
+    by_place = {_place(one.url): name for name, one in wanted.items() if "?" not in one.url}
+    for other, entry in others.items():
+        with suppress(ValueError):  # a URL with a variable
+            kind, server, path = _place(entry.get("url", ""))
+            reached = (by_place.get((kind, server, above)) for above in paths_above(path))
+            if name := next(filter(None, reached), None):
+                covered.setdefault(name, other)
+            if other in wanted and _place(wanted[other].url)[1] == server:  # it was taken over
+                covered[other] = other
+    return covered
 
 
-def _new_entry(found: Discovered, source: str) -> ServiceKeys:
-    labels = {SOURCE_LABEL: source, KEYS_LABEL: _keys_label(found.labels, found.statuses)}
-    return found.entry() | {"labels": found.labels | {name: one for name, one in labels.items() if one}}
-
-
-def _keys_label(labels: Collection[str], statuses: tuple[str, ...]) -> str:
-    return " ".join(sorted(labels) + ([_STATUSES + ",".join(statuses)] if statuses else []))
-
-
-def _last_synced(entry: ServiceKeys) -> Discovered:
-    """The part of an entry that its source has written."""
-    words = entry["labels"].get(KEYS_LABEL, "").split()
-    statuses = [one.removeprefix(_STATUSES).split(",") for one in words if one.startswith(_STATUSES)]
-    labels = {name: value for name, value in entry["labels"].items() if name in words}
-    return Discovered(entry["url"], tuple(statuses[0]) if statuses else (), labels)
-
-
-def _edit(entry: ServiceKeys, found: Discovered) -> ServiceKeys:
-    """The keys to set in a service of the source; none if it is up to date."""
-    last = _last_synced(entry)
-    conditions = [one for one in _as_list(entry.get("expect")) if one != last.condition]
-    has_status_by_hand = any(str(one).removeprefix("not ").startswith("status") for one in conditions)
-    if has_status_by_hand:  # all conditions must hold, so a second one could make the service fail for ever
-        found = replace(found, statuses=())
-    by_hand = entry["labels"].keys() - last.labels.keys()
-    labels = {name: value for name, value in found.labels.items() if name not in by_hand}
-    removed = dict.fromkeys(last.labels, "")
-    keys: ServiceKeys = {
-        "url": found.url,
-        "labels": removed | labels | {KEYS_LABEL: _keys_label(labels, found.statuses)},
-    }
-    if found.statuses != last.statuses:
-        keys["expect"] = _as_list(found.condition) + conditions or ""
-    if found.expects_redirect != last.expects_redirect and not has_status_by_hand:
-        keys["follow_redirects"] = found.entry().get("follow_redirects", "")
-    return merging(entry, keys)
+def _place(url: str) -> tuple[str, str, str]:
+    """The kind of probe, the server, and the path."""
+    parts = urlsplit(url)
+    return (
+        parts.scheme.removesuffix("s"),
+        parts.netloc.rpartition("@")[2].lower(),
+        parts.path.removesuffix("/"),
+    )
 
 
 def _still_needed(gone: Collection[str], dependents: Mapping[str, list[str]]) -> dict[str, str]:

@@ -54,7 +54,7 @@ discovery:
   enabled: false
   # In UTC.
   schedule: "*/10 * * * *"
-  # If this is empty, all namespaces are read, which needs a ClusterRole.
+  # If this is empty, all namespaces are read, which needs a ClusterRole. Include those of the Gateways.
   namespaces: []
   # A label selector for Ingresses and HTTPRoutes, such as monitored=true.
   selector: ""
@@ -63,6 +63,7 @@ discovery:
   # Whether a service is removed with its Ingress. Nothing then alerts if that is deleted by accident.
   prune: false
   # Whether `helm upgrade` may undo changes that were made in the browser or by a command.
+  # A refusal names a value that allows it only for that `config`.
   overwrite: false
   resources:
     requests: {cpu: 100m, memory: 128Mi}

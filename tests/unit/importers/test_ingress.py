@@ -133,6 +133,20 @@ def test_a_name_outlasts_tls_annotations_and_the_kind():
         assert list(imported(objects)[0]) == ["a.test"]
 
 
+def test_a_later_ingress_does_not_take_over_a_service():
+    first, later = ingress(), ingress(notes={"watchtower/status": "5xx"}, name="a")
+    first["metadata"]["creationTimestamp"] = "2026-01-01T00:00:00Z"
+    later["metadata"]["creationTimestamp"] = "2026-02-01T00:00:00Z"
+    assert imported([later, first])[0] == imported([first])[0]
+
+
+def test_a_status_goes_with_the_annotated_path():
+    services, _ = imported(
+        [ingress(paths="/ /api", notes={"watchtower/path": "/api/me", "watchtower/status": 401})]
+    )
+    assert [one.get("expect") for one in services.values()] == [None, ["status == 401"]]
+
+
 def test_the_scheme_option_yields_to_declared_tls():
     objects = [ingress(), ingress("b.test", tls=[{}]), route("c.test")]
     for scheme in ("http", "https"):
@@ -152,19 +166,20 @@ def test_the_output_loads_and_can_be_synced(tmp_path):
 @pytest.mark.parametrize(
     ("key", "value"),
     [
-        ("path", "/${ADMIN_TOKEN}"),
-        ("path", "/?x=${file:secret}"),
-        ("path", "/?x=__secret_0123456789ab__"),
+        ("path", "/x/${ADMIN_TOKEN}"),
+        ("path", "/x?x=${file:secret}"),
+        ("path", "/x?x=__secret_0123456789ab__"),
+        ("path", "/elsewhere"),
         ("path", "@b.test/"),
-        ("path", "/x\n    exec: [id]"),
+        ("path", "/x/\n    exec: [id]"),
         ("status", "200 or body contains x"),
         ("ignore", "maybe"),
         ("severity", "critical"),
     ],
 )
 def test_a_wrong_annotation_changes_nothing(key, value):
-    services, report = imported([ingress(notes={f"watchtower/{key}": value})])
-    assert services == imported([ingress()])[0]
+    services, report = imported([ingress(paths="/x", notes={f"watchtower/{key}": value})])
+    assert services == imported([ingress(paths="/x")])[0]
     assert f"`watchtower/{key}` is ignored" in report
 
 
@@ -186,6 +201,7 @@ def test_each_form_of_input_gives_the_same():
     [
         ("", "standard input is empty"),
         ('{"kind": "List", "items": []}', "found no Ingress"),
+        (json.dumps([ingress(), ingress() | {"kind": None}]), "no valid `kind`"),
         ("kind: Service", "only Service"),
         ("NAME  HOSTS\nweb  a.test", "`-o json`"),
         ('{"kind": "Status", "code": 403}', "an error of the Kubernetes API"),

@@ -77,6 +77,11 @@ def test_missing_compares_ports_and_its_output_completes_the_file(tmp_path):
     assert imported(targets, options=options)[0] == {}
 
 
+@pytest.mark.parametrize("path", ["/hook/hunter2hunter2", "/hook?key=hunter2"])
+def test_a_name_has_no_secret(path):
+    assert stable_name("a.test", path).rpartition("-")[0] == "a.test_hook"
+
+
 def test_different_addresses_have_different_names():
     paths = ["", "/a/b", "/a_b", "/a-b", "/A/b", "/a//b", "/80", "/a?b", "/a?c", "/x" * 40, "/x" * 41]
     addresses = list(product(("h", "h-80", "h_a", "cluster", "::1"), paths, (None, 80)))

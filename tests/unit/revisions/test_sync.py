@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from watchtower.config.folding import FoldingParser
+from watchtower.core.revisions.editing import SyncRequest
 from watchtower.errors import ConfigError
 from watchtower.revisions.discovered import Discovered
 from watchtower.revisions.service_edits import with_services
@@ -18,7 +19,7 @@ URL = "https://a.test"
 
 
 def sync(text, wanted, source="inventory", *, prune=False):
-    return synced(text, source, wanted, FoldingParser(), prune=prune)
+    return synced(text, SyncRequest(source, wanted, prune=prune), FoldingParser())
 
 
 def services(text):
@@ -61,13 +62,41 @@ def test_what_was_added_by_hand_survives():
     by_hand = {"enabled": "false", "severity": "", "needs": "mine", "expect": ["status == 401", "time < 1s"]}
     text = with_services(text, {"a": by_hand | {"labels": services(text)["a"]["labels"] | {"team": "web"}}})
     text, _ = sync(text, {"a": {"url": f"{URL}/up", "expect": "status == 204", "labels": {"team": "db"}}})
-    assert services(text)["a"] == {
+    entry = services(text)["a"]
+    assert entry["labels"].pop("synced_keys").endswith(" status=204")
+    assert entry == {
         "url": f"{URL}/up",
         "enabled": False,
         "needs": "mine",
         "expect": ["status == 204", "time < 1s"],
-        "labels": {"team": "web", "synced_from": "inventory", "synced_keys": "status=204"},
+        "labels": {"team": "web", "synced_from": "inventory"},
     }
+
+
+def test_a_url_by_hand_stays_until_the_source_agrees():
+    text = with_services(sync(FILE, {"a": URL})[0], {"a": {"url": f"{URL}/up"}})
+    after, report = sync(text, {"a": {"url": URL, "expect": "status == 401"}})
+    assert (after, report.unchanged) == (text, 1)
+    for url in (f"{URL}/up", f"{URL}/next"):
+        text, _ = sync(text, {"a": url})
+        assert services(text)["a"]["url"] == url
+
+
+def test_the_status_stays_checked_beside_conditions_by_hand():
+    text = with_services(
+        sync(FILE, {"a": URL})[0], {"a": {"expect": "body contains ok", "follow_redirects": "0"}}
+    )
+    for given_status, checked in (("status == 302", "302"), (None, "2xx"), (None, "2xx")):
+        text, _ = sync(text, {"a": {"url": URL, "expect": given_status}})
+        assert services(text)["a"]["expect"] == [f"status == {checked}", "body contains ok"]
+        assert services(text)["a"]["follow_redirects"] == 0
+
+
+def test_no_second_service_probes_the_same():
+    text, _ = sync(FILE.replace("mine.test/", "a.test/api/up"), {"old": f"{URL}/x", "gone": f"{URL}/y"})
+    after, report = sync(text, {"root": URL, "api": f"{URL}/api", "renamed": f"{URL}/x"})
+    assert report.monitored_by == {"api": "mine", "renamed": "old"}
+    assert services(after).keys() - services(text).keys() == {"root"}
 
 
 def test_a_status_by_hand_wins():
@@ -84,8 +113,9 @@ def test_a_status_by_hand_wins():
         ({"auth": {"bearer": "${KEY}"}}, f"{URL}/up", True),
         ({"auth": {"bearer": "${KEY}"}}, "https://b.test", False),
         ({"headers": {"X-Key": "k"}}, "http://a.test", False),
-        ({"url": "https://ann:pw@a.test"}, URL, False),
-        ({"url": "", "heartbeat": "1d"}, URL, False),
+        ({"url": "https://ann:pw@a.test"}, f"{URL}/up", False),
+        ({"url": "", "heartbeat": "1d"}, f"{URL}/up", False),
+        ({}, "tcp://a.test:443", False),
         ({"interval": "1m"}, "https://b.test", True),
     ],
 )

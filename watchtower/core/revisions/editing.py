@@ -136,10 +136,19 @@ class ServiceDraft(Struct, frozen=True):
     changes: tuple[str, ...]
 
 
+class SyncRequest(Struct, frozen=True):
+    """All `services` of a source. Those at or below an `unconverted` host and path are not taken for gone."""
+
+    source: str
+    services: dict[str, Any]
+    unconverted: tuple[str, ...] = ()
+    prune: bool = False
+
+
 class SyncReport(Struct, frozen=True):
     """What a sync leaves alone. `gone`: the services that the source no longer has.
 
-    `monitored_by` has the other service with the same URL, and `skipped` the reason, by name.
+    `monitored_by` has the other service that probes it, and `skipped` the reason, by name.
     """
 
     unchanged: int
@@ -233,10 +242,8 @@ class Editor(Protocol):
     ) -> ServiceDraft:
         """The current text, or that `after` a draft, with these keys set or for None without the service."""
 
-    async def with_source(
-        self, source: str, services: Mapping[str, object], *, prune: bool
-    ) -> tuple[ServiceDraft, SyncReport]:
-        """The current text, in which `source` has these services."""
+    async def with_source(self, request: SyncRequest) -> tuple[ServiceDraft, SyncReport]:
+        """The current text, in which a source has these services."""
 
     async def with_channel(self, name: str, keys: ServiceKeys | None, alerts: Alerts | None) -> str:
         """The current text with these keys set and these alerts sent there, or without the channel."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +22,7 @@ from watchtower.importers.inventory import (
     Options,
     add_services,
     note_ignored,
+    note_unconverted,
     read_options,
     reason_of,
     stable_name,
@@ -33,7 +33,7 @@ from watchtower.revisions.discovered import check_literal
 
 _OPTIONS: Final = "watchtower/"
 _GATEWAY_API: Final = "gateway.networking.k8s.io"
-_ROUTES: Final = ("Route", "Ingress", "IngressRouteTCP", "VirtualService", "HTTPProxy")
+_ROUTES: Final = ("route", "ingress", "ingressroutetcp", "virtualservice", "httpproxy")
 _NAMESPACE: Final = re.compile(r"[a-z0-9-]{1,63}")
 _KINDS_MAX: Final = 10
 
@@ -55,13 +55,11 @@ def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Re
             result.skip(*manifest.origin, str(error), is_unmonitored=True)
             continue
         check_monitor_count(count := count + len(rules))
-        for rule, path in _with_paths(rules, options.path):
-            if reason := _why_skipped(rule, path):
-                is_unmonitored = not rule.is_auxiliary and not coverage.has(rule.host, rule.prefix)
-                place = f"{rule.host}{rule.path}: " if rule.host or rule.path else ""
-                result.skip(*manifest.origin, place + reason, is_unmonitored=is_unmonitored)
+        for rule, own in _with_options(manifest, rules, options, result):
+            if reason := _why_skipped(rule, own.path):
+                _skip(manifest, rule, reason, coverage, result)
             else:
-                endpoints.append(_endpoint(manifest, rule, replace(options, path=path), scheme))
+                endpoints.append(_endpoint(manifest, rule, own, scheme))
     note_ignored(ignored, result)
     add_services(endpoints, coverage, result)
     return result
@@ -75,7 +73,7 @@ def _routes_and_gateways(paths: Sequence[Path]) -> list[Manifest]:
             manifests += _manifests(document, Section({}))
         except CannotImport as error:
             raise CannotImport(f"{where}: {error}") from None
-    routes = [one for one in manifests if one.kind.endswith(_ROUTES)]
+    routes = [one for one in manifests if one.kind.lower().endswith(_ROUTES)]
     if not routes:
         others = listed(sorted({one.kind for one in manifests}), _KINDS_MAX)
         raise CannotImport("found no Ingress or HTTPRoute" + (f", only {others}" if others else ""))
@@ -108,30 +106,42 @@ def _manifests(value: object, parent: Section) -> Iterator[Manifest]:
     if kind.endswith("List"):
         for item in content.entries("items"):
             yield from _manifests(item, content)
-    elif kind.isidentifier():
+    elif kind.isascii() and kind.isalnum():
         metadata = content.section("metadata")
         yield Manifest(
             group=(content.text("apiVersion") or parent.text("apiVersion")).partition("/")[0],
             kind=kind,
             namespace=metadata.text("namespace"),
             name=metadata.text("name"),
+            created=metadata.text("creationTimestamp"),
             annotations=metadata.section("annotations"),
             content=content,
         )
+    elif "spec" in value:  # Helm also prints lines such as `Pulled: ...`, which are not objects
+        raise CannotImport("an object has no valid `kind`")
 
 
-def _with_paths(rules: Sequence[Rule], path: str) -> Iterator[tuple[Rule, str]]:
-    """Each rule with the annotated `path` if no other of its host fits that better, or else with ""."""
-
-    def fit(rule: Rule) -> tuple[object, ...]:
-        serves = f"{path.partition('?')[0]}/".startswith(rule.prefix.removesuffix("/") + "/")
-        return not rule.obstacle, len(rule.prefix) if serves else -1, rule.is_pattern, rule.path
-
-    best = {rule.host: rule.path for rule in sorted(rules, key=fit)}
+def _with_options(
+    manifest: Manifest, rules: Sequence[Rule], options: Options, result: Result
+) -> Iterator[tuple[Rule, Options]]:
+    """An annotated path, and the statuses with it, are for the one rule of each host that leads to it."""
+    serving = [rule for rule in rules if options.path and not rule.obstacle and rule.serves(options.path)]
+    serving.sort(key=lambda rule: (len(rule.prefix), rule.is_pattern, rule.path))
+    best = {rule.host: rule.path for rule in serving}
+    if options.path and not serving:
+        result.lose(*manifest.origin, f"`{_OPTIONS}path` is ignored: none of its rules leads there")
     probed = {(rule.host, rule.path) for rule in rules if not rule.obstacle}
     for rule in dict.fromkeys(rules):
         if not rule.obstacle or (rule.host, rule.path) not in probed:
-            yield rule, path if rule.path == best[rule.host] else ""
+            yield rule, options if not options.path or rule.path == best.get(rule.host) else Options()
+
+
+def _skip(manifest: Manifest, rule: Rule, reason: str, coverage: Coverage, result: Result) -> None:
+    is_unmonitored = not rule.is_auxiliary and not coverage.has(rule.host, rule.prefix)
+    place = f"{rule.host}{rule.path}: " if rule.host or rule.path else ""
+    result.skip(*manifest.origin, place + reason, is_unmonitored=is_unmonitored)
+    if not rule.is_auxiliary:
+        note_unconverted(rule.host, rule.prefix, result)
 
 
 def _why_skipped(rule: Rule, path: str) -> str:
@@ -165,6 +175,7 @@ def _endpoint(manifest: Manifest, rule: Rule, options: Options, scheme: str | No
         port=listener.port if scheme == listener.scheme else PORTS[scheme],
         ports=tuple(PORTS.values()),
         path=rule.prefix,
+        created=manifest.created,
         options=options,
         labels={"namespace": manifest.namespace} if _NAMESPACE.fullmatch(manifest.namespace) else {},
     )

@@ -25,6 +25,7 @@ class Manifest:
     kind: str
     namespace: str
     name: str
+    created: str
     annotations: Section
     content: Section
 
@@ -67,6 +68,11 @@ class Rule:
         """The literal start of the path."""
         literal = PATTERN.split(self.path.removeprefix("^"))[0] if self.is_pattern else self.path
         return "/" + literal.removeprefix("/")
+
+    def serves(self, path: str) -> bool:
+        """Whether a request for `path` can match it. Of a pattern, only the literal start is compared."""
+        start = self.prefix if self.is_pattern else self.prefix.removesuffix("/") + "/"
+        return f"{path.partition('?')[0]}/".startswith(start)
 
     @property
     def is_auxiliary(self) -> bool:

@@ -18,6 +18,7 @@ from watchtower.core.revisions.editing import (
     ServiceEntry,
     ServiceKeys,
     SyncReport,
+    SyncRequest,
 )
 from watchtower.core.revisions.service_keys import merging, replacing, still_needed
 from watchtower.core.settings import SERVICES_MAX
@@ -81,9 +82,13 @@ class ServiceOutcome(Struct, frozen=True):
 
 
 class SyncBody(RemovalBody, frozen=True, kw_only=True):
-    """All `services` of a source. `prune` removes its others. `override_files` allows the first revision."""
+    """All `services` of a source. `prune` removes its others. `override_files` allows the first revision.
+
+    A service is kept if it is at or below one of `unconverted`, such as `shop.example.com/api`.
+    """
 
     services: dict[str, Any]
+    unconverted: tuple[str, ...] = ()
     prune: bool = False
     override_files: bool = False
 
@@ -138,7 +143,8 @@ class _SourceEdit(Edit):
         # This is checked in each turn, because `config use-files` may have been ahead in the queue.
         if not body.override_files and not in_force(self._snapshot().state.revisions):
             raise HttpError(409, "local files", _RUNS_FILES)
-        draft, self._report = await editor.with_source(self._source, body.services, prune=body.prune)
+        request = SyncRequest(self._source, body.services, body.unconverted, body.prune)
+        draft, self._report = await editor.with_source(request)
         return draft if draft.changes else None
 
     def response(

@@ -15,7 +15,7 @@ FILE = Path(os.environ["WATCHTOWER_CONFIG"])
 PAUSE_S = 5
 OVERWRITES = (
     "The values are not in force, because they may undo changes that were made outside Helm. "
-    "Copy those into the values, or upgrade with --set discovery.overwrite=true."
+    "Copy those into the values, or if the plan is right, upgrade with --set discovery.overwrite="
 )
 
 
@@ -38,7 +38,7 @@ def attempt(checksum: str, *, overwrite: bool) -> str:
         print(done.stderr, end="")
         return ""
     if not overwrite and done.stdout and json.loads(done.stdout)["plan"]["may_overwrite"]:
-        sys.exit(done.stderr + OVERWRITES)
+        sys.exit(done.stderr + OVERWRITES + checksum)
     return cause(done)
 
 
@@ -50,7 +50,7 @@ def cause(done: subprocess.CompletedProcess[str]) -> str:
 if __name__ == "__main__":
     given = json.loads(sys.argv[1])
     deadline, last = time.monotonic() + given["rollout_s"], ""
-    while reason := attempt(given["checksum"], overwrite=given["overwrite"]):
+    while reason := attempt(given["checksum"], overwrite=given["overwrite"] in (True, given["checksum"])):
         if reason != last:
             print(last := reason, end="")
         if time.monotonic() > deadline:

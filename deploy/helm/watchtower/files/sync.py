@@ -76,34 +76,35 @@ def manifests(namespaces: list[str], selector: str) -> list[dict[str, Any]]:
     ]
 
 
-def watchtower(words: list[str], given: str) -> str:
-    """The output of a command. Its report goes to the log."""
+def watchtower(words: list[str], given: str) -> subprocess.CompletedProcess[str]:
+    """Run a command that must succeed. All that it prints goes to the log, except imported services."""
     command = ["watchtower", *words]
     done = subprocess.run(command, input=given, capture_output=True, text=True, check=False)  # noqa: S603 - the chart makes the words
-    print(done.stderr, end="")
+    print(done.stderr if words[0] == "import" else done.stdout + done.stderr, end="")
     if done.returncode:
         raise SyncError(done.stderr.strip().rpartition("\n")[2] or f"{words[0]} ended with {done.returncode}")
-    return done.stdout
+    return done
 
 
-def sync(options: dict[str, Any]) -> None:
-    """Raises SyncError."""
+def sync(options: dict[str, Any]) -> str:
+    """Returns the summary of the import, which counts what was not converted. Raises SyncError."""
     found = manifests(options.get("namespaces", []), options.get("selector", ""))
     scheme = [f"--scheme={options['scheme']}"] if options.get("scheme") else []
-    services = watchtower(["import", "kubernetes", "-", *scheme], json.dumps(found))
+    imported = watchtower(["import", "kubernetes", "-", *scheme], json.dumps(found))
     words = ["service", "sync", "kubernetes", "-", "--override-files", "--author=discovery", "--wait=2m"]
-    print(watchtower([*words, "--prune"] if options.get("prune") else words, services), end="")
+    watchtower([*words, "--prune"] if options.get("prune") else words, imported.stdout)
+    return imported.stderr.partition("\n")[0]
 
 
-def ping(failure: str) -> bool:
-    """Report success, or this failure. Returns whether a peer has recorded it."""
+def ping(message: str, *, has_failed: bool) -> bool:
+    """Report the result. Returns whether a peer has recorded it."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    path = f"/ping/{os.environ['PING_KEY'].strip()}/kubernetes-discovery" + ("/fail" if failure else "")
+    path = f"/ping/{os.environ['PING_KEY'].strip()}/kubernetes-discovery" + ("/fail" if has_failed else "")
     for pause_s in PAUSES_S:
         time.sleep(pause_s)
         for url in os.environ["WATCHTOWER_URL"].split():
             try:
-                opener.open(url + path, failure[:MESSAGE_MAX].encode(), timeout=TIMEOUT_S).close()
+                opener.open(url + path, message[:MESSAGE_MAX].encode(), timeout=TIMEOUT_S).close()
             except (OSError, HTTPException) as error:
                 # The text of an InvalidURL has the key.
                 cause = error if isinstance(error, OSError) else type(error).__name__
@@ -113,20 +114,18 @@ def ping(failure: str) -> bool:
     return False
 
 
-def last_failure(options: dict[str, Any]) -> str:
-    """Sync until it succeeds, and return "", or else the cause of the last attempt."""
+def run(options: dict[str, Any]) -> bool:
+    """Returns whether an attempt has succeeded, and the peers know it."""
     for pause_s in PAUSES_S:
         time.sleep(pause_s)
         try:
-            sync(options)
+            return ping(sync(options), has_failed=False)
         except SyncError as error:
             cause = str(error)
             print(f"The sync has failed: {cause}")
-        else:
-            return ""
-    return cause
+    ping(cause, has_failed=True)
+    return False
 
 
 if __name__ == "__main__":
-    result = last_failure(json.loads(sys.argv[1]))
-    sys.exit(0 if ping(result) and not result else 1)
+    sys.exit(0 if run(json.loads(sys.argv[1])) else 1)

@@ -1,5 +1,5 @@
 {{- define "watchtower.valuesChecksum" -}}
-{{ print (include "watchtower.settings" .) .Values.discovery.schedule | sha256sum | trunc 16 }}
+values-{{ print (include "watchtower.settings" .) .Values.discovery.schedule | sha256sum | trunc 16 }}
 {{- end }}
 
 {{/* The key of the Secret that has the ping key. */}}

@@ -19,7 +19,7 @@ data:
   {{- if (.Values.discovery).enabled }}
   discovery.yaml: |
     services:
-      # Helm values {{ include "watchtower.valuesChecksum" . }}
+      # Helm: {{ include "watchtower.valuesChecksum" . }}
       kubernetes-discovery:
         heartbeat: {{ quote .Values.discovery.schedule }}
         tz: UTC
