@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -73,6 +74,11 @@ def test_services_come_and_go(peers: Cluster) -> None:
     assert "- services.d " in sync(peers, "a b c checkout", "--prune")
     assert in_force(peers) == first + 3
     assert peers.get("c", "/api/v1/status")["paused"] == ["a"]
+    for path in ("", "services/b"):
+        with urllib.request.urlopen(f"http://127.0.0.1:{peers.http['a']}/{path}", timeout=60) as response:
+            page = response.read().decode()
+        assert "synced_keys" not in page
+    assert "synced_from=inventory" in page
 
     url = f"--url=127.0.0.1:{peers.http['b']}"
     run(peers, f"import targets - --fail-on-missing {url}", targets("a b"))

@@ -14,7 +14,7 @@ from msgspec import Struct
 from watchtower.cli.client import Client, file_or_client_options
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import is_typed, read_settings
-from watchtower.cli.output import print_json
+from watchtower.cli.output import fail, print_json
 from watchtower.cli.revisions_stored import note_only_file
 from watchtower.clock import SystemClock
 from watchtower.core.formatting import clean, listed, redact
@@ -106,6 +106,8 @@ def import_(
     else:
         result = _from_files(source, files)
     _print(result, is_partial=missing, as_json=as_json)
+    if source in INVENTORIES and not missing and not result.services:
+        fail("nothing was converted")  # a script must not replace its last file with this output
     if fail_on_missing and (names := list(dict.fromkeys((*result.services, *result.unmonitored)))):
         shown = [clean(redact(name)) for name in names[:_NAMED_MAX]]
         click.echo(f"\nUnmonitored: {listed(shown, _NAMED_MAX, len(names))}", err=True)

@@ -228,7 +228,7 @@ def sync(*, source: str, file: Path, prune: bool, override_files: bool, **option
 def _left_alone(doc: dict[str, Any], source: str, *, prune: bool) -> Iterator[str]:
     parts, gone = [f"{doc['unchanged']} unchanged"], doc["gone"]
     if doc["monitored_by"]:
-        parts.append(f"{len(doc['monitored_by'])} left to other services")
+        parts.append(f"{len(doc['monitored_by'])} already covered")
     if doc["skipped"]:
         parts.append(f"{len(doc['skipped'])} skipped")
     if gone:
@@ -236,8 +236,10 @@ def _left_alone(doc: dict[str, Any], source: str, *, prune: bool) -> Iterator[st
         hint = "" if prune else f" (remove {them} with --prune)"
         parts.append(f"{len(gone)} {are} gone from {source} and {stay} monitored{hint}")
     yield "; ".join(parts)
-    if pairs := [f"{name} to {other}" for name, other in doc["monitored_by"].items()]:
-        yield f"Left: {listed(pairs, _NAMED_MAX)}"
+    if pairs := [
+        name if name == other else f"{name} (by {other})" for name, other in doc["monitored_by"].items()
+    ]:
+        yield f"Already covered: {listed(pairs, _NAMED_MAX)}"
     if gone:
         yield f"Gone: {listed(gone, _NAMED_MAX)}"
 

@@ -163,7 +163,7 @@ def _distinct(endpoints: Sequence[Endpoint], result: Result) -> list[Endpoint]:
         if (first.url, first.options, first.labels) != (one.url, one.options, one.labels):
             is_same_server = first.host == one.host and first.port in (one.port, *one.ports)
             is_same = is_same_server and first.path.removesuffix("/") == one.path.removesuffix("/")
-            reason = f"the service {one.name} is already made of {' '.join(first.origin)}"
+            reason = f"another entry, {' '.join(first.origin)}, has the name {one.name} and other settings"
             result.skip(*one.origin, reason, is_unmonitored=not is_same)
     return sorted(chosen.values(), key=attrgetter("name"))
 

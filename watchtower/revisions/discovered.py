@@ -18,12 +18,10 @@ from watchtower.core.formatting import shown_key
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Severity
 from watchtower.core.revisions.editing import ServiceKeys
+from watchtower.core.revisions.service_keys import KEYS_LABEL, SOURCE_LABEL
 from watchtower.core.rules.matching import BUILT_IN
 from watchtower.core.values import line, read_label_name
 
-SOURCE_LABEL: Final = "synced_from"
-KEYS_LABEL: Final = "synced_keys"
-"""Records what the source has written, to tell it from what was set by hand."""
 LABELS_MAX: Final = 10
 """This leaves room for labels that are added by hand."""
 STATUSES_MAX: Final = 10

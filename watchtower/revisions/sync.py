@@ -16,12 +16,11 @@ from watchtower.config.references import dependents_by_name
 from watchtower.core.formatting import shown_key
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import SERVICES, ServiceKeys, SyncReport, SyncRequest
-from watchtower.core.revisions.service_keys import still_needed
+from watchtower.core.revisions.service_keys import SOURCE_LABEL, still_needed
 from watchtower.core.values import read_name
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import long_form, value_at
 from watchtower.revisions.discovered import (
-    SOURCE_LABEL,
     Discovered,
     check_literal,
     paths_above,

@@ -13,10 +13,11 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.core.revisions.editing import ServiceKeys
-from watchtower.core.revisions.service_keys import merging
+from watchtower.core.revisions.service_keys import KEYS_LABEL, SOURCE_LABEL, merging
 from watchtower.revisions.changes import value_at
-from watchtower.revisions.discovered import KEYS_LABEL, SOURCE_LABEL, Discovered
+from watchtower.revisions.discovered import Discovered
 
 _CREDENTIALS: Final = frozenset(("auth", "headers", "body", "cert", "send"))
 """The keys with which a probe may send a secret."""
@@ -64,7 +65,7 @@ def new_entry(found: Discovered, source: str) -> ServiceKeys:
 
 def conflict(entry: ServiceKeys, found: Discovered) -> str:
     """Why somebody has to decide on the new URL of a service, or ""."""
-    url, last = entry.get("url", ""), _Record.of(entry)
+    url, last = _url(entry, found), _Record.of(entry)
     if found.url == url or _hash(found.url) == last.url_hash:
         return ""
     if _hash(url) != last.url_hash:
@@ -85,7 +86,7 @@ def update(entry: ServiceKeys, found: Discovered) -> ServiceKeys:
     labels = {name: value for name, value in found.labels.items() if name not in by_hand}
     record, keys = replace(last, labels=tuple(labels)), ServiceKeys()
     # The statuses of the source say nothing about a URL that was set by hand.
-    if _hash(entry.get("url", "")) in (last.url_hash, _hash(found.url)):
+    if _hash(_url(entry, found)) in (last.url_hash, _hash(found.url)):
         record, keys = _probe_update(entry, found, record)
     keys["labels"] = dict.fromkeys(last.labels, "") | labels | {KEYS_LABEL: str(record)}
     return merging(entry, keys)
@@ -115,6 +116,13 @@ def _probe_update(entry: ServiceKeys, found: Discovered, last: _Record) -> tuple
     if is_own and (found.statuses or not wanted):  # a status that was set by hand may be a redirect too
         keys[_REDIRECTS] = found.entry().get(_REDIRECTS, "")
     return _Record(last.labels, _hash(found.url), found.statuses, bool(keys.get(_REDIRECTS))), keys
+
+
+def _url(entry: ServiceKeys, found: Discovered) -> str:
+    """The URL of an entry. A restore leaves a placeholder for its query, which is not an edit by hand."""
+    url: str = entry.get("url", "")
+    address, _, query = url.partition("?")
+    return found.url if PLACEHOLDER.search(query) and found.url.startswith(f"{address}?") else url
 
 
 def _hash(url: str) -> str:

@@ -58,6 +58,10 @@ def test_a_skipped_target_leaves_the_others(target, reason):
     assert (list(services), reason in report) == (["db.1"], True)
 
 
+def test_an_import_fails_if_all_is_skipped():
+    assert "use --scheme" in imported(["a.test"], code=1)[1]
+
+
 def test_labels_are_data():
     labels = {"team": 7, "severity": "critical", "synced_from": "other", "key": "${KEY}", "__x": "y", "e": ""}
     services, report = imported(["https://a.test"], labels | {"__meta_watchtower_name": "checkout"})

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from watchtower.config.folding import FoldingParser
+from watchtower.config.placeholders import mask_for_backup
 from watchtower.core.revisions.editing import SyncRequest
 from watchtower.errors import ConfigError
 from watchtower.revisions.discovered import Discovered
@@ -90,6 +91,14 @@ def test_the_status_stays_checked_beside_conditions_by_hand():
         text, _ = sync(text, {"a": {"url": URL, "expect": given_status}})
         assert services(text)["a"]["expect"] == [f"status == {checked}", "body contains ok"]
         assert services(text)["a"]["follow_redirects"] == 0
+
+
+def test_a_sync_brings_back_the_query_that_a_backup_lacks():
+    wanted = {"a": f"{URL}/?key=hunter2"}
+    text, _ = sync(FILE, wanted)
+    restored = mask_for_backup(text, "id")
+    assert "hunter2" not in restored
+    assert services(sync(restored, wanted)[0]) == services(text)
 
 
 def test_no_second_service_probes_the_same():

@@ -11,6 +11,9 @@ from watchtower.core.revisions.editing import ServiceKeys
 SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
 DOCUMENTS: Final = ("body", "query")
 """The keys whose text is taken exactly as it is typed."""
+SOURCE_LABEL: Final = "synced_from"
+KEYS_LABEL: Final = "synced_keys"
+"""Records what the source has written, to tell it from what was set by hand."""
 _NAMED_MAX: Final = 8
 
 

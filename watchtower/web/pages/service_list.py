@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from watchtower.core.model import Level
+from watchtower.core.revisions.service_keys import KEYS_LABEL
 from watchtower.core.rules.urgency import FAILING
 from watchtower.web.api.services import ServiceDoc
 from watchtower.web.routes import whole_number
@@ -120,4 +121,5 @@ def service_page(
 
 
 def _labels(doc: ServiceDoc) -> list[str]:
-    return [f"{key}={value}" for key, value in doc.labels.items()]
+    """KEYS_LABEL differs for each synced service, and would fill the menu."""
+    return [f"{key}={value}" for key, value in doc.labels.items() if key != KEYS_LABEL]
