@@ -287,7 +287,7 @@ def test_the_discovery_may_only_list_and_needs_its_ping_key(plane: ControlPlane)
 
     granted = rights(f"{release}-sync", "default") - rights("default", "default")
     assert {row[0].partition(".")[0]: row[3:] for row in granted} == dict.fromkeys(
-        ("ingresses", "httproutes", "gateways"), ("[list]",)
+        ("ingresses", "httproutes", "gateways", "listenersets"), ("[list]",)
     )
     assert rights(f"{release}-sync", "rights") == rights("default", "rights")
     (job,) = plane.get("rights", "cronjobs").values()

@@ -39,6 +39,11 @@ def gateway(host="", port=443, class_name="envoy"):
     return manifest("Gateway", {"gatewayClassName": class_name, "listeners": listeners}, name="edge")
 
 
+def listener_set(host, port):
+    listeners = [{"name": "own", "protocol": "HTTPS", "port": port, "hostname": host}]
+    return manifest("ListenerSet", {"parentRef": {"name": "edge"}, "listeners": listeners}, name="edge")
+
+
 def imported(objects, *options):
     done = in_process("import", "kubernetes", "-", *options, typed=json.dumps(objects))
     assert done.returncode == 0, done.stderr
@@ -71,6 +76,15 @@ def imported(objects, *options):
         ([route(), gateway(port=8443, class_name="traefik")], "https://a.test"),
         ([route(sectionName="plain"), gateway()], "http://a.test"),
         ([route(""), gateway("g.test")], "https://g.test"),
+        ([route(""), gateway("g.test"), listener_set("s.test", 8443)], "https://g.test"),
+        (
+            [route("", kind="ListenerSet"), gateway("g.test"), listener_set("s.test", 8443)],
+            "https://s.test:8443",
+        ),
+        (
+            [route(kind="ListenerSet"), gateway(class_name="traefik"), listener_set("", 8443)],
+            "https://a.test",
+        ),
         ([route("*.test"), gateway("g.test")], "https://g.test"),
         ([route("x.y.test"), gateway("*.test")], "https://x.y.test"),
         (

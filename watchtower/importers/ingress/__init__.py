@@ -41,10 +41,9 @@ _KINDS_MAX: Final = 10
 def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Result:
     """Convert manifests. `scheme` is for the hosts whose manifests declare no TLS."""
     result = Result("Kubernetes")
-    manifests = _routes_and_gateways(paths)
-    gateways = {(one.namespace, one.name): one for one in manifests if one.kind == "Gateway"}
+    routes, gateways = _routes_and_gateways(paths)
     endpoints, ignored, count = list[Endpoint](), [], 0
-    for manifest in (one for one in manifests if one.kind != "Gateway"):
+    for manifest in routes:
         options = read_options(manifest.annotations.content, _OPTIONS, manifest.origin, result)
         if options.is_ignored:
             ignored.append(" ".join(manifest.origin))
@@ -65,7 +64,7 @@ def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Re
     return result
 
 
-def _routes_and_gateways(paths: Sequence[Path]) -> list[Manifest]:
+def _routes_and_gateways(paths: Sequence[Path]) -> tuple[list[Manifest], http_routes.Gateways]:
     """This includes the kinds of routes that cannot be read, which the report must name."""
     manifests: list[Manifest] = []
     for where, document in inputs(paths):
@@ -77,7 +76,10 @@ def _routes_and_gateways(paths: Sequence[Path]) -> list[Manifest]:
     if not routes:
         others = listed(sorted({one.kind for one in manifests}), _KINDS_MAX)
         raise CannotImport("found no Ingress or HTTPRoute" + (f", only {others}" if others else ""))
-    return routes + [one for one in manifests if (one.group, one.kind) == (_GATEWAY_API, "Gateway")]
+    gateways = (
+        one for one in manifests if one.group == _GATEWAY_API and one.kind in http_routes.GATEWAY_KINDS
+    )
+    return routes, {(one.kind, one.namespace, one.name): one for one in gateways}
 
 
 def _rules(manifest: Manifest, gateways: http_routes.Gateways) -> list[Rule]:

@@ -26,8 +26,11 @@ _PROTOCOLS: Final = {"HTTP": HTTP, "HTTPS": HTTPS}
 _TRAEFIK_PORTS: Final = {8000: 80, 8443: 443}
 """Traefik's listeners name the ports of its container, which its chart exposes as the usual ones."""
 
-Gateways = Mapping[tuple[str, str], Manifest]
-"""By namespace and name."""
+GATEWAY_KINDS: Final = ("Gateway", "ListenerSet")
+"""A ListenerSet adds listeners to a Gateway, and a route names it in place of that."""
+
+Gateways = Mapping[tuple[str, str, str], Manifest]
+"""By kind, namespace and name."""
 
 
 def rules(route: Manifest, gateways: Gateways) -> list[Rule]:
@@ -61,19 +64,26 @@ def _why_hostless(route: Manifest) -> str:
 
 def _listeners(parent: Section, namespace: str, gateways: Gateways) -> Iterator[tuple[str, Listener]]:
     """The host name, or "", of each listener that a route attaches to."""
-    name, section, port = parent.text("name"), parent.text("sectionName"), parent.text("port")
-    gateway = gateways.get((parent.text("namespace") or namespace, name)) or gateways.get(("", name))
-    if gateway is None or parent.text("kind", "Gateway") != "Gateway":
+    section, port = parent.text("sectionName"), parent.text("port")
+    gateway = _referenced(parent, namespace, gateways)
+    if gateway is None:
         is_plain = port in ("80", "8080") or re.search(r"\bhttp\b|^web$", section)
         guess = HTTP if is_plain else replace(HTTPS, has_tls=False)
         yield "", replace(guess, port=read_port(port)) if port else guess
         return
-    exposed = _TRAEFIK_PORTS if gateway.spec.text("gatewayClassName") == "traefik" else {}
+    root = _referenced(gateway.spec.section("parentRef"), gateway.namespace, gateways) or gateway
+    exposed = _TRAEFIK_PORTS if root.spec.text("gatewayClassName") == "traefik" else {}
     for one in gateway.spec.sections("listeners"):
         listener = _PROTOCOLS.get(one.text("protocol"))
         if listener and section in ("", one.text("name")) and port in ("", one.text("port")):
             number = read_port(one.text("port"))
             yield one.text("hostname"), replace(listener, port=exposed.get(number, number))
+
+
+def _referenced(reference: Section, namespace: str, gateways: Gateways) -> Manifest | None:
+    kind, name = reference.text("kind", "Gateway"), reference.text("name")
+    namespace = reference.text("namespace") or namespace
+    return gateways.get((kind, namespace, name)) or gateways.get((kind, "", name))
 
 
 def _intersection(first: str, second: str) -> str | None:

@@ -66,7 +66,7 @@ def manifests(namespaces: list[str], selector: str) -> list[dict[str, Any]]:
     if group := get(GATEWAY_API, "the versions of the Gateway API", is_optional=True):
         api = group["preferredVersion"]["groupVersion"]
         installed = {one["name"] for one in get(api, "the kinds of the Gateway API")["resources"]}
-        wanted = {"httproutes": selector, "gateways": ""}
+        wanted = {"httproutes": selector, "gateways": "", "listenersets": ""}
         resources += [(api, name, labels) for name, labels in wanted.items() if name in installed]
     return [
         item

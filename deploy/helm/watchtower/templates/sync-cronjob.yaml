@@ -17,7 +17,7 @@ kind: {{ $kind }}
 metadata: {{ toJson $metadata }}
 rules:
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list]}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, gateways], verbs: [list]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, gateways, listenersets], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding
