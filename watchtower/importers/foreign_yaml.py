@@ -40,6 +40,7 @@ VALUES_MAX: Final = 1_000_000
 ENTRIES_MAX: Final = 100_000
 _STDIN: Final = Path("-")
 _NOT_BLANK: Final = re.compile(r"\S")
+_JSON_COMMENT: Final = re.compile(r"(?m)^[ \t]*/[/*]")
 _TOO_LONG: Final = f"a list or mapping has more than {ENTRIES_MAX:,} entries"
 
 
@@ -183,6 +184,9 @@ def parse(text: str, where: str, shape: Callable[[object], Any] = lambda one: on
     except (CannotImport, BeyondLimit, _InvalidKey) as error:
         raise CannotImport(f"{where}: {error}") from None
     except InvalidYaml as error:
+        if text.lstrip().startswith(("[", "{", "/")) and (comment := _JSON_COMMENT.search(text)):
+            line = text.count("\n", 0, comment.start()) + 1
+            raise CannotImport(f"{where} has a comment in line {line}, which JSON does not allow") from None
         # The fixes of `check` are left out, because some are about watchtower's own syntax.
         hint = f": {error.what}" + "; if it is a template, render it first" * ("{{" in text)
         if unseen := invisible("".join(text.split("\n")[error.line - 1 : error.line]).rstrip("\r")):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, Self
 
+from watchtower.core.formatting import invisible
 from watchtower.importers.foreign_yaml import flag
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import GO_UNITS_S, go_duration
@@ -17,7 +18,10 @@ class Section:
 
     def __init__(self, content: object, path: str = "") -> None:
         if content and not isinstance(content, Mapping):
-            raise CannotImport(f"`{path or 'an entry'}` is not a mapping")
+            # A no-break space after a colon turns a mapping into text.
+            unseen = invisible(content.replace("\n", " ")) if isinstance(content, str) else ""
+            hint = f", but text with {unseen}" if unseen else ""
+            raise CannotImport(f"`{path or 'an entry'}` is not a mapping{hint}")
         items = content.items() if isinstance(content, Mapping) else ()
         self.content: dict[str, object] = {str(key): value for key, value in items}
         self._prefix = f"{path}." if path else ""

@@ -21,7 +21,7 @@ def manifest(kind, spec, annotations=None, name="web", api=GATEWAY_API):
 
 
 def ingress(hosts="a.test", paths="/", notes=None, tls=None, name="web"):
-    http = {"paths": [{"path": path} for path in paths.split()]}
+    http = {"paths": [{"path": path, "backend": {"service": {"name": "web"}}} for path in paths.split()]}
     spec = {"rules": [{"host": host, "http": http} for host in hosts.split(" ")], "tls": tls}
     return manifest("Ingress", spec, notes, name, "networking.k8s.io/v1")
 
@@ -44,6 +44,17 @@ def listener_set(host, port):
     return manifest("ListenerSet", {"parentRef": {"name": "edge"}, "listeners": listeners}, name="edge")
 
 
+def moved(one, namespace):
+    return one | {"metadata": one["metadata"] | {"namespace": namespace}}
+
+
+def shared_gateway():
+    """Only its plain listener is open to other namespaces."""
+    shared = moved(gateway(), "infra")
+    shared["spec"]["listeners"][0]["allowedRoutes"] = {"namespaces": {"from": "All"}}
+    return shared
+
+
 def imported(objects, *options):
     done = in_process("import", "kubernetes", "-", *options, typed=json.dumps(objects))
     assert done.returncode == 0, done.stderr
@@ -56,6 +67,18 @@ def imported(objects, *options):
         ([ingress("a.test b.test", tls=[{"hosts": ["b.test"]}])], "http://a.test https://b.test"),
         ([ingress("a.test x.a.test", tls=[{"hosts": ["*.test"]}])], "https://a.test http://x.a.test"),
         ([ingress(tls=[{}])], "https://a.test"),
+        (
+            [ingress(tls=[{}]), ingress("a.test b.test", "/x")],
+            "https://a.test https://a.test/x http://b.test/x",
+        ),
+        (
+            [ingress(tls=[{}]), ingress(paths="/x", notes={"kubernetes.io/ingress.class": "inside"})],
+            "https://a.test http://a.test/x",
+        ),
+        ([moved(route(), None), gateway(port=8443)], "https://a.test:8443"),
+        ([route(), moved(gateway(port=8443), None)], "https://a.test:8443"),
+        ([route(), moved(gateway(port=8443), "other")], "https://a.test"),
+        ([route(namespace="infra"), shared_gateway()], "http://a.test"),
         ([ingress(paths="")], "http://a.test"),
         ([ingress(paths="/* /api/* /bücher")], "http://a.test http://a.test/api/ http://a.test/b%C3%BCcher"),
         ([ingress(notes={ALB + "certificate-arn": "arn"})], "https://a.test"),
@@ -120,6 +143,12 @@ def test_urls(objects, urls):
         ([route(), gateway("b.test")], "no listener", 3),
         ([route("")], "no Gateway in the input", 3),
         ([route(kind="Service")], "service mesh", 0),
+        ([route(kind="ServiceEntry")], "service mesh", 0),
+        ([route() | {"apiVersion": "policy.linkerd.io/v1beta3"}], "service mesh", 0),
+        ([route(namespace="infra", sectionName="tls"), shared_gateway()], "no listener", 3),
+        ([ingress("__HOST__")], "not a valid host", 3),
+        ([ingress() | {"spec": {"rules": [{"host": "a.test"}], "tls": "yes"}}], "`tls` is not a mapping", 3),
+        ([ingress(notes={ALB + "actions.web": '{"type": "fixed-response"}'})], "a fixed response", 0),
         ([route(rule={"matches": [{"method": "POST"}]})], "methods", 3),
         ([route(rule={"filters": [{"requestRedirect": {"scheme": "https"}}]})], "only redirects", 0),
         ([manifest("IngressRoute", {}, api="traefik.io/v1alpha1")], "not supported", 3),
@@ -166,6 +195,11 @@ def test_the_scheme_option_yields_to_declared_tls():
     for scheme in ("http", "https"):
         urls = [one["url"] for one in imported(objects, "--scheme", scheme)[0].values()]
         assert urls == [f"{scheme}://a.test", "https://b.test", f"{scheme}://c.test"]
+
+
+def test_a_guessed_listener_is_reported():
+    assert "lacks the Gateway of: shop/web" in imported([route()])[1]
+    assert "guessed" not in imported([route(), gateway(), ingress("b.test")])[1]
 
 
 def test_the_output_loads_and_can_be_synced(tmp_path):
@@ -222,6 +256,8 @@ def test_each_form_of_input_gives_the_same():
         ('{"kind": "IngressList", "metadata": {"continue": "x"}}', "only one page"),
         (yaml.dump({"items": [ingress()]}), "truncated"),
         (json.dumps([ingress()])[:-9], "at line"),
+        ("\n// all\n" + json.dumps([ingress()], indent=1), "a comment in line 2"),
+        ("kind: Ingress\nmetadata:\n  name:\u00a0web", "NO-BREAK SPACE"),
         ("kind: Ingress\nmetadata: {{ .Values.x }}", "render it first"),
     ],
 )

@@ -6,7 +6,7 @@ ingresses.py and http_routes.py read each kind into the rules of rules.py.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +16,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.importers.coverage import PORTS, WILDCARD, Coverage, canonical_host
 from watchtower.importers.foreign_yaml import inputs
 from watchtower.importers.ingress import http_routes, ingresses
-from watchtower.importers.ingress.rules import Manifest, Rule
+from watchtower.importers.ingress.rules import MESH, Manifest, Rule
 from watchtower.importers.inventory import (
     Endpoint,
     Options,
@@ -35,21 +35,22 @@ _OPTIONS: Final = "watchtower/"
 _GATEWAY_API: Final = "gateway.networking.k8s.io"
 _ROUTES: Final = ("route", "ingress", "ingressroutetcp", "virtualservice", "httpproxy")
 _NAMESPACE: Final = re.compile(r"[a-z0-9-]{1,63}")
-_KINDS_MAX: Final = 10
+_LISTED_MAX: Final = 10
 
 
 def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Result:
     """Convert manifests. `scheme` is for the hosts whose manifests declare no TLS."""
     result = Result("Kubernetes")
     routes, gateways = _routes_and_gateways(paths)
-    endpoints, ignored, count = list[Endpoint](), [], 0
+    secured = ingresses.secured_hosts(one for one in routes if one.kind == "Ingress")
+    endpoints, ignored, guessed, count = list[Endpoint](), [], set[str](), 0
     for manifest in routes:
         options = read_options(manifest.annotations.content, _OPTIONS, manifest.origin, result)
         if options.is_ignored:
             ignored.append(" ".join(manifest.origin))
             continue
         try:
-            rules = _rules(manifest, gateways)
+            rules = _rules(manifest, gateways, secured)
         except CannotImport as error:
             result.skip(*manifest.origin, str(error), is_unmonitored=True)
             continue
@@ -57,8 +58,13 @@ def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Re
         for rule, own in _with_options(manifest, rules, options, result):
             if reason := _why_skipped(rule, own.path):
                 _skip(manifest, rule, reason, coverage, result)
-            else:
-                endpoints.append(_endpoint(manifest, rule, own, scheme))
+                continue
+            endpoints.append(_endpoint(manifest, rule, own, scheme))
+            if rule.listener.is_guess:
+                guessed.add(manifest.origin[1])
+    if guessed and not scheme:
+        names = listed(sorted(guessed), _LISTED_MAX)
+        result.note(f"The scheme and port are guessed, because the input lacks the Gateway of: {names}.")
     note_ignored(ignored, result)
     add_services(endpoints, coverage, result)
     return result
@@ -74,20 +80,25 @@ def _routes_and_gateways(paths: Sequence[Path]) -> tuple[list[Manifest], http_ro
             raise CannotImport(f"{where}: {error}") from None
     routes = [one for one in manifests if one.kind.lower().endswith(_ROUTES)]
     if not routes:
-        others = listed(sorted({one.kind for one in manifests}), _KINDS_MAX)
+        others = listed(sorted({one.kind for one in manifests}), _LISTED_MAX)
         raise CannotImport("found no Ingress or HTTPRoute" + (f", only {others}" if others else ""))
-    gateways = (
-        one for one in manifests if one.group == _GATEWAY_API and one.kind in http_routes.GATEWAY_KINDS
-    )
-    return routes, {(one.kind, one.namespace, one.name): one for one in gateways}
+    gateways: dict[tuple[str, str], dict[str, Manifest]] = {}
+    for one in manifests:
+        if one.group == _GATEWAY_API and one.kind in http_routes.GATEWAY_KINDS:
+            gateways.setdefault((one.kind, one.name), {})[one.namespace] = one
+    return routes, gateways
 
 
-def _rules(manifest: Manifest, gateways: http_routes.Gateways) -> list[Rule]:
+def _rules(
+    manifest: Manifest, gateways: http_routes.Gateways, secured: Collection[tuple[str, str]]
+) -> list[Rule]:
     """The group matters, because Knative and Linkerd have kinds of the same names."""
     if manifest.kind == "Ingress" and manifest.group in ("networking.k8s.io", "extensions"):
-        return ingresses.rules(manifest)
+        return ingresses.rules(manifest, secured)
     if manifest.kind == "HTTPRoute" and manifest.group == _GATEWAY_API:
         return http_routes.rules(manifest, gateways)
+    if manifest.group == "policy.linkerd.io":
+        return [Rule("", "", obstacle=MESH)]
     raise CannotImport("this `kind` or `apiVersion` is not supported")
 
 
@@ -155,13 +166,20 @@ def _why_skipped(rule: Rule, path: str) -> str:
         check_literal(rule.host + rule.path)
     except InvalidValue as error:
         return reason_of(error)
-    try:
-        check_host(canonical_host(rule.host))
-    except InvalidValue:
+    if not _is_valid_host(rule.host):
         return "not a valid host name"
     if rule.is_pattern and not path:
         return f"the path is a pattern; name a path in the annotation {_OPTIONS}path"
     return ""
+
+
+def _is_valid_host(host: str) -> bool:
+    """Kubernetes rejects underscores, so a host that has them is a placeholder like __HOST__."""
+    try:
+        check_host(canonical_host(host))
+    except InvalidValue:
+        return False
+    return "_" not in host
 
 
 def _endpoint(manifest: Manifest, rule: Rule, options: Options, scheme: str | None) -> Endpoint:

@@ -29,14 +29,17 @@ _TRAEFIK_PORTS: Final = {8000: 80, 8443: 443}
 GATEWAY_KINDS: Final = ("Gateway", "ListenerSet")
 """A ListenerSet adds listeners to a Gateway, and a route names it in place of that."""
 
-Gateways = Mapping[tuple[str, str, str], Manifest]
-"""By kind, namespace and name."""
+_MESH_KINDS: Final = ("Service", "ServiceEntry", "EgressNetwork")
+"""The parents of routes in a mesh: that of the standard, Istio's and Linkerd's."""
+
+Gateways = Mapping[tuple[str, str], Mapping[str, Manifest]]
+"""By kind and name, and then by namespace."""
 
 
 def rules(route: Manifest, gateways: Gateways) -> list[Rule]:
     """A rule for each host and match. Raises CannotImport."""
     parents = route.spec.sections("parentRefs") or [Section({})]
-    parents = [one for one in parents if one.text("kind") != "Service"]
+    parents = [one for one in parents if one.text("kind") not in _MESH_KINDS]
     if not parents:
         return [Rule("", "", obstacle=MESH)]
     offered = [one for parent in parents for one in _listeners(parent, route.namespace, gateways)]
@@ -68,22 +71,32 @@ def _listeners(parent: Section, namespace: str, gateways: Gateways) -> Iterator[
     gateway = _referenced(parent, namespace, gateways)
     if gateway is None:
         is_plain = port in ("80", "8080") or re.search(r"\bhttp\b|^web$", section)
-        guess = HTTP if is_plain else replace(HTTPS, has_tls=False)
+        guess = replace(HTTP if is_plain else HTTPS, has_tls=False, is_guess=True)
         yield "", replace(guess, port=read_port(port)) if port else guess
         return
     root = _referenced(gateway.spec.section("parentRef"), gateway.namespace, gateways) or gateway
     exposed = _TRAEFIK_PORTS if root.spec.text("gatewayClassName") == "traefik" else {}
     for one in gateway.spec.sections("listeners"):
         listener = _PROTOCOLS.get(one.text("protocol"))
-        if listener and section in ("", one.text("name")) and port in ("", one.text("port")):
+        is_named = section in ("", one.text("name")) and port in ("", one.text("port"))
+        if listener and is_named and _allows(one, gateway.namespace, namespace):
             number = read_port(one.text("port"))
             yield one.text("hostname"), replace(listener, port=exposed.get(number, number))
 
 
 def _referenced(reference: Section, namespace: str, gateways: Gateways) -> Manifest | None:
-    kind, name = reference.text("kind", "Gateway"), reference.text("name")
+    """A manifest without a namespace may be applied to any."""
+    named = gateways.get((reference.text("kind", "Gateway"), reference.text("name")), {})
     namespace = reference.text("namespace") or namespace
-    return gateways.get((kind, namespace, name)) or gateways.get((kind, "", name))
+    if not namespace and len(named) == 1:
+        return next(iter(named.values()))
+    return named.get(namespace) or named.get("")
+
+
+def _allows(listener: Section, own_namespace: str, route_namespace: str) -> bool:
+    """A selector needs the labels of the namespace, which are not in the input, so it counts as matching."""
+    allowed = listener.section("allowedRoutes").section("namespaces").text("from", "Same")
+    return allowed != "Same" or not (own_namespace and route_namespace) or own_namespace == route_namespace
 
 
 def _intersection(first: str, second: str) -> str | None:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from watchtower.importers.ingress.rules import (
     CANARY,
     CHALLENGE,
+    FIXED,
     HTTP,
     HTTPS,
     PATTERN,
@@ -19,6 +22,7 @@ from watchtower.importers.ingress.rules import (
     is_challenge,
     read_port,
 )
+from watchtower.importers.result import CannotImport
 from watchtower.importers.section import Section
 
 _ALB: Final = "alb.ingress.kubernetes.io/"
@@ -44,15 +48,23 @@ _GRPC_PATH: Final = re.compile(r"/[a-z][\w.]*\.[A-Z][a-z]\w*/\*?")
 _CANARY: Final = {_NGINX + "canary": "true"}
 
 
-def rules(ingress: Manifest) -> list[Rule]:
-    """A rule for each host and path. Raises CannotImport."""
+def secured_hosts(ingresses: Iterable[Manifest]) -> set[tuple[str, str]]:
+    """The class and name of each host with a certificate. Controllers merge the Ingresses of a host."""
+    found = set[tuple[str, str]]()
+    for ingress in ingresses:
+        with suppress(CannotImport):  # `rules` reports it
+            found.update((_class(ingress), host) for host in _hosts_with_certificate(ingress.spec))
+    return found
+
+
+def rules(ingress: Manifest, secured: Collection[tuple[str, str]]) -> list[Rule]:
+    """A rule for each host and path. `secured` is from `secured_hosts`. Raises CannotImport."""
     spec, annotations = ingress.spec, ingress.annotations
-    # A certificate without hosts is for all of them.
-    secured = {host for one in spec.sections("tls") for host in one.texts("hosts") or ["*"]}
+    own = _hosts_with_certificate(spec)
     found = []
     for rule in spec.sections("rules"):
         host = rule.text("host")
-        has_certificate = not secured.isdisjoint(("*", host, f"*.{host.partition('.')[2]}"))
+        has_certificate = host in own or (_class(ingress), host) in secured
         listener = _listener(annotations, has_certificate=has_certificate)
         # A host without paths goes to the default backend.
         for entry in rule.section("http").sections("paths") or [Section({})]:
@@ -63,6 +75,17 @@ def rules(ingress: Manifest) -> list[Rule]:
                 Rule(host, path, listener, bool(PATTERN.search(path)), _obstacle(entry, annotations))
             )
     return found or [Rule("", "")]
+
+
+def _class(ingress: Manifest) -> str:
+    return ingress.spec.text("ingressClassName") or ingress.annotations.text("kubernetes.io/ingress.class")
+
+
+def _hosts_with_certificate(spec: Section) -> set[str]:
+    # A certificate without hosts is for all of them.
+    names = {host for one in spec.sections("tls") for host in one.texts("hosts") or ["*"]}
+    hosts = (rule.text("host") for rule in spec.sections("rules"))
+    return {host for host in hosts if not names.isdisjoint(("*", host, f"*.{host.partition('.')[2]}"))}
 
 
 def _has_any(annotations: Section, patterns: dict[str, str]) -> bool:
@@ -85,8 +108,11 @@ def _obstacle(entry: Section, annotations: Section) -> str:
     backend = entry.section("backend")
     if is_challenge(entry.text("path")):
         return CHALLENGE
-    if (backend.section("service").text("name") or backend.text("serviceName")) == "ssl-redirect":
+    service = backend.section("service").text("name") or backend.text("serviceName")
+    if service == "ssl-redirect":
         return REDIRECTS
+    if "fixed-response" in annotations.text(f"{_ALB}actions.{service}"):
+        return FIXED
     if _has_any(annotations, _CANARY):
         return CANARY
     if _has_any(annotations, _GRPC) or _GRPC_PATH.fullmatch(entry.text("path")):

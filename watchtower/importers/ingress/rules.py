@@ -15,6 +15,7 @@ REDIRECTS: Final = "it only redirects to HTTPS"
 CHALLENGE: Final = "a temporary challenge for a certificate"
 CANARY: Final = "a canary of another Ingress"
 MESH: Final = "a route within a service mesh"
+FIXED: Final = "the load balancer answers it with a fixed response"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,11 +43,15 @@ class Manifest:
 
 @dataclass(frozen=True)
 class Listener:
-    """Where clients connect. Without `has_tls` the scheme is a guess: TLS may end before the cluster."""
+    """Where clients connect. Without `has_tls` it may still be HTTPS, which ends before the cluster.
+
+    It `is_guess` if its Gateway is not in the input.
+    """
 
     scheme: str
     port: int
     has_tls: bool = False
+    is_guess: bool = False
 
 
 HTTP: Final = Listener("http", 80)
@@ -77,7 +82,7 @@ class Rule:
     @property
     def is_auxiliary(self) -> bool:
         """Whether it needs no service of its own."""
-        return self.obstacle in (REDIRECTS, CHALLENGE, CANARY, MESH)
+        return self.obstacle in (REDIRECTS, CHALLENGE, CANARY, MESH, FIXED)
 
 
 def is_challenge(path: str) -> bool:
