@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 3808c85924910537
+# Checksum: a5fc0922f125eeeb
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

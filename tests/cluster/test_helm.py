@@ -429,6 +429,12 @@ def test_an_upgrade_keeps_what_was_discovered_or_says_why_it_refuses(
     release.rolled_out()
     assert {"first", "second", "by-hand"} & release.verdicts().keys() == {"second"}
 
+    values = json.loads(plane.run("helm", "get", "values", "watchtower", "-n", "values", "-o", "json"))
+    plane.run("helm", "uninstall", "watchtower", "-n", "values")
+    assert release.upgrade(**values | {"config": second.replace("second", "third")}) == ""
+    release.rolled_out()
+    release.wait_up("third")
+
     error = release.upgrade(config=second.replace("interval: 2s", "needs: blog.test"))
     assert "services.second.needs" in error
     assert "The values are not in force" in error

@@ -104,11 +104,14 @@ def test_apply_marks_or_keeps_the_synced_services(peers: Cluster) -> None:
 
 def test_what_cannot_be_pruned_stays_and_holds_back_no_new_service(peers: Cluster) -> None:
     sync(peers, "a b", "--override-files")
+    assert "stays monitored" in sync(peers, "a B c")
     assert "Skipped b: the source may still have it" in sync(peers, "a B c", "--prune", code=3)
     file = peers.folder / "mine.yaml"
     file.write_text(file.read_text() + "\nroutes: [{match: b, notify: hook}]\n")
     run(peers, "apply mine.yaml --yes --keep-synced")
-    assert "Skipped b: routes[0].match" in sync(peers, "a c d", "--prune", code=3)
+    assert "Skipped b: the result would be invalid: routes[0].match" in sync(
+        peers, "a c d", "--prune", code=3
+    )
     assert sync(peers, "a b c d") == "4 unchanged\n"
 
 

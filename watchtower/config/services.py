@@ -33,6 +33,7 @@ from watchtower.core.keys import (
     Type,
     Value,
 )
+from watchtower.core.revisions.service_keys import KEYS_LABEL
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import ClusterSettings, Confirm, DnsSettings, Recover, Service
 from watchtower.core.targets import HeartbeatTarget, Keys, Target
@@ -375,6 +376,9 @@ def build_service(name: str, values: Keys, defaults: Keys, voters: tuple[str, ..
     fields = {**defaults, "alert": None, **values}
     for field in ("enabled", *PART_FIELDS):
         fields.pop(field, None)
+    if "labels" in fields:
+        # The record of a sync differs for each service, so as a label it would make each a team of its own.
+        fields["labels"] = tuple(label for label in fields["labels"] if label[0] != KEYS_LABEL)
     for field, struct in (("confirm", Confirm), ("recover", Recover)):
         merged = defaults.get(field, {}) | values.get(field, {})
         merged.pop("peers", None)  # see placement.py

@@ -25,8 +25,6 @@ from watchtower.core.values import line, read_label_name
 LABELS_MAX: Final = 10
 """This leaves room for labels that are added by hand."""
 STATUSES_MAX: Final = 10
-_LABEL_NAMES_MAX: Final = 120
-"""Beside the rest of the record, this many characters fit into KEYS_LABEL."""
 _LABEL_VALUE: Final = line()
 _STATUS: Final = re.compile(r"[1-5](?:[0-9]{2}|xx)")
 _BY_HAND: Final = "set it with `watchtower service change` after the sync"
@@ -106,9 +104,8 @@ def check_label(name: str, value: object, others: Mapping[str, str]) -> None:
     if not isinstance(value, str) or not value:
         raise InvalidValue(f"the label `{name}` has no text", "give it one, or remove it")
     check_literal(_LABEL_VALUE.convert(value))
-    if len(others) >= LABELS_MAX or len(" ".join((*others, name))) > _LABEL_NAMES_MAX:
-        limit = f"a source can set {LABELS_MAX}, with {_LABEL_NAMES_MAX} characters in their names"
-        raise InvalidValue("too many labels", limit)
+    if len(others) >= LABELS_MAX:
+        raise InvalidValue("too many labels", f"a source can set {LABELS_MAX}")
 
 
 def check_literal(text: str) -> None:

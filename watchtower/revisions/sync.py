@@ -27,7 +27,7 @@ from watchtower.revisions.discovered import (
     read_entry,
 )
 from watchtower.revisions.service_edits import NULL, Content, unmasked, with_services
-from watchtower.revisions.synced_entry import as_list, conflict, new_entry, source_of, update
+from watchtower.revisions.synced_entry import as_list, conflict, is_taken_over, new_entry, source_of, update
 
 
 def synced(
@@ -39,14 +39,10 @@ def synced(
     """
     content = _content(text, parser.folded)
     services = _services(content)
-    wanted = _under_current_names(_read(request.services), services)
+    wanted, skipped = _under_current_names(_read(request.services), services)
     owned = {name: entry for name, entry in services.items() if source_of(entry) == request.source}
-    absent = [name for name in owned if name not in wanted]
-    unconverted = set(request.unconverted)
-    unread = {name for name in absent if not unconverted.isdisjoint(_prefixes(owned[name].get("url", "")))}
-    gone = [name for name in absent if name not in unread]
+    gone = [name for name in owned if name not in wanted]
 
-    skipped = dict.fromkeys(sorted(unread), "the source may still have it, but that entry was not converted")
     edits: dict[str, ServiceKeys | None] = {}
     known = [name for name in wanted if name in owned]
     for name in known:
@@ -56,10 +52,16 @@ def synced(
             edits[name] = keys
     unchanged = sum(name not in edits and name not in skipped for name in known)
     if request.prune:
+        unconverted = set(request.unconverted)
+        unread = {name for name in gone if not unconverted.isdisjoint(_prefixes(owned[name].get("url", "")))}
+        gone = [name for name in gone if name not in unread]
+        skipped |= dict.fromkeys(
+            sorted(unread), "the source may still have it, but that entry was not converted"
+        )
         skipped |= _still_needed(gone, dependents_by_name(content))
         edits |= {name: None for name in gone if name not in skipped}
     if refusal:
-        skipped |= dict.fromkeys(edits, refusal)
+        skipped |= dict.fromkeys(edits, f"the result would be invalid: {refusal}")
         edits = {}
 
     gone = [name for name in gone if name not in edits]
@@ -129,10 +131,20 @@ def _former_names(services: Mapping[str, ServiceKeys]) -> dict[str, str]:
 
 def _under_current_names(
     found: dict[str, Discovered], services: Mapping[str, ServiceKeys]
-) -> dict[str, Discovered]:
-    """A service that was renamed by hand, with `formerly`, is still the same one."""
+) -> tuple[dict[str, Discovered], dict[str, str]]:
+    """A service that was renamed by hand, with `formerly`, is still the same one.
+
+    It can stand for only one entry, so this also returns the others, each with the reason to skip it.
+    """
     renamed = _former_names(services)
-    return {renamed.get(name, name): one for name, one in found.items()}
+    wanted = {name: one for name, one in found.items() if name not in renamed}
+    skipped = {}
+    for name in sorted(found.keys() & renamed.keys()):
+        if renamed[name] in wanted:
+            skipped[name] = f"{renamed[name]} has this name in its `formerly`; remove it there"
+        else:
+            wanted[renamed[name]] = found[name]
+    return wanted, skipped
 
 
 def _prefixes(url: str) -> Iterator[str]:
@@ -147,31 +159,42 @@ def _covered(
 ) -> dict[str, str]:
     """For each wanted service, another that probes it already. Both would alert for one outage.
 
-    As for `import --missing`, a request reaches the longest matching path. One that is `gone` may lead
-    nowhere, so it counts only if it has the same URL.
+    One that is `gone` may lead nowhere, so it counts only if it has the same URL.
     """
     by_url = {entry.get("url"): name for name, entry in (*gone.items(), *others.items())}
     covered = {name: by_url[one.url] for name, one in wanted.items() if one.url in by_url}
     by_place = {_place(one.url): name for name, one in wanted.items() if "?" not in one.url}
     for other, entry in others.items():
-        with suppress(ValueError):  # a URL with a variable
-            kind, server, path = _place(entry.get("url", ""))
-            reached = (by_place.get((kind, server, above)) for above in paths_above(path))
-            if name := next(filter(None, reached), None):
-                covered.setdefault(name, other)
-            if other in wanted and _place(wanted[other].url)[1] == server:  # it was taken over
+        places = _places_reached(entry)
+        if name := next((by_place[one] for one in places if one in by_place), None):
+            covered.setdefault(name, other)
+        if other in wanted:
+            servers = {place[:2] for place in places}
+            if is_taken_over(entry) or _place(wanted[other].url)[:2] in servers:
                 covered[other] = other
     return covered
 
 
+def _places_reached(entry: ServiceKeys) -> list[tuple[str, str, str]]:
+    """The places that a service can stand for, the most specific first.
+
+    As for `import --missing`, a request reaches the longest matching path. But the path of another source
+    is a rule of its own there, and says nothing about those above it.
+    """
+    try:
+        scheme, server, path = _place(entry.get("url", ""))
+    except ValueError:  # a URL with a variable
+        return []
+    # TLS may end before an Ingress. The reverse would leave a certificate unchecked.
+    schemes = ("https", "http") if scheme == "https" else (scheme,)
+    paths = [path] if source_of(entry) else paths_above(path)
+    return [(one, server, above) for above in paths for one in schemes]
+
+
 def _place(url: str) -> tuple[str, str, str]:
-    """The kind of probe, the server, and the path."""
+    """The scheme, the server, and the path."""
     parts = urlsplit(url)
-    return (
-        parts.scheme.removesuffix("s"),
-        parts.netloc.rpartition("@")[2].lower(),
-        parts.path.removesuffix("/"),
-    )
+    return parts.scheme, parts.netloc.rpartition("@")[2].lower(), parts.path.removesuffix("/")
 
 
 def _still_needed(gone: Collection[str], dependents: Mapping[str, list[str]]) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """The entry of one synced service, which both its source and people may edit.
 
-Invariant: a source changes only what KEYS_LABEL records as written by it. The record is a part of the text,
-so it survives a pull, a rollback and a restore.
+Invariant: a sync writes only what has changed in the source, and only over what the source has written.
+KEYS_LABEL records that. The record is a part of the text, so it survives a pull, a rollback and a restore.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _REDIRECTS: Final = "follow_redirects"
 
 
 class _Record(Struct, frozen=True):
-    """What a source has written, as in `team url=5e0c9a1f status=200,302 follow_redirects=0`."""
+    """What a source has written, as in `07b3d2e4 url=5e0c9a1f status=200,302 follow_redirects=0`."""
 
-    labels: tuple[str, ...]
+    label_hashes: tuple[str, ...]
     url_hash: str
     statuses: tuple[str, ...]
     stops_redirects: bool
@@ -37,14 +37,14 @@ class _Record(Struct, frozen=True):
         words = entry["labels"].get(KEYS_LABEL, "").split()
         values = dict(word.split("=", 1) for word in words if "=" in word)
         return cls(
-            labels=tuple(word for word in words if "=" not in word),
+            label_hashes=tuple(word for word in words if "=" not in word),
             url_hash=values.get("url", ""),
             statuses=tuple(filter(None, values.get("status", "").split(","))),
             stops_redirects=_REDIRECTS in values,
         )
 
     def __str__(self) -> str:
-        words = [*sorted(self.labels), f"url={self.url_hash}"]
+        words = [*sorted(self.label_hashes), f"url={self.url_hash}"]
         if self.statuses:
             words.append(f"status={','.join(self.statuses)}")
         if self.stops_redirects:
@@ -57,9 +57,15 @@ def source_of(entry: object) -> str:
     return str(value_at(entry, ("labels", SOURCE_LABEL)) or "")
 
 
+def is_taken_over(entry: ServiceKeys) -> bool:
+    """Whether a source has added this service, and somebody has since removed its SOURCE_LABEL."""
+    return bool(value_at(entry, ("labels", KEYS_LABEL))) and not source_of(entry)
+
+
 def new_entry(found: Discovered, source: str) -> ServiceKeys:
     """The keys of a service that `source` adds."""
-    record = _Record(tuple(found.labels), _hash(found.url), found.statuses, found.expects_redirect)
+    label_hashes = tuple(map(_label_hash, found.labels.items()))
+    record = _Record(label_hashes, _hash(found.url), found.statuses, found.expects_redirect)
     return found.entry() | {"labels": found.labels | {SOURCE_LABEL: source, KEYS_LABEL: str(record)}}
 
 
@@ -69,7 +75,12 @@ def conflict(entry: ServiceKeys, found: Discovered) -> str:
     if found.url == url or _hash(found.url) == last.url_hash:
         return ""
     if _hash(url) != last.url_hash:
-        return "its URL was changed both by hand and in the source; set the new one with `service change`"
+        return (
+            "its URL was changed both by hand and in the source; "
+            f"set that of the source with `service change`, or unset labels.{SOURCE_LABEL}"
+        )
+    if str(entry.get("method", "GET")).upper() not in ("GET", "HEAD"):
+        return "its method may change data; set the new URL with `service change`"
     old, new = urlsplit(url), urlsplit(found.url)
     is_same_server = old.netloc == new.netloc and new.scheme in (old.scheme, "https")
     if not is_same_server and not _CREDENTIALS.isdisjoint(entry):
@@ -81,14 +92,14 @@ def conflict(entry: ServiceKeys, found: Discovered) -> str:
 
 def update(entry: ServiceKeys, found: Discovered) -> ServiceKeys:
     """The keys to set in an entry without a `conflict`; none if it is up to date."""
-    last = _Record.of(entry)
-    by_hand = entry["labels"].keys() - set(last.labels)
-    labels = {name: value for name, value in found.labels.items() if name not in by_hand}
-    record, keys = replace(last, labels=tuple(labels)), ServiceKeys()
+    record, labels = _label_update(entry["labels"], found.labels, _Record.of(entry))
+    keys = ServiceKeys()
     # The statuses of the source say nothing about a URL that was set by hand.
-    if _hash(_url(entry, found)) in (last.url_hash, _hash(found.url)):
-        record, keys = _probe_update(entry, found, record)
-    keys["labels"] = dict.fromkeys(last.labels, "") | labels | {KEYS_LABEL: str(record)}
+    if _hash(_url(entry, found)) in (record.url_hash, _hash(found.url)):
+        if found.statuses != record.statuses:
+            record, keys = _status_update(entry, found, record)
+        record, keys["url"] = replace(record, url_hash=_hash(found.url)), found.url
+    keys["labels"] = labels | {KEYS_LABEL: str(record)}
     return merging(entry, keys)
 
 
@@ -97,7 +108,23 @@ def as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value] if value else []
 
 
-def _probe_update(entry: ServiceKeys, found: Discovered, last: _Record) -> tuple[_Record, ServiceKeys]:
+def _label_update(
+    written: dict[str, str], found: dict[str, str], last: _Record
+) -> tuple[_Record, dict[str, str]]:
+    """The labels to set; "" removes one."""
+    own = {name for name, value in written.items() if _label_hash((name, value)) in last.label_hashes}
+    edits, label_hashes = dict.fromkeys(own - found.keys(), ""), []
+    for name, value in found.items():
+        label_hash = _label_hash((name, value))
+        if label_hash in last.label_hashes:
+            label_hashes.append(label_hash)
+        elif name in own or name not in written:
+            label_hashes.append(label_hash)
+            edits[name] = value
+    return replace(last, label_hashes=tuple(label_hashes)), edits
+
+
+def _status_update(entry: ServiceKeys, found: Discovered, last: _Record) -> tuple[_Record, ServiceKeys]:
     conditions = as_list(entry.get("expect"))
     last_condition = replace(found, statuses=last.statuses).condition
     by_hand = [one for one in conditions if one != last_condition]
@@ -108,14 +135,14 @@ def _probe_update(entry: ServiceKeys, found: Discovered, last: _Record) -> tuple
         # Any `expect` replaces the default check, so an error page could pass the remaining conditions.
         found = replace(found, statuses=("2xx",))
 
-    keys: ServiceKeys = {"url": found.url}
+    keys = ServiceKeys()
     wanted = as_list(found.condition) + by_hand
     if sorted(wanted) != sorted(conditions):
         keys["expect"] = wanted or ""
     is_own = _REDIRECTS not in entry or (last.stops_redirects and entry[_REDIRECTS] == "0")
     if is_own and (found.statuses or not wanted):  # a status that was set by hand may be a redirect too
         keys[_REDIRECTS] = found.entry().get(_REDIRECTS, "")
-    return _Record(last.labels, _hash(found.url), found.statuses, bool(keys.get(_REDIRECTS))), keys
+    return replace(last, statuses=found.statuses, stops_redirects=bool(keys.get(_REDIRECTS))), keys
 
 
 def _url(entry: ServiceKeys, found: Discovered) -> str:
@@ -125,6 +152,11 @@ def _url(entry: ServiceKeys, found: Discovered) -> str:
     return found.url if PLACEHOLDER.search(query) and found.url.startswith(f"{address}?") else url
 
 
-def _hash(url: str) -> str:
-    """Labels are short and public, and a URL may be neither."""
-    return hashlib.sha256(url.encode()).hexdigest()[:8]
+def _label_hash(label: tuple[str, object]) -> str:
+    name, value = label
+    return _hash(f"{name}={value}")
+
+
+def _hash(text: str) -> str:
+    """The record must fit into one label, and a URL may have a secret."""
+    return hashlib.sha256(text.encode()).hexdigest()[:8]

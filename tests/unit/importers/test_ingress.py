@@ -170,6 +170,12 @@ def test_a_service_covers_only_the_path_that_it_reaches(tmp_path):
     assert list(services) == ["a-test-2", "a.test_ap", "b.test"]
 
 
+def test_http_does_not_cover_a_host_with_a_certificate(tmp_path):
+    (file := tmp_path / "w.yaml").write_text("services: {a: 'http://a.test', b: 'http://b.test'}")
+    services, _ = imported([ingress(tls=[{}]), ingress("b.test")], "--missing", f"--config={file}")
+    assert list(services) == ["a.test"]
+
+
 def test_a_name_outlasts_tls_annotations_and_the_kind():
     changed = ingress(tls=[{}], notes={"watchtower/path": "/up"}, name="renamed")
     for objects in ([ingress()], [changed], [route(), gateway(port=8443)]):

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from watchtower.config.folding import FoldingParser
+from watchtower.config.loader import load
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.core.revisions.editing import SyncRequest
 from watchtower.errors import ConfigError
@@ -108,6 +109,52 @@ def test_no_second_service_probes_the_same():
     assert services(after).keys() - services(text).keys() == {"root"}
 
 
+@pytest.mark.parametrize(
+    ("other", "source", "url", "is_covered"),
+    [
+        (f"{URL}/x/api", "", f"{URL}/x", True),
+        (f"{URL}/x/api", "other", f"{URL}/x", False),
+        (f"{URL}/x/", "other", f"{URL}/x", True),
+        (URL, "", "http://a.test", True),
+        ("http://a.test", "", URL, False),
+        ("tcp://a.test:81", "", "http://a.test:81/up", False),
+    ],
+)
+def test_only_an_equal_or_better_probe_covers_an_entry(other, source, url, is_covered):
+    text = sync(FILE, {"b": other}, source)[0] if source else with_services(FILE, {"b": {"url": other}})
+    after, report = sync(text, {"a": url})
+    assert ("a" in report.monitored_by, "a" in services(after)) == (is_covered, not is_covered)
+
+
+def test_a_name_covers_an_entry_only_on_its_server_or_if_it_was_taken_over():
+    text = with_services(FILE, {"a": {"url": "tcp://a.test:81"}, "b": {"url": "https://b.test/up"}})
+    _, report = sync(text, {"a": "http://a.test:81", "b": "https://b.test/ready"})
+    assert (list(report.skipped), list(report.monitored_by)) == (["a"], ["b"])
+    text = sync(FILE, {"a": URL})[0].replace("synced_from", "once_from").replace(URL, "https://b.test")
+    after, report = sync(text, {"a": URL}, prune=True)
+    assert (after, report.skipped) == (text, {})
+
+
+def test_unchanged_input_undoes_no_edit():
+    labels = {"team": "web", "env": "test", "tier": "gold"}
+    wanted = {"a": {"url": URL, "expect": "status == 302", "labels": labels}}
+    text = sync(FILE, wanted)[0].replace("team: web", "team: pay").replace("env: test", "stage: test")
+    text = with_services(text, {"a": {"expect": "", "follow_redirects": ""}})
+    assert sync(text, wanted)[0] == text
+    text, _ = sync(text, {"a": wanted["a"] | {"labels": labels | {"team": "db", "tier": "tin"}}})
+    assert services(text)["a"]["labels"].items() >= {"team": "pay", "tier": "tin"}.items()
+    assert "env" not in services(text)["a"]["labels"]
+
+
+def test_the_largest_record_loads_and_is_no_label(tmp_path):
+    labels = {f"a_long_name_of_a_label_{number}": "x" for number in range(10)}
+    expect = "status in " + " ".join(map(str, range(300, 310)))
+    text, _ = sync("services: {}\n", {"a": {"url": URL, "expect": expect, "labels": labels}})
+    (file := tmp_path / "w.yaml").write_text(text)
+    service = load(file, peer=None, environ={}, is_peer=False).services["a"]
+    assert dict(service.labels) == labels | {"synced_from": "inventory"}
+
+
 def test_a_status_by_hand_wins():
     text = with_services(sync(FILE, {"a": URL})[0], {"a": {"expect": ["status == 403"]}})
     for expect in ("status == 302", "status == 403", None):
@@ -125,6 +172,8 @@ def test_a_status_by_hand_wins():
         ({"url": "https://ann:pw@a.test"}, f"{URL}/up", False),
         ({"url": "", "heartbeat": "1d"}, f"{URL}/up", False),
         ({}, "tcp://a.test:443", False),
+        ({"method": "DELETE"}, f"{URL}/other", False),
+        ({"method": "HEAD"}, f"{URL}/other", True),
         ({"interval": "1m"}, "https://b.test", True),
     ],
 )
@@ -148,6 +197,13 @@ def test_a_service_that_was_renamed_by_hand_is_still_synced():
     text = sync(FILE, {"a": URL})[0].replace("  a:\n", "  nice:\n    formerly: a\n")
     after = services(sync(text, {"a": f"{URL}/up"}, prune=True)[0])
     assert (list(after), after["nice"]["url"]) == (["mine", "nice"], f"{URL}/up")
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_former_name_takes_the_place_of_no_other_entry(order):
+    text = sync(FILE, {"a": URL})[0].replace("  a:\n", "  a:\n    formerly: b\n")
+    after, report = sync(text, dict([("a", URL), ("b", "https://b.test")][::order]))
+    assert (after, list(report.skipped)) == (text, ["b"])
 
 
 @pytest.mark.parametrize(

@@ -193,7 +193,8 @@ def _endpoint(manifest: Manifest, rule: Rule, options: Options, scheme: str | No
         scheme=scheme,
         host=host,
         port=listener.port if scheme == listener.scheme else PORTS[scheme],
-        ports=tuple(PORTS.values()),
+        # A service without TLS would leave the certificate unchecked.
+        ports=(PORTS["https"],) if listener.has_tls else tuple(PORTS.values()),
         path=rule.prefix,
         created=manifest.created,
         options=options,

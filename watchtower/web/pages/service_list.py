@@ -15,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from watchtower.core.model import Level
-from watchtower.core.revisions.service_keys import KEYS_LABEL
 from watchtower.core.rules.urgency import FAILING
 from watchtower.web.api.services import ServiceDoc
 from watchtower.web.routes import whole_number
@@ -121,5 +120,4 @@ def service_page(
 
 
 def _labels(doc: ServiceDoc) -> list[str]:
-    """KEYS_LABEL differs for each synced service, and would fill the menu."""
-    return [f"{key}={value}" for key, value in doc.labels.items() if key != KEYS_LABEL]
+    return [f"{key}={value}" for key, value in doc.labels.items()]

@@ -1,6 +1,8 @@
 {{- /* Synced services are part of a revision, which overrides the ConfigMap. So new values become a revision too. */}}
 {{- if (.Values.discovery).enabled }}
 {{- $name := include "watchtower.name" . }}
+{{- /* Volumes outlast `helm uninstall`, and so does their revision. */}}
+{{- $hasVolumes := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print "data-" $name "-0") }}
 {{- $rollout := mul .Values.peers (add .Values.readyAfterSeconds 20) -}}
 apiVersion: batch/v1
 kind: Job
@@ -8,7 +10,7 @@ metadata:
   name: {{ $name }}-apply
   namespace: {{ quote .Release.Namespace }}
   annotations:
-    helm.sh/hook: post-upgrade,post-rollback
+    helm.sh/hook: {{ if $hasVolumes }}post-install,{{ end }}post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
