@@ -1,7 +1,7 @@
 """The entry of one synced service, which both its source and people may edit.
 
-Invariant: a sync writes only what has changed in the source, and only over what the source has written.
-KEYS_LABEL records that. The record is a part of the text, so it survives a pull, a rollback and a restore.
+Invariant: a source changes only what KEYS_LABEL records as written by it, and does not write again what
+somebody has removed. The record is a part of the text, so it survives a pull, a rollback and a restore.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from watchtower.revisions.discovered import Discovered
 _CREDENTIALS: Final = frozenset(("auth", "headers", "body", "cert", "send"))
 """The keys with which a probe may send a secret."""
 _REDIRECTS: Final = "follow_redirects"
+_DEFAULT_STATUSES: Final = ("2xx",)
 
 
 class _Record(Struct, frozen=True):
@@ -96,7 +97,7 @@ def update(entry: ServiceKeys, found: Discovered) -> ServiceKeys:
     keys = ServiceKeys()
     # The statuses of the source say nothing about a URL that was set by hand.
     if _hash(_url(entry, found)) in (record.url_hash, _hash(found.url)):
-        if found.statuses != record.statuses:
+        if record.statuses not in (found.statuses, found.statuses or _DEFAULT_STATUSES):
             record, keys = _status_update(entry, found, record)
         record, keys["url"] = replace(record, url_hash=_hash(found.url)), found.url
     keys["labels"] = labels | {KEYS_LABEL: str(record)}
@@ -116,11 +117,13 @@ def _label_update(
     edits, label_hashes = dict.fromkeys(own - found.keys(), ""), []
     for name, value in found.items():
         label_hash = _label_hash((name, value))
-        if label_hash in last.label_hashes:
-            label_hashes.append(label_hash)
-        elif name in own or name not in written:
-            label_hashes.append(label_hash)
+        is_recorded = label_hash in last.label_hashes
+        is_added = name not in written and not is_recorded
+        is_masked = PLACEHOLDER.search(str(written.get(name, "")))  # by a restore, which is no edit by hand
+        if name in own or is_added or is_masked:
             edits[name] = value
+        if name in edits or is_recorded:
+            label_hashes.append(label_hash)
     return replace(last, label_hashes=tuple(label_hashes)), edits
 
 
@@ -133,7 +136,7 @@ def _status_update(entry: ServiceKeys, found: Discovered, last: _Record) -> tupl
         found = replace(found, statuses=())
     elif by_hand and last.statuses and not found.statuses:
         # Any `expect` replaces the default check, so an error page could pass the remaining conditions.
-        found = replace(found, statuses=("2xx",))
+        found = replace(found, statuses=_DEFAULT_STATUSES)
 
     keys = ServiceKeys()
     wanted = as_list(found.condition) + by_hand

@@ -9,9 +9,11 @@ import yaml
 from support.cli.commands import in_process
 
 from watchtower.config.loader import load
+from watchtower.importers.inventory import read_services
 from watchtower.revisions.discovered import read_entry
 
 ALB, NGINX = "alb.ingress.kubernetes.io/", "nginx.ingress.kubernetes.io/"
+TRAEFIK = "traefik.ingress.kubernetes.io/"
 GATEWAY_API = "gateway.networking.k8s.io/v1"
 
 
@@ -74,6 +76,14 @@ def imported(objects, *options):
         (
             [ingress(tls=[{}]), ingress(paths="/x", notes={"kubernetes.io/ingress.class": "inside"})],
             "https://a.test http://a.test/x",
+        ),
+        (
+            [ingress(tls=[{}]), ingress(paths="/x", notes={TRAEFIK + "router.entrypoints": "web"})],
+            "https://a.test http://a.test/x",
+        ),
+        (
+            [ingress(notes={ALB + "actions.web": '{"type": "forward", "to": "fixed-response"}'})],
+            "http://a.test",
         ),
         ([moved(route(), None), gateway(port=8443)], "https://a.test:8443"),
         ([route(), moved(gateway(port=8443), None)], "https://a.test:8443"),
@@ -203,8 +213,22 @@ def test_the_scheme_option_yields_to_declared_tls():
         assert urls == [f"{scheme}://a.test", "https://b.test", f"{scheme}://c.test"]
 
 
+@pytest.mark.parametrize(
+    "objects",
+    [
+        [ingress(notes={ALB + "actions.web": '{"type": "fixed-response"}'})],
+        [route("", namespace="infra"), moved(gateway("a.test"), "infra")],
+    ],
+)
+def test_a_host_that_is_out_of_service_is_not_gone(objects, tmp_path):
+    done = in_process("import", "kubernetes", "-", typed=json.dumps([*objects, ingress("b.test")]))
+    (file := tmp_path / "found.yaml").write_text(done.stdout)
+    services, unconverted = read_services(file)
+    assert (list(services), unconverted) == (["b.test"], ["a.test"])
+
+
 def test_a_guessed_listener_is_reported():
-    assert "lacks the Gateway of: shop/web" in imported([route()])[1]
+    assert "lacks the listeners of: shop/web" in imported([route()])[1]
     assert "guessed" not in imported([route(), gateway(), ingress("b.test")])[1]
 
 

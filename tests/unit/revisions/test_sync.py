@@ -92,10 +92,12 @@ def test_the_status_stays_checked_beside_conditions_by_hand():
         text, _ = sync(text, {"a": {"url": URL, "expect": given_status}})
         assert services(text)["a"]["expect"] == [f"status == {checked}", "body contains ok"]
         assert services(text)["a"]["follow_redirects"] == 0
+    text = with_services(text, {"a": {"expect": "body contains ok"}})
+    assert sync(text, {"a": URL})[0] == text
 
 
-def test_a_sync_brings_back_the_query_that_a_backup_lacks():
-    wanted = {"a": f"{URL}/?key=hunter2"}
+def test_a_sync_brings_back_what_a_backup_lacks():
+    wanted = {"a": {"url": f"{URL}/?key=hunter2", "labels": {"owner": "hunter2@a.test"}}}
     text, _ = sync(FILE, wanted)
     restored = mask_for_backup(text, "id")
     assert "hunter2" not in restored

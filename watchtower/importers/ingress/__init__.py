@@ -16,7 +16,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.importers.coverage import PORTS, WILDCARD, Coverage, canonical_host
 from watchtower.importers.foreign_yaml import inputs
 from watchtower.importers.ingress import http_routes, ingresses
-from watchtower.importers.ingress.rules import MESH, Manifest, Rule
+from watchtower.importers.ingress.rules import FIXED, MESH, Manifest, Rule
 from watchtower.importers.inventory import (
     Endpoint,
     Options,
@@ -64,7 +64,7 @@ def convert(paths: Sequence[Path], coverage: Coverage, scheme: str | None) -> Re
                 guessed.add(manifest.origin[1])
     if guessed and not scheme:
         names = listed(sorted(guessed), _LISTED_MAX)
-        result.note(f"The scheme and port are guessed, because the input lacks the Gateway of: {names}.")
+        result.note(f"The scheme and port are guessed, because the input lacks the listeners of: {names}.")
     note_ignored(ignored, result)
     add_services(endpoints, coverage, result)
     return result
@@ -153,7 +153,7 @@ def _skip(manifest: Manifest, rule: Rule, reason: str, coverage: Coverage, resul
     is_unmonitored = not rule.is_auxiliary and not coverage.has(rule.host, rule.prefix)
     place = f"{rule.host}{rule.path}: " if rule.host or rule.path else ""
     result.skip(*manifest.origin, place + reason, is_unmonitored=is_unmonitored)
-    if not rule.is_auxiliary:
+    if not rule.is_auxiliary or rule.obstacle == FIXED:  # a maintenance page must not end the monitoring
         note_unconverted(rule.host, rule.prefix, result)
 
 
@@ -194,7 +194,7 @@ def _endpoint(manifest: Manifest, rule: Rule, options: Options, scheme: str | No
         host=host,
         port=listener.port if scheme == listener.scheme else PORTS[scheme],
         # A service without TLS would leave the certificate unchecked.
-        ports=(PORTS["https"],) if listener.has_tls else tuple(PORTS.values()),
+        ports=(PORTS["https"],) if scheme == "https" else tuple(PORTS.values()),
         path=rule.prefix,
         created=manifest.created,
         options=options,

@@ -42,7 +42,8 @@ def rules(route: Manifest, gateways: Gateways) -> list[Rule]:
     parents = [one for one in parents if one.text("kind") not in _MESH_KINDS]
     if not parents:
         return [Rule("", "", obstacle=MESH)]
-    offered = [one for parent in parents for one in _listeners(parent, route.namespace, gateways)]
+    named = [one for parent in parents for one in _listeners(parent, route.namespace, gateways)]
+    offered = [(name, listener) for name, listener in named if listener]
     offered.sort(key=lambda one: (not one[1].has_tls, one[1].scheme != "https", one[1].port))
     hosts: dict[str, Listener] = {}
     found = []
@@ -51,7 +52,9 @@ def rules(route: Manifest, gateways: Gateways) -> list[Rule]:
         for host, listener in common:
             hosts.setdefault(host, listener)
         if not common:
-            found.append(Rule(wanted, "", obstacle="no listener of its Gateway accepts it"))
+            # With its hosts in the report, a sync does not prune a route that has just been shut out.
+            refused = sorted({host for name, _ in named if (host := _intersection(wanted, name))}) or [wanted]
+            found += [Rule(host, "", obstacle="no listener of its Gateway accepts it") for host in refused]
     if hosts.pop("", None) and not hosts:
         return [Rule("", "", obstacle=_why_hostless(route))]
     matches = list(_matches(route))
@@ -65,8 +68,8 @@ def _why_hostless(route: Manifest) -> str:
     return "it has no host, and no Gateway in the input gives it one"
 
 
-def _listeners(parent: Section, namespace: str, gateways: Gateways) -> Iterator[tuple[str, Listener]]:
-    """The host name, or "", of each listener that a route attaches to."""
+def _listeners(parent: Section, namespace: str, gateways: Gateways) -> Iterator[tuple[str, Listener | None]]:
+    """Each listener that a route names, after its host name or "". One that refuses the route is None."""
     section, port = parent.text("sectionName"), parent.text("port")
     gateway = _referenced(parent, namespace, gateways)
     if gateway is None:
@@ -78,10 +81,10 @@ def _listeners(parent: Section, namespace: str, gateways: Gateways) -> Iterator[
     exposed = _TRAEFIK_PORTS if root.spec.text("gatewayClassName") == "traefik" else {}
     for one in gateway.spec.sections("listeners"):
         listener = _PROTOCOLS.get(one.text("protocol"))
-        is_named = section in ("", one.text("name")) and port in ("", one.text("port"))
-        if listener and is_named and _allows(one, gateway.namespace, namespace):
+        if listener and section in ("", one.text("name")) and port in ("", one.text("port")):
             number = read_port(one.text("port"))
-            yield one.text("hostname"), replace(listener, port=exposed.get(number, number))
+            listener = replace(listener, port=exposed.get(number, number))
+            yield one.text("hostname"), listener if _allows(one, gateway.namespace, namespace) else None
 
 
 def _referenced(reference: Section, namespace: str, gateways: Gateways) -> Manifest | None:
@@ -95,8 +98,9 @@ def _referenced(reference: Section, namespace: str, gateways: Gateways) -> Manif
 
 def _allows(listener: Section, own_namespace: str, route_namespace: str) -> bool:
     """A selector needs the labels of the namespace, which are not in the input, so it counts as matching."""
-    allowed = listener.section("allowedRoutes").section("namespaces").text("from", "Same")
-    return allowed != "Same" or not (own_namespace and route_namespace) or own_namespace == route_namespace
+    if own_namespace == route_namespace or not (own_namespace and route_namespace):
+        return True
+    return listener.section("allowedRoutes").section("namespaces").text("from", "Same") != "Same"
 
 
 def _intersection(first: str, second: str) -> str | None:

@@ -45,6 +45,7 @@ _TLS: Final = {
 _GRPC: Final = {_ALB + "backend-protocol-version": "grpc", _NGINX + "backend-protocol": "grpc"}
 _GRPC_PATH: Final = re.compile(r"/[a-z][\w.]*\.[A-Z][a-z]\w*/\*?")
 """GKE declares gRPC only on the Service, but its paths look like /package.Service/."""
+_FIXED_RESPONSE: Final = re.compile(r'"[Tt]ype"\s*:\s*"fixed-response"')
 _CANARY: Final = {_NGINX + "canary": "true"}
 
 
@@ -61,6 +62,8 @@ def rules(ingress: Manifest, secured: Collection[tuple[str, str]]) -> list[Rule]
     """A rule for each host and path. `secured` is from `secured_hosts`. Raises CannotImport."""
     spec, annotations = ingress.spec, ingress.annotations
     own = _hosts_with_certificate(spec)
+    if annotations.text(_TRAEFIK + "router.entrypoints"):
+        secured = ()  # it is served only there, whatever other Ingresses of its host have
     found = []
     for rule in spec.sections("rules"):
         host = rule.text("host")
@@ -111,7 +114,7 @@ def _obstacle(entry: Section, annotations: Section) -> str:
     service = backend.section("service").text("name") or backend.text("serviceName")
     if service == "ssl-redirect":
         return REDIRECTS
-    if "fixed-response" in annotations.text(f"{_ALB}actions.{service}"):
+    if _FIXED_RESPONSE.search(annotations.text(f"{_ALB}actions.{service}")):
         return FIXED
     if _has_any(annotations, _CANARY):
         return CANARY
