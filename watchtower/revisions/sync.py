@@ -52,12 +52,9 @@ def synced(
             edits[name] = keys
     unchanged = sum(name not in edits and name not in skipped for name in known)
     if request.prune:
-        unconverted = set(request.unconverted)
-        unread = {name for name in gone if not unconverted.isdisjoint(_prefixes(owned[name].get("url", "")))}
+        unread = _not_converted({name: owned[name] for name in gone}, set(request.unconverted))
         gone = [name for name in gone if name not in unread]
-        skipped |= dict.fromkeys(
-            sorted(unread), "the source may still have it, but that entry was not converted"
-        )
+        skipped |= unread
         skipped |= _still_needed(gone, dependents_by_name(content))
         edits |= {name: None for name in gone if name not in skipped}
     if refusal:
@@ -145,6 +142,15 @@ def _under_current_names(
         else:
             wanted[renamed[name]] = found[name]
     return wanted, skipped
+
+
+def _not_converted(absent: Mapping[str, ServiceKeys], unconverted: set[str]) -> dict[str, str]:
+    """Those of `absent` at or below a place that the importer has skipped, each with the reason."""
+    return {
+        name: "the source may still have it, but that entry was not converted"
+        for name in sorted(absent)
+        if not unconverted.isdisjoint(_prefixes(absent[name].get("url", "")))
+    }
 
 
 def _prefixes(url: str) -> Iterator[str]:

@@ -23,6 +23,7 @@ _CREDENTIALS: Final = frozenset(("auth", "headers", "body", "cert", "send"))
 """The keys with which a probe may send a secret."""
 _REDIRECTS: Final = "follow_redirects"
 _DEFAULT_STATUSES: Final = ("2xx",)
+"""Written for a source that names no status, if conditions by hand would displace the default check."""
 
 
 class _Record(Struct, frozen=True):
@@ -97,9 +98,11 @@ def update(entry: ServiceKeys, found: Discovered) -> ServiceKeys:
     keys = ServiceKeys()
     # The statuses of the source say nothing about a URL that was set by hand.
     if _hash(_url(entry, found)) in (record.url_hash, _hash(found.url)):
-        if record.statuses not in (found.statuses, found.statuses or _DEFAULT_STATUSES):
+        stands_for_none = not found.statuses and record.statuses == _DEFAULT_STATUSES
+        if found.statuses != record.statuses and not stands_for_none:
             record, keys = _status_update(entry, found, record)
-        record, keys["url"] = replace(record, url_hash=_hash(found.url)), found.url
+        keys["url"] = found.url
+        record = replace(record, url_hash=_hash(found.url))
     keys["labels"] = labels | {KEYS_LABEL: str(record)}
     return merging(entry, keys)
 
