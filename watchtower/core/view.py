@@ -18,6 +18,11 @@ from watchtower.core.records.revisions import RevisionStage, is_behind, pending
 
 CLOCK_SAMPLES: Final = 3
 CLOCK_OFFSET_MAX_S: Final = 5.0
+LATE_S: Final = 1.0
+LATE_MAX_S: Final = 15.0
+"""A report whose age is between these two may have been delayed, or may be from a clock that is behind."""
+LATE_FOR_S: Final = 4.0
+"""This is longer than a backlog takes to be applied, and shorter than the time between two reports."""
 STARTS_KEPT: Final = 10
 JUST_NOW_S: Final = 30.0
 REPORT_EVERY_S: Final = 5.0
@@ -50,7 +55,7 @@ class View(Struct, frozen=True, kw_only=True):
     - `lost_boot`, `regained_boot`: the start and end of the latest period without reports in this process.
     - `unsteady_boot`: as `lost_boot`, except that a return shorter than JUST_NOW_S does not end the loss.
     - `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
-    - `clock_samples_s`: its wall clock minus ours.
+    - `clock_samples_s`: its wall clock minus ours. `late_boot`: since when all its reports seem late.
     - `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
     - `free_boot`: when the lease expires or was released; `unclaimed_boot`: see `last_unclaimed_boot`.
     - `differs_boot`: since when it reports a config that is not in force; `section_hashes`: the hashes of its
@@ -80,6 +85,7 @@ class View(Struct, frozen=True, kw_only=True):
     unsteady_boot: float = float("-inf")
     report_marks: dict[str, tuple[int, int]] | None = None
     clock_samples_s: dict[str, tuple[float, ...]] = {}
+    late_boot: dict[str, float] = {}
     held_verdicts: dict[str, HeldVerdict] = {}
     lease_mark: tuple[int, int] = (0, 0)
     alerted_boot: float | None = None
@@ -126,12 +132,13 @@ def listen(view: View, state: State, now: Instant) -> View:
         and (row.config_hash != state.config.hash or is_behind(state.revisions, row.revision))
     }
     view = replace(view, differs_boot=differs, steady_boot=_steady_since(view, state, now))
-    if view.report_marks is None:
+    marks_before = view.report_marks
+    if marks_before is None:
         return replace(view, report_marks=marks)
-    reported, samples, joined = dict(view.reported_boot), dict(view.clock_samples_s), dict(view.joined_boot)
+    reported, joined = dict(view.reported_boot), dict(view.joined_boot)
     starts, joins = dict(view.starts_boot), dict(view.joins_boot)
     for peer, mark in marks.items():
-        if mark[0] != view.report_marks.get(peer, (0, 0))[0]:
+        if mark[0] != marks_before.get(peer, (0, 0))[0]:
             joined[peer] = now.boot
             if state.row(peer).boot_id:
                 joins[peer] = (*joins.get(peer, ()), now.boot)[-2:]
@@ -140,25 +147,25 @@ def listen(view: View, state: State, now: Instant) -> View:
             is_now = abs(now.wall - row.joined_wall) < JUST_NOW_S
             if is_now and row.boot_id and peer not in left and row.boot_id not in known:
                 starts[peer] = dict([*known.items(), (row.boot_id, now.boot)][-STARTS_KEPT:])
-        if mark == view.report_marks.get(peer, (0, 0)) or mark[1] == 0:
+        if mark == marks_before.get(peer, (0, 0)) or mark[1] == 0:
             continue
         # The last entries from before a stop or a loss of the majority are applied only once there is a
         # leader.
         is_catching_up = now.boot - view.reported_boot.get(view.me, float("-inf")) > STILL_S
-        if is_catching_up and now.wall - state.row(peer).reported_wall > STILL_S:
+        age_s = now.wall - state.row(peer).reported_wall
+        if is_catching_up and age_s > STILL_S:
             continue
         reported[peer] = now.boot
         if peer != view.me:
-            sample_s = state.row(peer).reported_wall - now.wall
-            samples[peer] = (*samples.get(peer, ()), sample_s)[-CLOCK_SAMPLES:]
+            view = _with_clock_sample(view, peer, age_s, now)
     last_boot = max(view.reported_boot.values(), default=float("-inf"))
     # A join resets the sequence, and all peers may have joined again before the first of them reports.
-    has_run = any(seq or session > 1 for session, seq in view.report_marks.values())
+    has_run = any(seq or session > 1 for session, seq in marks_before.values())
     is_resumed = has_run and reported != view.reported_boot and now.boot - last_boot > STILL_S
     is_regained = is_resumed and bool(view.reported_boot)
     is_new_loss = is_regained and last_boot - view.resumed_boot >= JUST_NOW_S
     # A peer that was removed has no row any more; its clock must not weigh in the median.
-    samples = {peer: some for peer, some in samples.items() if peer in marks}
+    samples = {peer: some for peer, some in view.clock_samples_s.items() if peer in marks}
     return replace(
         view,
         report_marks=marks,
@@ -172,6 +179,22 @@ def listen(view: View, state: State, now: Instant) -> View:
         unsteady_boot=last_boot if is_new_loss else view.unsteady_boot,
         clock_samples_s=samples,
     )
+
+
+def _with_clock_sample(view: View, peer: str, age_s: float, now: Instant) -> View:
+    """Late reports alone show that a clock is behind only after they have been late for some time.
+
+    Those that waited in the log during a restart or a stall arrive together, whereas a wrong clock stays
+    wrong. `listen` leaves out the reports of longer interruptions.
+    """
+    late = {name: since_boot for name, since_boot in view.late_boot.items() if name != peer}
+    if age_s > LATE_S:
+        late[peer] = view.late_boot.get(peer, now.boot)
+    samples = (*view.clock_samples_s.get(peer, ()), -age_s)[-CLOCK_SAMPLES:]
+    may_be_delayed = LATE_S < -max(samples) <= LATE_MAX_S
+    if may_be_delayed and now.boot - late[peer] < LATE_FOR_S:
+        return replace(view, late_boot=late)
+    return replace(view, late_boot=late, clock_samples_s={**view.clock_samples_s, peer: samples})
 
 
 def _with_vote_counts(view: View, state: State, now: Instant) -> View:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 from support.core.builders import Book, instant
 
 from watchtower.core import commands as c
-from watchtower.core.view import View, clock_error_s, listen
+from watchtower.core.view import View, clock_error_s, is_clock_off, listen
 
 
 def heard(book: Book, peer_view: View, peer: str, fast_s: float, boot: float) -> View:
@@ -32,6 +33,52 @@ def test_an_old_report_that_is_applied_after_a_stop_or_a_loss_does_not_count() -
     peer_view = heard(book, heard(book, peer_view, "a", 0.0, 8.0), "b", -90.0, 9.0)
     assert peer_view.reported_boot == {"a": 8.0, "b": 9.0}
     assert heard(book, peer_view, "a", -90.0, 100.0).reported_boot == peer_view.reported_boot
+
+
+def clocks_off(batches: dict[float, dict[str, float]]) -> dict[float, str]:
+    """Whose clocks a, started at 100, takes for wrong after each batch of reports with the given ages."""
+    peers = sorted({"a", "b", "c"}.union(*batches.values()))
+    book = Book(peers=tuple(peers))
+    peer_view, found = listen(View(me="a", started_boot=100.0), book.state, instant(100.0)), {}
+    for boot, ages in batches.items():
+        for peer, age_s in ages.items():
+            book.report(peer, at_wall=instant(boot).wall - age_s)
+        peer_view = listen(peer_view, book.state, instant(boot))
+        found[boot] = "".join(peer for peer in peers if is_clock_off(peer, peer_view))
+    return found
+
+
+RUNNING = {boot: {"a": 0, "b": 0, "c": 0} for boot in (101, 106, 111)}
+DELAYS = {
+    "all restart": {101: {"a": 6, "b": 6, "c": 6}},
+    "one report from before the restart": {101: {"b": 7, "c": 0}},
+    "own report from before the restart": {101: {"a": 7.9}, 101.1: {"b": 8.5, "c": 8.5}},
+    "stall after the start": {101: {"a": 0}, 102: {"c": 0}, 108: {"b": 6}},
+    "replay of a wiped peer": {101: {"b": 60, "c": 60}, 101.2: {"b": 7, "c": 7}, 101.4: {"b": 6, "c": 6}},
+    "backlog after a pause": {**RUNNING, 166: {"b": 7.5}, 166.1: {"b": 6.5}, 166.2: {"b": 5.5}},
+    "two stalls": {101: {"b": 6, "c": 0}, 102: {"b": 0}, 110: {"b": 7}, 110.1: {"b": 6}, 110.2: {"b": 6}},
+    "delay and a small offset add up": {101: {"b": 4.8, "c": 4.8, "d": 4.8}, 101.5: {"e": -0.5}},
+}
+
+
+@pytest.mark.parametrize("case", DELAYS)
+def test_delayed_reports_show_no_clock_as_wrong(case: str) -> None:
+    """The peer would be degraded, lose its vote, and refuse changes."""
+    assert set(clocks_off(DELAYS[case]).values()) == {""}
+
+
+@pytest.mark.parametrize(("behind_s", "noticed_boot"), [(-6, 102), (6, 107), (15, 107), (16, 102)])
+def test_a_wrong_clock_is_noticed_after_a_start(behind_s: float, noticed_boot: float) -> None:
+    """It takes a second report only if a delay could explain the first."""
+    reports = {"a": 0, "b": 0, "c": behind_s}
+    found = clocks_off({101: {"a": 0}, 102: reports, 107: reports})
+    assert found == {boot: "c" if boot >= noticed_boot else "" for boot in found}
+
+
+def test_a_clock_that_is_set_back_is_noticed_at_its_third_report() -> None:
+    """Until then an earlier sample is the best."""
+    found = clocks_off({**RUNNING, **{boot: {"a": 0, "b": 0, "c": 6} for boot in (116, 121, 126)}})
+    assert (found[121], found[126]) == ("", "c")
 
 
 def test_a_brief_return_does_not_end_a_time_without_reports() -> None:
