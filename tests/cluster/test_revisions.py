@@ -369,6 +369,7 @@ def test_a_revoked_token_stays_out_of_a_replaced_host(cluster: Revised) -> None:
     seen = set()
     wait_for(lambda: seen.update(at_c(old)) or at_c(new) == [200], 60, "c has the rules", every_s=0.01)
     assert 200 not in seen
+    cluster.wait_ready("a")
     assert (cluster.runs("c"), cluster.status_with("a", host)) == (0, 401)
     plan = cluster.act("a", "/api/v1/config/check", {"release": True})
     assert "this revives token jane (admin) on c" in plan["warnings"]

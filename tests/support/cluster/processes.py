@@ -21,6 +21,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from functools import partial
+from io import BytesIO
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -253,8 +254,15 @@ class Cluster:
         url = f"http://{self.host[peer]}:{self.http[peer]}{path}"
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(url, data, method="POST", headers=headers)
-        with urllib.request.urlopen(request, timeout=timeout_s) as answer:  # noqa: S310 - it begins with http
-            return json.load(answer)
+        try:
+            with urllib.request.urlopen(request, timeout=timeout_s) as answer:  # noqa: S310 - it begins with http
+                return json.load(answer)
+        except urllib.error.HTTPError as error:
+            with error:
+                refusal = error.read()
+            # The summary of a test run shows only the message, so it must name the request and the cause.
+            message = f"{error.reason}: POST {path} at {peer}: {refusal.decode(errors='replace')}"
+            raise urllib.error.HTTPError(url, error.code, message, error.headers, BytesIO(refusal)) from None
 
     def status(self, peer: str) -> Any:
         """`/api/v1/status` of one peer."""
