@@ -84,14 +84,16 @@ def test_kill_alerter_fails_when_the_alert_is_late(tmp_path: Path) -> None:
     ],
 )
 def test_the_loss_of_a_peer_is_survived(tmp_path: Path, name: str, is_timed: bool) -> None:
-    """Two alerts and two recoveries arrive, and nothing else. The experiment itself also judges times."""
+    """Two alerts and two recoveries arrive. The experiment also judges times, and alerts if it fails."""
     with peers(tmp_path) as (cluster, sink):
         done = run(cluster, name)
         is_only_late = LATE in done.stdout and done.stdout.count("NOT MET") == 1
         assert done.returncode == 0 or (is_only_late and not is_timed)
         assert "s after detection" in done.stdout
         assert kinds(sink, "peer/") == kinds(sink, "chaos/") == ["firing", "resolved"]
-        assert len(sink.received) == 4
+        failures = ["firing"] if is_only_late else []
+        wait_for(lambda: kinds(sink, "experiment/") == failures, 20, "the alert about the failed experiment")
+        assert len(sink.received) == 4 + len(failures)
 
 
 @pytest.mark.full
