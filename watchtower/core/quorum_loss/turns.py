@@ -249,16 +249,19 @@ class SenderTurns:
         """True if another peer may send the same recoveries.
 
         With a majority, all peers send while they know of none that is able to, and a peer that has lost it
-        takes turns only with its like. Without one, this peer ends the alerts that an earlier peer did not
-        know, but may have learned since, or ended just before.
+        takes turns only with its like. Just after a loss, any peer may still believe that this one has a
+        majority, and so not wait for it. Later, this peer ends the alerts that an earlier peer did not know,
+        but may have learned since, or ended just before.
         """
+        present = self.others.present(boot)
         if self.majority.is_held:
             is_known_able = self._role is Role.ABLE and boot - self._role_boot >= PRESENT_S
-            is_split = any(not reply.answer.has_quorum for reply in self.others.present(boot).values())
+            is_split = any(not reply.answer.has_quorum for reply in present.values())
             return is_split or (not is_known_able and bool(self.unfit(boot)))
-        earlier = (reply.answer for peer, reply in self.others.present(boot).items() if peer < self._me)
-        is_just_lost = not self.has_asked_since_loss
-        return any(is_just_lost or (answer.can_notify and not answer.has_quorum) for answer in earlier)
+        if not self.has_asked_since_loss:
+            return bool(present)
+        earlier = (reply.answer for peer, reply in present.items() if peer < self._me)
+        return any(answer.can_notify and not answer.has_quorum for answer in earlier)
 
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""

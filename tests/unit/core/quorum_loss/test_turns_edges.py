@@ -388,7 +388,13 @@ def test_with_a_majority_unfit_peers_send_too_until_they_know_an_able_one(second
     assert peer.turns.may_share_turn(peer.boot) is is_shared
 
 
-def test_just_after_a_loss_an_earlier_peer_may_have_sent_the_recovery_with_the_majority() -> None:
-    peer = Peer().poll(a=MAJORITY).live(5)
+@pytest.mark.parametrize("other", ["a", "c"])
+def test_just_after_a_loss_any_peer_that_answers_may_have_sent_the_recovery(other) -> None:
+    peer = Peer().poll(**{other: MAJORITY}).live(5)
     assert peer.turns.may_share_turn(peer.boot)
-    assert not peer.poll(a=MAJORITY).turns.may_share_turn(peer.boot)
+    assert not peer.poll(**{other: MAJORITY}).turns.may_share_turn(peer.boot)
+
+
+def test_just_after_a_loss_a_peer_that_nobody_answers_marks_no_recovery() -> None:
+    peer = Peer().poll().live(5)
+    assert not peer.turns.may_share_turn(peer.boot)
