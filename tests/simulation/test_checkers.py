@@ -222,6 +222,15 @@ def test_receipts_sees_an_acceptance_without_an_arrival(honest: History) -> None
     assert who_objects(doctored(honest, accepted_unconfirmed=[(20.0, "chat", "a1-7")])) == {"receipts"}
 
 
+def test_receipts_sees_a_recovery_that_the_majority_had_a_round_to_learn_of() -> None:
+    with simulated(load(SEEDS / "recovery-just-before-a-cut.txt")) as (history, _):
+        assert who_objects(history) == set()
+    late = [
+        replace(one, since=67.0) if one.what == "cut" and one.since > 60 else one for one in history.spells
+    ]
+    assert "receipts" in who_objects(doctored(history, spells=late))
+
+
 def test_recipients_sees_an_alert_without_a_route(honest: History) -> None:
     """The alerts about web also go by mail, with their recoveries."""
     copies = [replace(one, channel="mail") for one in honest.deliveries if " web " in one.subject]

@@ -10,6 +10,7 @@ from simulation.receivers import Delivery, Word, read
 from simulation.replay import Replay, Settled
 
 from watchtower.core.model import NoticeKind, Outcome
+from watchtower.core.quorum_loss.turns import ASK_EVERY_S
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -65,10 +66,10 @@ def _has_alert(history: History, settled: Settled, channel: str, name: str) -> b
 
 
 def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:
-    """Whether its sender has been cut off since. pages.py demands the alert that must follow."""
+    """Whether its sender was cut off before the next poll. pages.py demands the alert that must follow."""
     sender = history.processes[recovery.process].peer
     cuts = (cut for peer in history.statuses for cut in history.cuts(sender, peer))
-    since_then = [(recovery.at, healed) for cut, healed in cuts if cut <= recovery.at <= healed]
+    since_then = [(recovery.at, healed) for cut, healed in cuts if cut - ASK_EVERY_S <= recovery.at <= healed]
     return history.exemptions.grant(Exemption.PEERS_APART, settled.at, since_then)
 
 
