@@ -87,7 +87,16 @@ def _is_escalated(
     is_follow_up = "[STILL" in delivery.subject or is_step
     if not (is_follow_up and _acknowledged_at(history, replay, known, name, delivery)):
         return False
+    if _is_only_listed(replay, name, delivery):
+        return False
     return not (_is_correction(history, name, delivery) or is_last_resort(history, delivery))
+
+
+def _is_only_listed(replay: Replay, name: str, delivery: Delivery) -> bool:
+    """Whether the message is about other services. Alertmanager's JSON lists all that fire in their group."""
+    if not (delivery.body and delivery.id in replay.items):
+        return False
+    return all(replay.name_of(part.service) != name for part in replay.parts(delivery.id))
 
 
 def _previous(history: History, name: str, delivery: Delivery) -> Delivery | None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from simulation import audience, delays
 from simulation.channels import Receipt
-from simulation.configuration import CHANNEL_KINDS, ON_CALL, SCHEMAS
+from simulation.configuration import CHANNEL_KINDS, FALLBACKS, ON_CALL, SCHEMAS
 from simulation.exemptions import Exemption
 from simulation.grouping import INTERVAL_S, NO_ENDS, SWITCH
 from simulation.history import History
@@ -50,10 +50,23 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             ]
             due_at, channels, what = closed.at, _unended(sent), "has ended: {} got the alert, and no recovery"
         for channel in channels if due_at < latest else ():
-            if not _may_wait(history, replay, number, channel):
+            is_replaced = closed is None and _is_left_to_fallback(history, items, known, channel)
+            if not (is_replaced or _may_wait(history, replay, number, channel)):
                 yield f"incident #{number} of {opened.service} {what.format(channel)}"
     yield from _unended_notices(history, replay)
     yield from _unmentioned(history, replay, latest)
+
+
+def _is_left_to_fallback(
+    history: History, items: list[Item], received: set[tuple[str, str]], channel: str
+) -> bool:
+    """Whether the channel waits after a permanent error, and its fallback has the alert by its own route."""
+    alerts = (
+        item for item in items if item.kind is NoticeKind.FIRING and (item.channel, item.id) in received
+    )
+    has_alert = any(item.channel == FALLBACKS.get(channel) for item in alerts)
+    errors = delays.left_to_fallback(history, channel)
+    return has_alert and history.exemptions.grant(Exemption.PERMANENT_ERROR, history.ended_at, errors)
 
 
 def _may_wait(history: History, replay: Replay, number: int, channel: str) -> bool:
