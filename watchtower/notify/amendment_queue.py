@@ -252,7 +252,9 @@ class AmendmentQueue:
                     age_s = max(0.0, now.wall - one.at_wall) if self._is_starting else 0.0
                     self._add(Job(one, now.boot - age_s, is_local=source == "local"))
                 elif one.id in self._jobs and known.opened == one.opened:
+                    # A reply that moves to the ledger's thread is then the job of that thread's sender.
                     self._jobs[one.id].amendment = one
+                    self._jobs[one.id].is_local = source == "local"
         # An acknowledgement that has ended meanwhile would mislead. An edit outlasts its row in the ledger.
         for key, one in seen.items():
             if not one.is_edit:

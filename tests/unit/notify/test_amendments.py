@@ -211,6 +211,24 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
     assert "Was: HTTP 503\nBegan: " in plain(edit)
 
 
+def test_a_waiting_reply_that_moves_to_the_thread_of_the_ledger_is_left_to_the_alerter() -> None:
+    peer = Peer(book := Book(), "b")
+    alert = UnconfirmedAlert(id="u1", by="b", channel="chat", subjects=("shop",), at_wall=WALL)
+    down = Outgoing(id="u1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("shop",))
+    peer.queue.notified("chat", replace(down, incidents=(outage("shop"),)), "C0123ABCDEF/1.1", peer.now)
+    (confirmed,) = book.opened("shop")
+    acknowledge(book)
+    peer.run(5, Ending(outcome=Outcome.REJECTED, detail="", retry_after_s=30))
+    deliver(book, confirmed)
+    peer.run(1)
+    mute(book, "silenced by Jane")
+    in_thread = {
+        sender.name: [one.kind for one in sender.run(60) if one.opened.receipt == RECEIPT]
+        for sender in (Peer(book, "a"), peer)
+    }
+    assert (in_thread["a"].count("acknowledged"), in_thread["b"]) == (1, [])
+
+
 def test_the_notice_of_a_flapping_majority_turns_green_only_when_that_is_stable() -> None:
     peer = Peer(Book(), "b")
     alert = UnconfirmedAlert(id="u1", by="b", channel="chat", subjects=("cluster",), at_wall=WALL)
