@@ -44,6 +44,7 @@ from watchtower.core.alerting.delivery import (
     is_in_the_way,
     is_last_copy,
     next_attempt,
+    with_urgent,
 )
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
@@ -429,7 +430,9 @@ class Claims:
     ) -> dict[str, float]:
         """When this process may claim each item, by id and on its own clock."""
         names = {item.channel for item in waiting}
-        channels = {name: self._timers.channel(name, self._me, settings, now) for name in names}
+        channels = {
+            name: with_urgent(self._timers.channel(name, self._me, settings, now), state) for name in names
+        }
         due_boots = {}
         for item in waiting:
             is_moot = _is_moot(item, state, settings, now)

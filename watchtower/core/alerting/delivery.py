@@ -31,7 +31,7 @@ from msgspec.structs import replace
 from watchtower.core import indexes, phrases
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part
+from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part, lanes
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -100,7 +100,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     are spaced out, or ""; `latest_wall`: the end of the latest attempt. `stuck`: lanes with failures;
     `elsewhere`: ids already copied to the fallback. `dead`: ids given up, or refused for their content.
     `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
-    pager. `is_near_limit`: a storm is using up its hourly limit.
+    pager. `is_near_limit`: a storm is using up its hourly limit. `urgent`: as in `with_urgent`.
     """
 
     name: str
@@ -110,6 +110,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     repair: Delay = Delay(0.0, "")
     ceiling: Delay = Delay(0.0, "")
     slowed: str = ""
+    urgent: frozenset[str] = frozenset()
     is_near_limit: bool = False
     latest_wall: float = 0.0
     trouble: str = ""
@@ -270,7 +271,8 @@ def _pause(item: Notification, channel: ChannelState) -> Delay:
         return Delay(0.0, "")
     since_wall = min(item.created_wall, channel.latest_wall)
     # A summary can cover alerts of any severity.
-    severity = Severity.CRITICAL if item.kind is NoticeKind.MISSED else item.notice.severity
+    is_urgent = item.kind is NoticeKind.MISSED or item.id in channel.urgent
+    severity = Severity.CRITICAL if is_urgent else item.notice.severity
     return Delay(since_wall + SLOWED_S[severity], channel.slowed)
 
 
@@ -437,6 +439,24 @@ def channel_state(
     )
 
 
+def with_urgent(channel: ChannelState, state: State) -> ChannelState:
+    """Add the ids of the messages that are critical, or that a critical one waits for, to a slowed channel.
+
+    They all get its short pause. On a pager, a milder message about another page cannot join it in a digest.
+    """
+    if not channel.slowed:
+        return channel
+    urgent: set[str] = set()
+    urgent_lanes: set[str] = set()
+    queued = (item for item in state.queued() if item.channel == channel.name)
+    for item in sorted(queued, key=lambda item: -item.order):
+        own_lanes = lanes(state, item) if item.kind is NoticeKind.DIGEST else {item.lane}
+        if item.notice.severity is Severity.CRITICAL or own_lanes & urgent_lanes:
+            urgent.add(item.id)
+            urgent_lanes |= own_lanes
+    return replace(channel, urgent=frozenset(urgent))
+
+
 def channel_states(
     state: State, settings: Settings, turns: tuple[str, ...], now_wall: float
 ) -> dict[str, ChannelState]:
@@ -454,8 +474,9 @@ def channel_states(
         row = state.channels.get(name, ChannelRow())
         closed = _unable_peers(state, channel, name, turns, now_wall)
         fallback = settings.channels.get(fallbacks.get(name, ""))
+        alone = channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall)
         by_name[name] = replace(
-            channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall),
+            with_urgent(alone, state),
             fallback=fallbacks.get(name, ""),
             is_pager=settings.is_pager_to_all(name, state.gate),  # any peer may have to close its pages
             copies_recoveries=fallback is None or (fallback.resolved and not fallback.is_pager),

@@ -14,8 +14,10 @@ from watchtower.core.alerting.delivery import (
     channel_state,
     channel_states,
     next_attempt,
+    with_urgent,
 )
 from watchtower.core.commands import Join
+from watchtower.core.ledger.outbox import lane_of
 from watchtower.core.model import Attempt, ChannelRow, NoticeKind, Notification, Outcome, Severity, Stage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, Rate
@@ -202,6 +204,19 @@ def test_the_default_ceiling_slows_down(
     found = next_attempt(item, slowed(latest_ago_s), NOW)
     assert (max(0.0, found.at_wall - NOW), found.channel) == (wait_s, "chat")
     assert found.reason == USED_UP if wait_s else True
+
+
+@pytest.mark.parametrize(
+    ("service", "order", "wait_s"), [("web", 3, 35.0), ("web", 1, 280.0), ("db", 3, 280.0)]
+)
+def test_a_warning_that_a_critical_alert_waits_for_has_the_short_pause(
+    service: str, order: int, wait_s: float
+) -> None:
+    critical = waiting(id="critical", lane=lane_of(service, "chat"), order=order)
+    critical = replace(critical, notice=replace(critical.notice, severity=Severity.CRITICAL))
+    warning = waiting(order=2, notice=replace(critical.notice, severity=Severity.WARNING))
+    state = replace(Book().state, notifications={one.id: one for one in (warning, critical)})
+    assert when(warning, with_urgent(slowed(10.0), state)) == (wait_s, USED_UP)
 
 
 def test_what_does_not_wait_for_a_slow_channel() -> None:
