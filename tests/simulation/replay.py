@@ -31,6 +31,7 @@ from watchtower.core.model import (
     distrusts_probes,
 )
 from watchtower.core.rules.placement import voters as placed_voters
+from watchtower.core.rules.switching import SWITCH_S
 
 DECIDING_S: Final = 1.0
 """The alerter may not have known the entries of this last stretch before its decision is committed."""
@@ -137,6 +138,7 @@ class Replay:
         self.overlapping_runs: list[str] = []
         self._unfit_at: dict[str, float] = {}
         """When the log last showed that each peer distrusts its probes."""
+        self._revised_at = -SWITCH_S
         self.moved_with_news = 0
         self.moved = 0
         """How often the alerter changed, and how often while a notification was unfinished."""
@@ -184,9 +186,7 @@ class Replay:
         command = applied.entry.command
         self._check_session(before, applied)
         self._check_runs(applied)
-        self._unfit_at |= {
-            peer: applied.at for peer, row in before.peers.items() if distrusts_probes(row.unhealthy_reason)
-        }
+        self._follow_voters(before, applied)
         for one in members(command):
             self._transition(before, one, applied)
         if isinstance(command, c.Claim):
@@ -203,6 +203,13 @@ class Replay:
                 self.acknowledged.setdefault(applied.number, []).append(number)
         if self.state.notifications is not before.notifications:
             self._write(before)
+
+    def _follow_voters(self, before: State, applied: Applied) -> None:
+        self._unfit_at |= {
+            peer: applied.at for peer, row in before.peers.items() if distrusts_probes(row.unhealthy_reason)
+        }
+        if isinstance(applied.entry.command, c.AcceptRevision | c.EnactRevision):
+            self._revised_at = applied.at
 
     def _transition(self, before: State, command: c.Command, applied: Applied) -> None:
         """A batch is accepted although some of it may be refused."""
@@ -274,7 +281,8 @@ class Replay:
     ) -> dict[Opinion, int]:
         """The ledger refuses a decision after a new vote, but not after a voter has become healthy again."""
         just_unfit = {peer for peer, unfit_at in self._unfit_at.items() if at - unfit_at <= DECIDING_S}
-        return votes_on(state, service, self._probing(state, service), evidence, just_unfit)
+        voters, is_switching = self._probing(state, service), at - self._revised_at < SWITCH_S
+        return votes_on(state, service, voters, evidence, just_unfit, is_switching=is_switching)
 
     def _needed(self, state: State, command: c.Transition) -> int:
         """A majority of the voters, or all named peers that an unconfirmed status does not call missing."""
@@ -356,11 +364,18 @@ def members(command: c.Command) -> tuple[c.Command, ...]:
 
 
 def votes_on(
-    state: State, service: str, voters: list[str], evidence: tuple[Evidence, ...], just_unfit: set[str]
+    state: State,
+    service: str,
+    voters: list[str],
+    evidence: tuple[Evidence, ...],
+    just_unfit: set[str],
+    *,
+    is_switching: bool,
 ) -> dict[Opinion, int]:
     """The votes on a service of voters with a session. With another file, only explicit votes count.
 
-    Drained voters count only if no other is fit. Only the evidence shows a wrong clock.
+    That does not apply while the peers switch to a revision. Drained voters count only if no other is fit.
+    Only the evidence shows a wrong clock.
     """
     skewed = {one.peer for one in evidence if "its clock is off" in one.text}
     rows = (state.row(name) for name in voters if name not in skewed | just_unfit)
@@ -371,6 +386,7 @@ def votes_on(
     for name in voters:
         row = state.row(name)
         is_heard = row.config_hash == state.config.hash or service in row.votes
+        is_heard |= is_switching and bool(row.config_hash)
         if row.boot_id and is_heard and not (row.leaving_until_wall and has_fit):
             counts[row.vote(service).opinion] += 1
     return counts
