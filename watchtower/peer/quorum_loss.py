@@ -466,8 +466,10 @@ class QuorumLossNotices:
     def _is_wanted(self, outgoing: Outgoing, step_boot: float) -> bool:
         """Once the majority is back, the ledger alerts, and a later loss is decided anew.
 
-        Called from a channel's thread.
+        A peer that has learned of its removal since the step opens nothing. Called from a channel's thread.
         """
+        if self._loss.is_removed and outgoing.content in (Content.DOWN, Content.NO_MAJORITY):
+            return False
         was_back = self._quorum_boot > step_boot or self._cluster.status().has_quorum
         return outgoing.content is not Content.DOWN or not was_back
 

@@ -188,6 +188,11 @@ class QuorumLossSender:
         return self._turns.is_notice_undelivered
 
     @property
+    def is_removed(self) -> bool:
+        """As in SenderTurns. It may be read from any thread."""
+        return self._turns.is_removed
+
+    @property
     def illegal_move(self) -> str:
         """As in AlertRecords."""
         return self._records.illegal_move

@@ -279,7 +279,9 @@ class Sending:
         subjects = tuple(dict.fromkeys(subject for _, subject in pairs))
         message = unconfirmed.message_about(step.context, Content.RESOLVED, about, subjects)
         others = (name for name in message.channels[1:] if falls_back and step.takes_recoveries(name))
-        may_be_second = self._turns.may_share_turn(step.boot) or any(
+        is_just_learned = any(self._turns.has_just_learned(alert, step.boot) for alert in about)
+        is_shared = is_just_learned or self._turns.may_share_turn(step.boot)
+        may_be_second = is_shared or any(
             retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
             for alert, subject in pairs
         )

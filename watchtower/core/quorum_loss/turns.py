@@ -263,6 +263,11 @@ class SenderTurns:
         earlier = (reply.answer for peer, reply in present.items() if peer < self._me)
         return any(answer.can_notify and not answer.has_quorum for answer in earlier)
 
+    def has_just_learned(self, alert: UnconfirmedAlert, boot: float) -> bool:
+        """True if the later peers may not know yet that this one has the alert, and so send its recovery."""
+        is_new = any(alert.id in reply.new for reply in self.others.present(boot).values())
+        return is_new and alert.by != self._me and not self.majority.is_held
+
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
         return not self._is_due and any(peer < self._me for peer in rivals)

@@ -395,6 +395,19 @@ def test_just_after_a_loss_any_peer_that_answers_may_have_sent_the_recovery(othe
     assert not peer.poll(**{other: MAJORITY}).turns.may_share_turn(peer.boot)
 
 
+@pytest.mark.parametrize(
+    ("status", "by", "rounds", "is_new"),
+    [(ALONE, "c", 1, True), (ALONE, "c", 2, True), (ALONE, "c", 3, False), (ALONE, "b", 1, False),
+     (WELL, "c", 1, False)],
+)  # fmt: skip
+def test_later_peers_need_two_rounds_to_know_that_this_one_has_their_alert(status, by, rounds, is_new):
+    peer, alert = Peer(status), record(by=by)
+    for _ in range(rounds):
+        peer.live(5, status).poll(c=replace(ABLE, alerts=(alert,)))
+    assert peer.turns.has_just_learned(alert, peer.boot) is is_new
+    assert not peer.turns.has_just_learned(record(by=by, id="other"), peer.boot)
+
+
 def test_just_after_a_loss_a_peer_that_nobody_answers_marks_no_recovery() -> None:
     peer = Peer().poll().live(5)
     assert not peer.turns.may_share_turn(peer.boot)
