@@ -85,6 +85,8 @@ def _same_message(history: History, replay: Replay, earlier: Receipt, again: Rec
         earlier.peer != again.peer and _admits_doubt(history, again)
     ):
         return  # the id of a recovery follows from its alert, so both chose the same
+    elif _is_forgotten(history, earlier, again) or _corrects_a_late_copy(history, earlier, again):
+        return
     if not _is_unrecorded(history, earlier, again):
         yield f"{what}, and {earlier.process} could have recorded it since {earlier.at:.2f}"
     searches = [
@@ -95,6 +97,16 @@ def _same_message(history: History, replay: Replay, earlier: Receipt, again: Rec
         yield f"{what}, which can be searched"
     elif not again.is_marked:
         yield f"{what} and does not say so"
+
+
+def _corrects_a_late_copy(history: History, earlier: Receipt, again: Receipt) -> bool:
+    """Whether it is a marked recovery, and another peer has repeated the alert since the first."""
+    alerts = {(subject, NoticeKind.FIRING) for subject, kind in again.about if kind == NoticeKind.RESOLVED}
+    between = (
+        one for one in history.receipts if one.channel == again.channel and earlier.at < one.at < again.at
+    )
+    copies = [(one.at, one.at) for one in between if one.peer != again.peer and alerts & set(one.about)]
+    return again.is_marked and history.exemptions.grant(Exemption.CROSSED_MESSAGES, again.at, copies)
 
 
 def _is_unrecorded(history: History, earlier: Receipt, again: Receipt) -> bool:
@@ -131,7 +143,14 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or (_has_overtaken(history, earlier, again) and _admits_doubt(history, earlier))
         or _ends_another_alert(history, subject, again)
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
+        or _is_forgotten(history, earlier, again)
     )
+
+
+def _is_forgotten(history: History, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the only record of an unconfirmed message was on a disk that has been lost since."""
+    wipes = [] if earlier.is_confirmed else delays.forgotten(history, earlier.peer, earlier.at)
+    return history.exemptions.grant(Exemption.LOST_DISK, again.at, wipes)
 
 
 def _posted_at(history: History, receipt: Receipt) -> float:
