@@ -298,6 +298,13 @@ def test_a_recovery_that_the_channel_may_have_is_marked(arguments) -> None:
     assert Peer(record(), **arguments).begin(up=["web"])[0].is_again
 
 
+@pytest.mark.parametrize(("by", "is_again"), [("c", True), ("b", False)])
+def test_the_recovery_of_an_alert_that_was_just_learned_is_marked(by, is_again) -> None:
+    answers = {"c": PeerState(has_quorum=False, alerts=(record(by=by),))}
+    (end,) = Peer(record(by=by), answers=answers).begin(up=["web"])
+    assert end.is_again is is_again
+
+
 def test_services_and_prometheus_alerts_have_separate_recoveries() -> None:
     peer = Peer(record(), record(id="p", subjects=(DISK,)))
     assert [named(peer.send(wall, up=["web", DISK])) for wall in (100, 101)] == [
