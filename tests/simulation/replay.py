@@ -21,6 +21,7 @@ from watchtower.core.ledger import state_machine
 from watchtower.core.model import (
     Evidence,
     Incident,
+    Instant,
     Level,
     NoticeKind,
     Opinion,
@@ -31,7 +32,7 @@ from watchtower.core.model import (
     distrusts_probes,
 )
 from watchtower.core.rules.placement import voters as placed_voters
-from watchtower.core.rules.switching import SWITCH_S
+from watchtower.core.rules.switching import is_switching
 
 DECIDING_S: Final = 1.0
 """The alerter may not have known the entries of this last stretch before its decision is committed."""
@@ -138,7 +139,6 @@ class Replay:
         self.overlapping_runs: list[str] = []
         self._unfit_at: dict[str, float] = {}
         """When the log last showed that each peer distrusts its probes."""
-        self._revised_at = -SWITCH_S
         self.moved_with_news = 0
         self.moved = 0
         """How often the alerter changed, and how often while a notification was unfinished."""
@@ -186,7 +186,9 @@ class Replay:
         command = applied.entry.command
         self._check_session(before, applied)
         self._check_runs(applied)
-        self._follow_voters(before, applied)
+        self._unfit_at |= {
+            peer: applied.at for peer, row in before.peers.items() if distrusts_probes(row.unhealthy_reason)
+        }
         for one in members(command):
             self._transition(before, one, applied)
         if isinstance(command, c.Claim):
@@ -203,13 +205,6 @@ class Replay:
                 self.acknowledged.setdefault(applied.number, []).append(number)
         if self.state.notifications is not before.notifications:
             self._write(before)
-
-    def _follow_voters(self, before: State, applied: Applied) -> None:
-        self._unfit_at |= {
-            peer: applied.at for peer, row in before.peers.items() if distrusts_probes(row.unhealthy_reason)
-        }
-        if isinstance(applied.entry.command, c.AcceptRevision | c.EnactRevision):
-            self._revised_at = applied.at
 
     def _transition(self, before: State, command: c.Command, applied: Applied) -> None:
         """A batch is accepted although some of it may be refused."""
@@ -253,7 +248,7 @@ class Replay:
             reason=command.reason,
             at=applied.at,
             by=applied.entry.by,
-            votes=self._votes(before, command.service, command.evidence, applied.at),
+            votes=self._votes(before, command, command.evidence, applied.at),
             majority=self._needed(before, command),
             seen_by=frozenset(
                 peer for peer in voters if before.row(peer).vote(command.service).opinion is Opinion.DOWN
@@ -266,9 +261,7 @@ class Replay:
             service=command.service,
             reason=command.reason,
             at=applied.at,
-            votes=self._votes(
-                before, command.service, command.notice.evidence if command.notice else (), applied.at
-            ),
+            votes=self._votes(before, command, command.notice.evidence if command.notice else (), applied.at),
             majority=self._needed(before, command),
             opened_by=sum(
                 one.opinion in (Opinion.DOWN, Opinion.DEGRADED)
@@ -277,12 +270,12 @@ class Replay:
         )
 
     def _votes(
-        self, state: State, service: str, evidence: tuple[Evidence, ...], at: float
+        self, state: State, command: c.Open | c.Close, evidence: tuple[Evidence, ...], at: float
     ) -> dict[Opinion, int]:
         """The ledger refuses a decision after a new vote, but not after a voter has become healthy again."""
         just_unfit = {peer for peer, unfit_at in self._unfit_at.items() if at - unfit_at <= DECIDING_S}
-        voters, is_switching = self._probing(state, service), at - self._revised_at < SWITCH_S
-        return votes_on(state, service, voters, evidence, just_unfit, is_switching=is_switching)
+        voters = self._probing(state, command.service)
+        return votes_on(state, command, voters, evidence, just_unfit)
 
     def _needed(self, state: State, command: c.Transition) -> int:
         """A majority of the voters, or all named peers that an unconfirmed status does not call missing."""
@@ -365,18 +358,17 @@ def members(command: c.Command) -> tuple[c.Command, ...]:
 
 def votes_on(
     state: State,
-    service: str,
+    command: c.Open | c.Close,
     voters: list[str],
     evidence: tuple[Evidence, ...],
     just_unfit: set[str],
-    *,
-    is_switching: bool,
 ) -> dict[Opinion, int]:
     """The votes on a service of voters with a session. With another file, only explicit votes count.
 
-    That does not apply while the peers switch to a revision. Drained voters count only if no other is fit.
-    Only the evidence shows a wrong clock.
+    That does not apply to a peer that is switching to a revision. Drained voters count only if no other is
+    fit. Only the evidence shows a wrong clock.
     """
+    service, now = command.service, Instant(wall=command.at_wall, boot=0.0)
     skewed = {one.peer for one in evidence if "its clock is off" in one.text}
     rows = (state.row(name) for name in voters if name not in skewed | just_unfit)
     has_fit = any(
@@ -386,7 +378,7 @@ def votes_on(
     for name in voters:
         row = state.row(name)
         is_heard = row.config_hash == state.config.hash or service in row.votes
-        is_heard |= is_switching and bool(row.config_hash)
+        is_heard |= bool(row.config_hash) and is_switching(state, name, now)
         if row.boot_id and is_heard and not (row.leaving_until_wall and has_fit):
             counts[row.vote(service).opinion] += 1
     return counts

@@ -437,7 +437,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
       In both, an incident that the ledger does not have is numbered 0. `since_wall` is 0.0 if unknown.
     - `thread`: the mail thread of an earlier alert that it continues, or "".
     - `group`: the key of their group, if they share one. `rest`: the other alerts that fire in that group.
-    - `news`: the subjects in `rest` that have no record yet. The message counts as their alert.
+    - `news`: the subjects in `rest` for which this recovery is also the first alert.
     - `is_apart`: other groups may be waiting for messages of their own.
     """
 

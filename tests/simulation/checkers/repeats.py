@@ -148,9 +148,10 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
 
 
 def _is_forgotten(history: History, earlier: Receipt, again: Receipt) -> bool:
-    """Whether the only record of an unconfirmed message was on a disk that has been lost since."""
+    """Whether the only record of an unconfirmed message was on a disk that was lost before any majority."""
     wipes = [] if earlier.is_confirmed else delays.forgotten(history, earlier.peer, earlier.at)
-    return history.exemptions.grant(Exemption.LOST_DISK, again.at, wipes)
+    alone = [span for span in history.spans("no quorum", earlier.peer) if span[0] <= earlier.at <= span[1]]
+    return history.exemptions.grant(Exemption.LOST_DISK, again.at, delays.overlaps(wipes, alone))
 
 
 def _posted_at(history: History, receipt: Receipt) -> float:

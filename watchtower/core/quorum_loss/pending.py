@@ -135,21 +135,12 @@ def _may_be_judged(step: StepContext, due: DueStep) -> bool:
 
 
 def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
-    """Limit the rest of the group to alerts that the channel was sent, as only they get a recovery.
-
-    In Alertmanager's JSON, listing an alert opens it again if peers that this one does not reach have
-    resolved it. So without a majority, the listed alerts of the ledger get a record too.
-    """
+    """Limit the rest of the group to alerts that the channel was sent, as only they get a recovery."""
     channel = message.alerts[0].channel
     if not message.rest or message.content is Content.FEED:
         return message
     sent = _alerted(step, channel, alerts)
-    message = replace(message, rest=tuple(incident for incident in message.rest if incident.service in sent))
-    if step.status.has_quorum or not step.is_alertmanager(channel):
-        return message
-    recorded = _recorded(channel, alerts)
-    listed = (incident.service for incident in message.rest)
-    return replace(message, news=tuple(subject for subject in listed if subject not in recorded))
+    return replace(message, rest=tuple(incident for incident in message.rest if incident.service in sent))
 
 
 def for_summary(
@@ -164,13 +155,9 @@ def for_summary(
 
 
 def _alerted(step: StepContext, channel: str, alerts: Iterable[UnconfirmedAlert]) -> set[str]:
-    confirmed = {items[0].service for name, _, items in step.ledger.unended() if name == channel}
-    return confirmed | _recorded(channel, alerts)
-
-
-def _recorded(channel: str, alerts: Iterable[UnconfirmedAlert]) -> set[str]:
     received = (alert for alert in alerts if channel in (alert.taken_by, *alert.maybe_delivered))
-    return {subject for alert in received for subject in alert.subjects}
+    confirmed = {items[0].service for name, _, items in step.ledger.unended() if name == channel}
+    return confirmed | {subject for alert in received for subject in alert.subjects}
 
 
 def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMessage]) -> Outgoing:
@@ -185,7 +172,7 @@ def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMe
     first = (entry for entry in alerts if entry.channel == channel and not entry.step)
     news = tuple(name for entry in first for name in entry.subjects if step.group(name, channel) == end.group)
     rest = {incident.service: incident for incident in (*end.rest, *(described(step, one) for one in news))}
-    return replace(end, news=tuple(dict.fromkeys((*end.news, *news))), rest=tuple(rest.values()))
+    return replace(end, news=news, rest=tuple(rest.values()))
 
 
 def would_be_missed(step: StepContext, due: DueStep) -> bool:

@@ -108,8 +108,7 @@ class AlertRecords:
     ) -> None:
         """A channel has accepted the message, and others may have received it before."""
         self._sending.pop(message.channels[0], None)
-        has_listed = message.is_apart and taken_by == message.channels[0]
-        for has_posted in sorted(set(map(is_posted, message.news))) if has_listed else ():
+        for has_posted in sorted(set(map(is_posted, message.news))) if message.is_apart else ():
             news = tuple(subject for subject in message.news if is_posted(subject) is has_posted)
             self._store(Event.ALERT_ACCEPTED, replace(self.draft(taken_by, news, at_wall), taken_by=taken_by))
         for original in message.recorded:

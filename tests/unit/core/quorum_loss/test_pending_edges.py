@@ -194,17 +194,6 @@ def test_the_rest_of_a_group_is_what_the_channel_was_sent(content, alerts, items
 
 
 @pytest.mark.parametrize(
-    ("channel", "status", "recorded_on", "news"),
-    [("hook", ALONE, "chat", ("web",)), ("hook", ALONE, "hook", ()), ("hook", WELL, "chat", ()),
-     ("chat", ALONE, "hook", ())],
-)  # fmt: skip
-def test_a_listed_alert_of_the_ledger_gets_a_record_without_a_majority(channel, status, recorded_on, news):
-    step = Scene(state=ledger(item(channel=channel)), status=status).step()
-    message = without_unsent(step, message_to(channel, Content.DOWN), [record(taken_by=recorded_on)])
-    assert (message.rest, message.news) == ((incident(),), news)
-
-
-@pytest.mark.parametrize(
     ("channel", "needed", "news"),
     [
         ("hook", alert("db", "hook"), ("db",)),
@@ -218,9 +207,10 @@ def test_a_recovery_in_alertmanagers_json_carries_the_first_alerts_of_its_group(
     channel, needed, news
 ) -> None:
     step = Scene(settings=BY_SEVERITY).step(fails=["db", "wiki"])
-    end = message_to(channel, Content.RESOLVED, group=step.group("shop", channel), news=("web",))
-    end = with_new_alerts(step, end, [needed])
-    assert end.news == tuple(one.service for one in end.rest) == ("web", *news)
+    end = with_new_alerts(
+        step, message_to(channel, Content.RESOLVED, group=step.group("shop", channel)), [needed]
+    )
+    assert (end.news, [one.service for one in end.rest]) == (news, ["web", *news])
 
 
 @pytest.mark.parametrize(

@@ -81,13 +81,6 @@ def test_the_new_alerts_in_the_recovery_of_a_group_get_a_record_for_each_kind(is
     assert stored(records)[1:] == news * is_apart
 
 
-def test_what_a_message_lists_gets_no_record_on_a_fallback() -> None:
-    outgoing = message(record(taken_by=""), Content.DOWN, news=("db",), is_apart=True)
-    records = begun(outgoing)
-    records.record_acceptance(outgoing, "mail", (), 120)
-    assert [alert.subjects for alert in stored(records)] == [("web",)]
-
-
 @pytest.mark.parametrize(
     "report",
     [
