@@ -44,7 +44,7 @@ from watchtower.core.alerting.delivery import (
     is_in_the_way,
     is_last_copy,
     next_attempt,
-    with_urgent,
+    urgent_messages,
 )
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
@@ -430,9 +430,7 @@ class Claims:
     ) -> dict[str, float]:
         """When this process may claim each item, by id and on its own clock."""
         names = {item.channel for item in waiting}
-        channels = {
-            name: with_urgent(self._timers.channel(name, self._me, settings, now), state) for name in names
-        }
+        channels = {name: self._timers.channel(name, self._me, settings, now) for name in names}
         due_boots = {}
         for item in waiting:
             is_moot = _is_moot(item, state, settings, now)
@@ -691,14 +689,16 @@ class Timers:
         self._rows: dict[str, _ObservedChannel] = {}
         self._refused: dict[str, float] = {}
         self._observed_boot = -math.inf
-        self._outbox: dict[str, Notification] = {}
+        self._state = State()
+        self._urgent: dict[str, frozenset[str]] = {}
+        """Caches `urgent_messages` by channel, because digests can have thousands of members."""
         self.queued: list[Notification] = []
         """The unfinished messages of the state that was observed last."""
 
     def observe(self, state: State, now: Instant, *, is_current: bool) -> None:
         """Start timers for what `state` shows for the first time. Call it before anything else."""
-        if state.notifications is not self._outbox:
-            self._outbox = state.notifications
+        if state.notifications is not self._state.notifications:
+            self._state, self._urgent = state, {}
             self.queued = state.queued()
         known = self._seen
         self._seen = {}
@@ -748,7 +748,10 @@ class Timers:
         )
         configured = settings.channels.get(name)
         # Local breakers are not in the ledger; they reach `Claims.step` as `full`.
-        return channel_state(configured, name, row, turns=(me,), closed={}, now_wall=now.wall)
+        channel = channel_state(configured, name, row, turns=(me,), closed={}, now_wall=now.wall)
+        if channel.slowed and name not in self._urgent:
+            self._urgent[name] = urgent_messages(self._state, name)
+        return replace(channel, urgent=self._urgent.get(name, frozenset()))
 
     def due_boot(
         self, item: Notification, channel: ChannelState, now: Instant, *, is_moot: bool = False

@@ -100,7 +100,8 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     are spaced out, or ""; `latest_wall`: the end of the latest attempt. `stuck`: lanes with failures;
     `elsewhere`: ids already copied to the fallback. `dead`: ids given up, or refused for their content.
     `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
-    pager. `is_near_limit`: a storm is using up its hourly limit. `urgent`: as in `with_urgent`.
+    pager. `is_near_limit`: a storm is using up its hourly limit. `urgent`: its `urgent_messages`, while
+    it is slowed.
     """
 
     name: str
@@ -439,22 +440,20 @@ def channel_state(
     )
 
 
-def with_urgent(channel: ChannelState, state: State) -> ChannelState:
-    """Add the ids of the messages that are critical, or that a critical one waits for, to a slowed channel.
+def urgent_messages(state: State, channel: str) -> frozenset[str]:
+    """The ids of the channel's messages that are critical, or that a critical one waits for.
 
-    They all get its short pause. On a pager, a milder message about another page cannot join it in a digest.
+    They all get the short pause. On a pager, a milder message about another page cannot share its digest.
     """
-    if not channel.slowed:
-        return channel
     urgent: set[str] = set()
     urgent_lanes: set[str] = set()
-    queued = (item for item in state.queued() if item.channel == channel.name)
+    queued = (item for item in state.queued() if item.channel == channel)
     for item in sorted(queued, key=lambda item: -item.order):
         own_lanes = lanes(state, item) if item.kind is NoticeKind.DIGEST else {item.lane}
         if item.notice.severity is Severity.CRITICAL or own_lanes & urgent_lanes:
             urgent.add(item.id)
             urgent_lanes |= own_lanes
-    return replace(channel, urgent=frozenset(urgent))
+    return frozenset(urgent)
 
 
 def channel_states(
@@ -476,7 +475,8 @@ def channel_states(
         fallback = settings.channels.get(fallbacks.get(name, ""))
         alone = channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall)
         by_name[name] = replace(
-            with_urgent(alone, state),
+            alone,
+            urgent=urgent_messages(state, name) if alone.slowed else frozenset(),
             fallback=fallbacks.get(name, ""),
             is_pager=settings.is_pager_to_all(name, state.gate),  # any peer may have to close its pages
             copies_recoveries=fallback is None or (fallback.resolved and not fallback.is_pager),

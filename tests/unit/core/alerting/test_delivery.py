@@ -14,7 +14,7 @@ from watchtower.core.alerting.delivery import (
     channel_state,
     channel_states,
     next_attempt,
-    with_urgent,
+    urgent_messages,
 )
 from watchtower.core.commands import Join
 from watchtower.core.ledger.outbox import lane_of
@@ -216,7 +216,7 @@ def test_a_warning_that_a_critical_alert_waits_for_has_the_short_pause(
     critical = replace(critical, notice=replace(critical.notice, severity=Severity.CRITICAL))
     warning = waiting(order=2, notice=replace(critical.notice, severity=Severity.WARNING))
     state = replace(Book().state, notifications={one.id: one for one in (warning, critical)})
-    assert when(warning, with_urgent(slowed(10.0), state)) == (wait_s, USED_UP)
+    assert when(warning, replace(slowed(10.0), urgent=urgent_messages(state, "chat"))) == (wait_s, USED_UP)
 
 
 def test_what_does_not_wait_for_a_slow_channel() -> None:
