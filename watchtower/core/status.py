@@ -313,7 +313,8 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     - `channel`: where it is routed. `taken_by`: the channel that accepted it, or "".
     - `at_wall`: when it was delivered or, once all is resolved, when its recovery was.
     - `maybe_delivered`: the channels that may have received the latest message about it.
-    - `copy_of`: the id of an alert that another channel accepted after this channel may have received it.
+    - `copy_of`: the id of an alert that another channel accepted after this channel may have received it, or
+      of a message that only listed these subjects.
     - `step`: the escalation step.
     - `ending`: the subjects whose recovery any peer may have delivered.
     - `replaces`: the ids of the ledger's alerts that this record resolves, until the ledger has retracted
@@ -477,6 +478,14 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     def recorded(self) -> tuple[UnconfirmedAlert, ...]:
         """Its `alerts`, unless it is of a kind that no recovery follows."""
         return () if self.content in (Content.MISSED, Content.FEED) else self.alerts
+
+    @property
+    def listed(self) -> tuple[str, ...]:
+        """The subjects that it shows as firing in Alertmanager's JSON, although it is not their alert."""
+        if self.content is Content.FEED:
+            return ()
+        shown = self.incidents + self.rest if self.content is Content.MISSED else self.rest
+        return tuple(one.service for one in shown if one.is_open and one.service not in self.news)
 
     @property
     def posted(self) -> dict[str, PostedAlert]:

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.quorum_loss import states, unconfirmed
-from watchtower.core.quorum_loss.states import UNACCEPTED, WAITING, Event, delivery_of
+from watchtower.core.quorum_loss.states import ABANDONED, UNACCEPTED, WAITING, Event, delivery_of
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
@@ -123,6 +123,20 @@ class AlertRecords:
                 alert = replace(alert, taken_by=taken_by, at_wall=at_wall)
                 self._store(Event.ALERT_ACCEPTED, alert)
                 self._leave_copies(alert, _perhaps(original, maybe_delivered))
+
+    def record_listing(self, message: Outgoing, channel: str, at_wall: float) -> None:
+        """The channel may show the subjects that the message only lists as firing from now on.
+
+        Peers that this one does not reach may have resolved them before. So they get a copy with a new id and
+        time, which no earlier recovery ends. It replaces the channel's earlier copies, or they would pile up.
+        """
+        for alert in self.unresolved:
+            if alert.taken_by == channel and delivery_of(alert) is ABANDONED:
+                self.release(alert, message.listed)
+        for has_posted in sorted(set(map(is_posted, message.listed))):
+            subjects = tuple(subject for subject in message.listed if is_posted(subject) is has_posted)
+            alert = self.draft(message.alerts[0].channel, subjects, at_wall)
+            self._store(Event.LISTED, replace(alert, taken_by=channel, copy_of=message.id))
 
     def drop(self, alert: UnconfirmedAlert) -> None:
         """An alert that no channel has accepted is no longer due."""

@@ -51,6 +51,7 @@ class Sending:
         self._unsent = unsent
         self._groups = LocalGroups()
         self._pagers: frozenset[str] = frozenset()
+        self._alertmanagers: frozenset[str] = frozenset()
         self._primary_chain: tuple[str, ...] = ()
         self._noticed_boot = -math.inf
         self._limit_boot: dict[tuple[str, bool], float] = {}
@@ -63,6 +64,7 @@ class Sending:
     def messages(self, step: StepContext) -> tuple[Outgoing, ...]:
         """The messages to send now. Each is in flight until `record_outcome`."""
         self._pagers = frozenset(filter(step.settings.is_pager, step.settings.channels))
+        self._alertmanagers = frozenset(filter(step.is_alertmanager, step.settings.channels))
         self._primary_chain = unconfirmed.fallback_chain(step.context, step.primary)
         unresolved = {alert.id for alert in self._records.unresolved}
         self._forwarded = {(id_, subject) for id_, subject in self._forwarded if id_ in unresolved}
@@ -133,6 +135,8 @@ class Sending:
         else:
             self._records.record_failure(message, maybe_delivered)
             self._note_failed(message, now.boot)
+        for channel in sorted(self._alertmanagers.intersection((taken_by, *maybe_delivered))):
+            self._records.record_listing(message, channel, now.wall)
 
     def _without_pagers(self, *channels: str) -> list[str]:
         """The channels on which the order of messages matters. On a pager, each page is independent."""

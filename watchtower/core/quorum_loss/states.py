@@ -9,7 +9,7 @@ TRANSITIONS has every move. records.py makes them, and checks them against that 
 
 1. A subject is IN_DOUBT before its alert leaves, and ENDING before its recovery does. A process that dies
    while it sends therefore leaves a record of what the channel may have, if its disk works. The exception is
-   an alert that is only listed in its group's recovery, which is recorded once that is accepted.
+   an alert that is only listed in another message of its group, which is recorded after that has left.
 2. Only OPEN stands for an alert. In any other state, an outage that is still there is alerted again.
 3. Nothing returns to OPEN. The next alert has a record of its own.
 4. A channel that may have an alert is owed its recovery. It is released from that only if the ledger has
@@ -40,7 +40,8 @@ class AlertState(Enum):
     IN_DOUBT = auto()
     """The alert may have arrived. It is repeated under the same id."""
     ABANDONED = auto()
-    """The alert may have arrived, and is not repeated: a fallback has it, or it is no longer due."""
+    """The alert may have arrived, and is not repeated: a fallback has it, it is no longer due, or it was
+    only listed."""
     OPEN = auto()
     """The alert has arrived, and its recovery has not."""
     ENDING = auto()
@@ -59,6 +60,8 @@ class Event(Enum):
     """From NEW, the alert was part of its group's recovery."""
     ALERT_DROPPED = auto()
     """A channel gets no further attempt. From NEW, this is the copy for a channel that may have the alert."""
+    LISTED = auto()
+    """A message in Alertmanager's JSON has listed the alert with the rest of its group."""
     RECOVERY_DUE = auto()
     RECOVERY_ACCEPTED = auto()
     INHERITED = auto()
@@ -79,6 +82,7 @@ TRANSITIONS: Final[Mapping[Event, Mapping[AlertState, set[AlertState]]]] = {
     Event.ATTEMPT_FAILED: {IN_DOUBT: {WAITING}},
     Event.ALERT_ACCEPTED: {IN_DOUBT: {OPEN}, NEW: {OPEN}},
     Event.ALERT_DROPPED: {WAITING: {DONE}, IN_DOUBT: {DONE}, NEW: {ABANDONED}},
+    Event.LISTED: {NEW: {ABANDONED}},
     Event.RECOVERY_DUE: {OPEN: {ENDING}, ABANDONED: {ENDING}},
     Event.RECOVERY_ACCEPTED: {ENDING: {DONE}},
     Event.INHERITED: {NEW: {OPEN, ENDING}},

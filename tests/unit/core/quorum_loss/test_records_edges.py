@@ -6,8 +6,9 @@ from itertools import count
 
 import pytest
 from msgspec.structs import replace
-from support.core.records import record
+from support.core.records import incident, record
 
+from watchtower.core.model import Incident
 from watchtower.core.quorum_loss.records import FINISHED_KEPT, AlertRecords
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
@@ -79,6 +80,48 @@ def test_the_new_alerts_in_the_recovery_of_a_group_get_a_record_for_each_kind(is
         record(id="1", subjects=(POSTED,), at_wall=120, may_cross=False, has_posted=True),
     ]
     assert stored(records)[1:] == news * is_apart
+
+
+def listing(*subjects: str, content: Content = Content.DOWN, **fields) -> Outgoing:
+    return message(record(channel="mail"), content, rest=tuple(map(incident_of, subjects)), **fields)
+
+
+def incident_of(subject: str, closed_wall: float = 0.0) -> Incident:
+    return replace(incident(), service=subject, closed_wall=closed_wall)
+
+
+def test_listed_alerts_get_a_copy_for_each_kind() -> None:
+    records = known()
+    records.record_listing(listing(POSTED, "db"), "chat", 120)
+    copy = record(channel="mail", taken_by="chat", copy_of="m", at_wall=120, may_cross=False)
+    assert stored(records) == [
+        replace(copy, id="0", subjects=("db",)),
+        replace(copy, id="1", subjects=(POSTED,), has_posted=True),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "left"),
+    [
+        ({"copy_of": "x"}, ("web",)),
+        ({}, ("web", "db")),
+        ({"copy_of": "x", "taken_by": "mail"}, ("web", "db")),
+    ],
+)
+def test_a_listing_replaces_only_the_copies_on_its_channel(fields, left) -> None:
+    records = known(record(subjects=("web", "db"), **fields))
+    records.record_listing(listing("db"), "chat", 120)
+    assert [alert.subjects for alert in stored(records)] == [left, ("db",)]
+
+
+@pytest.mark.parametrize(
+    ("content", "news", "listed"),
+    [(Content.DOWN, (), ("db",)), (Content.RESOLVED, ("db",), ()), (Content.MISSED, (), ("web", "db")),
+     (Content.FEED, (), ())],
+)  # fmt: skip
+def test_what_a_message_only_lists(content, news, listed) -> None:
+    incidents = incident_of("web"), incident_of("wiki", closed_wall=110)
+    assert listing("db", content=content, news=news, incidents=incidents).listed == listed
 
 
 @pytest.mark.parametrize(

@@ -301,7 +301,7 @@ def test_a_recovery_that_the_channel_may_have_is_marked(arguments) -> None:
 @pytest.mark.parametrize(("by", "is_again"), [("c", True), ("b", False)])
 def test_the_recovery_of_an_alert_that_was_just_learned_is_marked(by, is_again) -> None:
     answers = {"c": PeerState(has_quorum=False, alerts=(record(by=by),))}
-    (end,) = Peer(record(by=by), answers=answers).begin(up=["web"])
+    (end,) = Peer(record(by=by), answers=answers, since=95).begin(up=["web"])
     assert end.is_again is is_again
 
 
@@ -330,6 +330,26 @@ def test_the_recovery_of_a_group_waits_for_its_interval_and_lists_what_fires() -
     (end,) = peer.send(120, [old, new], up=[DISK])
     assert (end.subjects, end.news, end.is_apart) == ((DISK,), (new,), True)
     assert [one.service for one in end.rest] == [old, new]
+
+
+@pytest.mark.parametrize(
+    ("taken_by", "perhaps", "is_listed"),
+    [
+        ("hook", (), True),
+        ("", ("hook",), True),
+        ("mail", ("hook",), True),
+        ("mail", (), False),
+        ("", (), False),
+    ],
+)
+def test_a_channel_that_may_show_a_listed_alert_is_owed_its_recovery(taken_by, perhaps, is_listed) -> None:
+    peer = Peer(settings=routed("notify: hook, group_by: [], group_interval: 20s"))
+    peer.send(100, [DISK])
+    assert peer.send(101, [DISK, LOAD]) == ()
+    (second,) = peer.begin(130, [DISK, LOAD])
+    peer.sending.record_outcome(second, taken_by, at(131), perhaps)
+    about_disk = [(one.taken_by, one.at_wall) for one in peer.records if one.subjects == (DISK,)]
+    assert about_disk == [("hook", 100), ("hook", 131)][: 1 + is_listed]
 
 
 # Summaries and dead man's switches
