@@ -30,6 +30,7 @@ WRITTEN = {
     "UNANSWERED": "no answer",
     "UNSEEN": "; no other copy is seen",
     "OWN_FAULT": "watchtower itself failed",
+    "ALREADY_SENT": "already sent while there was no majority",
     "FOREIGN_DATA": "its volume holds another peer's data: ",
     "SLOW_DISK": "the disk is slow: ",
     "HALF_OPEN": "half-open",
@@ -214,6 +215,7 @@ def test_every_reader_is_pinned():
         ("sent, then HTTP 502", {"is_bad_gateway"}),
         ("sent, then HTTP 504", set()),
         ("watchtower itself failed (KeyError)", {"is_own_fault"}),
+        ("already sent while there was no majority", {"is_already_sent"}),
     ],
 )
 def test_the_cause_of_an_attempt(detail, expected):

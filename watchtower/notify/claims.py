@@ -583,7 +583,7 @@ def _is_already_sent(item: Notification, notified: Notified) -> bool:
 def _ending_if_nothing_remains(item: Notification, unsent: list[Notification], state: State) -> Ending | None:
     """The result if the parts that were not sent without a majority need no message either."""
     if not unsent:
-        return Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no majority")
+        return Ending(outcome=Outcome.ACCEPTED, detail=phrases.ALREADY_SENT)
     are_resolved = all(part.kind.is_alert and not is_open(state, part) for part in unsent)
     if are_resolved and item.arrival is Arrival.NO:
         # Once the claim is released, the ledger withdraws these alerts and treats them as missed.

@@ -286,6 +286,8 @@ class LedgerAlerts:
         """The numbers of the incidents that were announced as down on any channel."""
 
     def _note_summary(self, summary: Notification) -> None:
+        if summary.attempts and summary.attempts[-1].cause.is_already_sent:
+            return
         if summary.stage is Stage.CLAIMED or summary.arrival is not Arrival.NO:
             for member in filter(None, map(self._state.notifications.get, summary.members)):
                 self._summaries.setdefault((member.service, summary.channel), []).append(summary)

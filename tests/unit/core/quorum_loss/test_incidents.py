@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.alerter import Alerter
 from support.core.builders import WALL, down, instant, view
-from support.core.records import facts, in_digest, incident, item, ledger, record
+from support.core.records import attempted, facts, in_digest, incident, item, ledger, record
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import (
@@ -26,6 +26,7 @@ from watchtower.core.model import (
     State,
     Vote,
 )
+from watchtower.core.phrases import ALREADY_SENT
 from watchtower.core.quorum_loss.incidents import DueStep, LedgerAlerts, LocalIncidents, is_outage
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -399,6 +400,11 @@ def summary(**fields: Any) -> list[Notification]:
         ([end(stage=Stage.PENDING)], True),
         ([end(stage=Stage.CANCELLED, settled_wall=101)], False),
         (summary(settled_wall=101), True),
+        (summary(settled_wall=101, attempts=attempted(101).attempts), True),
+        (
+            summary(settled_wall=101, attempts=(replace(attempted(101).attempts[0], detail=ALREADY_SENT),)),
+            False,
+        ),
         (summary(stage=Stage.CLAIMED), True),
         (summary(stage=Stage.PENDING), False),
     ],
