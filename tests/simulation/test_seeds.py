@@ -73,3 +73,16 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
     plan = together.draw_plan(seed, 3, "ideal")
     assert plan.shape.acks
     must_be_good(plan)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("seed", "level"),
+    [
+        pytest.param(222373889, "raft", id="a recovery after a late copy of its alert"),
+        pytest.param(222373901, "ideal", id="a summary that an unconfirmed alert stands for"),
+        pytest.param(222373958, "ideal", id="a power cut delays the alert after a crossing"),
+    ],
+)
+def test_rare_orders_among_all_features(seed: int, level: str) -> None:
+    must_be_good(together.draw_plan(seed, 3, level))

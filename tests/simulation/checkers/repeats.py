@@ -130,7 +130,9 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
     if earlier.is_confirmed and again.is_confirmed:
         is_other = _events(replay, subject, earlier).isdisjoint(_events(replay, subject, again))
         return (
-            is_other or _fails_again(history, subject, again) or _is_crossed(history, subject, earlier, again)
+            is_other
+            or _fails_again(history, replay, subject, again)
+            or _is_crossed(history, subject, earlier, again)
         )
     if subject == CLUSTER_SUBJECT and (earlier.is_confirmed or again.is_confirmed):
         return True  # the ledger's incidents of the cluster have other causes than a lost majority
@@ -141,7 +143,7 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or _was_not_asked(history, earlier, again)
         or _admits_doubt(history, again)
         or (_has_overtaken(history, earlier, again) and _admits_doubt(history, earlier))
-        or _ends_another_alert(history, subject, again)
+        or _ends_another_alert(history, replay, subject, again)
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
         or _is_forgotten(history, earlier, again)
     )
@@ -173,14 +175,16 @@ def _was_not_asked(history: History, earlier: Receipt, again: Receipt) -> bool:
     return history.exemptions.grant(Exemption.UNASKED_SENDER, again.at, alone)
 
 
-def _fails_again(history: History, subject: str, again: Receipt) -> bool:
+def _fails_again(history: History, replay: Replay, subject: str, again: Receipt) -> bool:
     """Whether the ledger alerts once more, because an unconfirmed recovery may have followed its alert."""
     # The alert is retracted once its recovery is tried, because another peer may deliver that.
     tried = (*history.receipts, *history.rejected, *history.swallowed)
     unconfirmed = (one for one in tried if one.channel == again.channel and not one.is_confirmed)
     recovered = [(one.at, one.at) for one in unconfirmed if (subject, NoticeKind.RESOLVED) in one.about]
     losses = [loss for loss in history.spans("no quorum") if any(delays.overlaps([loss], recovered))]
-    return history.exemptions.grant(Exemption.FAILS_AGAIN, again.at, losses)
+    # A further fault may delay the message once it is claimed. Other checkers judge that.
+    decided_at = replay.claimed_at(again.delivery_id, 1)
+    return history.exemptions.grant(Exemption.FAILS_AGAIN, decided_at, losses)
 
 
 def _admits_doubt(history: History, again: Receipt) -> bool:
@@ -188,19 +192,25 @@ def _admits_doubt(history: History, again: Receipt) -> bool:
     return again.is_marked and history.exemptions.grant(Exemption.MARKED_REPEAT, again.at, faults)
 
 
-def _ends_another_alert(history: History, subject: str, again: Receipt) -> bool:
+def _ends_another_alert(history: History, replay: Replay, subject: str, again: Receipt) -> bool:
     """Whether the second of two recoveries can stem from another sender's record of the outage.
 
-    The ledger and each peer keep their own record. Each may end it once without a mark.
+    The ledger and each peer keep their own record. Each may end it once without a mark. A late copy of the
+    ledger's alert is not that end, although it says that the outage is over.
     """
     if dict(again.about)[subject] != NoticeKind.RESOLVED:
         return False
     own = (one for one in history.receipts if one.channel == again.channel and one.at < again.at)
     about = [one for one in own if subject in dict(one.about)]
     recoveries = takewhile(lambda one: dict(one.about)[subject] == NoticeKind.RESOLVED, reversed(about))
-    if any((one.process, one.is_confirmed) == (again.process, again.is_confirmed) for one in recoveries):
+    ends = (one for one in recoveries if not _is_late_alert(replay, subject, one))
+    if any((one.process, one.is_confirmed) == (again.process, again.is_confirmed) for one in ends):
         return False
     return history.exemptions.grant(Exemption.SECOND_RECOVERY, again.at, history.spans("no quorum"))
+
+
+def _is_late_alert(replay: Replay, subject: str, receipt: Receipt) -> bool:
+    return receipt.is_confirmed and all(kind.is_alert for _, kind in _events(replay, subject, receipt))
 
 
 def _events(replay: Replay, subject: str, receipt: Receipt) -> set[tuple[int, NoticeKind]]:
