@@ -21,6 +21,7 @@ from simulation.plans import FAILURES
 from simulation.replay import Replay
 
 from watchtower.core.model import Level, NoticeKind, Outcome
+from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S
 from watchtower.core.settings import CLUSTER_SUBJECT
 
@@ -206,7 +207,10 @@ def _ends_another_alert(history: History, replay: Replay, subject: str, again: R
     ends = (one for one in recoveries if not _is_late_alert(replay, subject, one))
     if any((one.process, one.is_confirmed) == (again.process, again.is_confirmed) for one in ends):
         return False
-    return history.exemptions.grant(Exemption.SECOND_RECOVERY, again.at, history.spans("no quorum"))
+    # After an earlier all-clear, the next one waits until the majority is stable.
+    wait_s = STABLE_S if subject == CLUSTER_SUBJECT else 0.0
+    losses = [(since, until + wait_s) for since, until in history.spans("no quorum")]
+    return history.exemptions.grant(Exemption.SECOND_RECOVERY, again.at, losses)
 
 
 def _is_late_alert(replay: Replay, subject: str, receipt: Receipt) -> bool:
