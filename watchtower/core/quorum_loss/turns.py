@@ -264,9 +264,14 @@ class SenderTurns:
         return any(answer.can_notify and not answer.has_quorum for answer in earlier)
 
     def has_just_learned(self, alert: UnconfirmedAlert, boot: float) -> bool:
-        """True if the later peers may not know yet that this one has the alert, and so send its recovery."""
-        is_new = any(alert.id in reply.new for reply in self.others.present(boot).values())
-        return is_new and alert.by != self._me and not self.majority.is_held
+        """True if the later peers may not know yet that this one has the alert, and so send its recovery.
+
+        That includes a copy that they lack: each peer makes it by itself when the alert's sender is lost.
+        """
+        replies = self.others.present(boot).values()
+        is_new = any(alert.id in reply.new for reply in replies)
+        is_own_copy = bool(alert.copy_of) and any(alert.id not in reply.knows for reply in replies)
+        return (is_new or is_own_copy) and alert.by != self._me and not self.majority.is_held
 
     def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
         """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""

@@ -408,6 +408,14 @@ def test_later_peers_need_two_rounds_to_know_that_this_one_has_their_alert(statu
     assert not peer.turns.has_just_learned(record(by=by, id="other"), peer.boot)
 
 
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_another_peer_may_be_making_the_same_copy_of_a_lost_senders_alert(is_shared) -> None:
+    peer, copy = Peer(ALONE), record(by="a", copy_of="first")
+    for _ in range(3):
+        peer.live(5, ALONE).poll(c=replace(ABLE, alerts=(copy,) * is_shared))
+    assert peer.turns.has_just_learned(copy, peer.boot) is not is_shared
+
+
 def test_just_after_a_loss_a_peer_that_nobody_answers_marks_no_recovery() -> None:
     peer = Peer().poll().live(5)
     assert not peer.turns.may_share_turn(peer.boot)
