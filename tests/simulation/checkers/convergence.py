@@ -69,7 +69,9 @@ def _may_wait(history: History, item: Notification, late_s: float) -> bool:
     slowed_s = history.pause_s if item.notice.severity is Severity.CRITICAL else delays.MILD_S
     if late_s <= slowed_s and grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, item.channel)):
         return True
-    return grant(Exemption.PERMANENT_ERROR, at, delays.left_to_fallback(history, item.channel))
+    errors = delays.left_to_fallback(history, item.channel)
+    # If the wait has just ended, the message may still be in flight.
+    return history.exemptions.grant_during(Exemption.PERMANENT_ERROR, (at - SETTLED_S, at), errors)
 
 
 def _untrue(state: State, history: History, replay: Replay) -> Iterator[str]:
