@@ -87,6 +87,8 @@ class Handover:
         self._has_outdated_alerts = self._finds_outdated_alerts(context)
         if self._turns.majority.is_held and self._recoveries.recovered_wall:
             self._inherit_crossed(context.state)
+        if self._turns.majority.is_held:
+            self._inherit_closed_pages(context.state, context.now.wall)
 
     def _finds_outdated_alerts(self, context: Context) -> bool:
         """True for alerts that were queued just before a long loss. Their outages may have ended since."""
@@ -142,6 +144,22 @@ class Handover:
         for (channel, at_wall), ids in crossed.items():
             alert = self._records.draft(channel, (), at_wall)
             self._records.inherit(replace(alert, taken_by=channel, replaces=tuple(ids), may_cross=True))
+
+    def _inherit_closed_pages(self, state: State, now_wall: float) -> None:
+        """Take over the alerts that had joined a shared page, unknown to the peer that has closed it."""
+        closed_walls = retraction.closed_pages(self._records, now_wall)
+        if not closed_walls:
+            return
+        joined: dict[tuple[str, str], list[str]] = {}
+        for channel, page, items in LedgerAlerts(state, retraction.replaced(self._records), set()).unended():
+            closed_wall = closed_walls.get((channel, page))
+            if closed_wall is not None and retraction.is_closed_with_page(state, items, closed_wall):
+                joined.setdefault((channel, page), []).extend(item.id for item in items)
+        for (channel, page), ids in joined.items():
+            alert = self._records.draft(channel, (), closed_walls[channel, page])
+            self._records.inherit(
+                replace(alert, taken_by=channel, replaces=tuple(ids), may_cross=True, key=page)
+            )
 
     def follow_retractions(self, context: Context) -> LedgerAlerts:
         """Note which inherited alerts the ledger has retracted. Return the alerts that are still its own."""

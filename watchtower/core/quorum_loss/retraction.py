@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.pagers import is_shared
 from watchtower.core.model import (
     Arrival,
     Attempt,
@@ -146,6 +147,18 @@ def crossed(
         if is_sent and not _has_left_since(state, item, at_wall):
             found.setdefault((item.channel, at_wall), []).append(item.id)
     return found
+
+
+def closed_pages(alerts: Iterable[UnconfirmedAlert], now_wall: float) -> dict[tuple[str, str], float]:
+    """When each shared page was closed without a majority, by channel and key. That may be yet to happen."""
+    shared = (alert for alert in alerts if alert.replaces and is_shared(alert.key))
+    return {(alert.taken_by, alert.key): now_wall if alert.subjects else alert.at_wall for alert in shared}
+
+
+def is_closed_with_page(state: State, items: list[Notification], closed_wall: float) -> bool:
+    """True if these alerts of one incident were all on their page when it was closed, and it still fails."""
+    has_reopened = any(_has_left_since(state, item, closed_wall) for item in items)
+    return outbox.is_open(state, items[0]) and not has_reopened
 
 
 def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:

@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import DISK, POSTED_ONLY, RETURNING, SECOND, STABLE, Scene, agreed, routed
-from support.core.records import facts, in_digest, incident, item, ledger, record
+from support.core.records import attempted, facts, in_digest, incident, item, ledger, record
 
+from watchtower.core.ledger.outbox import digest_page
 from watchtower.core.model import Evidence, NoticeKind, Opinion, PeerRow, Stage
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
@@ -207,3 +208,36 @@ def test_the_recovery_of_a_removed_service_stays_with_the_ledger() -> None:
     )
     handover_of(scene).inherit_recovered(scene.step())
     assert list(scene.records) == []
+
+
+PAGE = digest_page("shared")
+
+
+def on_page(id_: str, number: int, page: str = PAGE, sent_wall: float = 50):
+    alert = attempted(sent_wall)
+    return replace(alert, id=id_, incident=number, service=id_, channel="pager", notice=facts(page=page))
+
+
+@pytest.mark.parametrize(
+    ("fields", "other", "closed_wall", "position", "taken_wall"),
+    [
+        ({}, on_page("db", 2), 0, STABLE, 80),
+        ({"subjects": ("web",)}, on_page("db", 2, sent_wall=90), 0, STABLE, 100),
+        ({}, on_page("db", 2, sent_wall=90), 0, STABLE, None),
+        ({}, on_page("db", 2, page=digest_page("other")), 0, STABLE, None),
+        ({}, on_page("db", 2), 70, STABLE, None),
+        ({}, on_page("db", 2), 0, {"status": ALONE}, None),
+        ({"replaces": ()}, on_page("db", 2), 0, STABLE, None),
+        ({"key": "own"}, on_page("db", 2, page="own"), 0, STABLE, None),
+    ],
+)
+def test_a_shared_page_is_closed_for_the_alerts_that_had_joined_it(
+    fields, other, closed_wall, position, taken_wall
+) -> None:
+    closed = record(channel="pager", taken_by="pager", subjects=(), replaces=("web",), key=PAGE, at_wall=80)
+    state = ledger(on_page("web", 1), other, closed_wall=closed_wall)
+    scene = Scene(replace(closed, **fields), state=state, **position)
+    for _ in range(2):
+        handover_of(scene).observe(scene.step().context)
+    taken = [replace(alert, id="m", by="a") for alert in scene.records if alert.id != "m"]
+    assert taken == ([replace(closed, replaces=("db",), at_wall=taken_wall)] if taken_wall else [])
