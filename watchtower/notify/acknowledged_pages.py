@@ -13,6 +13,7 @@ from msgspec import Struct
 from watchtower.core import indexes
 from watchtower.core.changes import changed
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.incidents import Move, move
 from watchtower.core.ledger.pagers import Pages, is_shared, written_key
 from watchtower.core.model import Arrival, Incident, NoticeKind, Notification, State
 from watchtower.core.status import UnconfirmedAlert
@@ -122,7 +123,10 @@ class LedgerPages:
             sent_wall = max(
                 (one.settled_wall for one in messages if one.arrival is not Arrival.NO), default=None
             )
-            yield page, _Share(incident, items[-1].order, _is_covered(items[0], incident), sent_wall)
+            channel, _ = page
+            on_channel = (item for (name, _), some in alerts.items() if name == channel for item in some)
+            is_covered = _is_covered(items[0], on_channel, incident)
+            yield page, _Share(incident, items[-1].order, is_covered, sent_wall)
 
 
 def _is_on_page(state: State, item: Notification) -> bool:
@@ -131,10 +135,19 @@ def _is_on_page(state: State, item: Notification) -> bool:
     return outbox.may_have_opened(state, item) or outbox.is_unfinished(state, item)
 
 
-def _is_covered(first: Notification, incident: Incident) -> bool:
-    """True if the incident is acknowledged, and did not come to the page by getting worse after that."""
+def _is_covered(first: Notification, on_channel: Iterable[Notification], incident: Incident) -> bool:
+    """True if the incident is acknowledged, and did not come to the page by getting worse after that.
+
+    A worse status ends an acknowledgement. So if one stands, a later message about such a status was only
+    delayed, as by a silence.
+    """
+    if incident.ack is None:
+        return False
     is_news = first.kind in (NoticeKind.WORSENED, NoticeKind.CHANGED)
-    return incident.ack is not None and not (is_news and first.notice.at_wall > incident.ack.at_wall)
+    if not (is_news and first.notice.at_wall > incident.ack.at_wall):
+        return True
+    earlier = [item.notice.level for item in on_channel if item.order < first.order]
+    return bool(earlier) and all(move(level, first.notice.level) is Move.WORSENED for level in earlier)
 
 
 def of_unconfirmed(
