@@ -63,6 +63,7 @@ from watchtower.core.quorum_loss.incidents import is_outage
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Notified
 from watchtower.core.view import STILL_S
+from watchtower.notify.facts import stored_members
 from watchtower.notify.recorder import Ending
 
 CONNECT_TIMEOUT_S: Final = 4.0
@@ -539,7 +540,8 @@ def _start_sending(
     sent_walls = _parts_already_sent(item, state, notified, held.found)
     if sent_walls:
         held.first_wall = min(sent_walls.values())
-        unsent = [part for part in worth_sending(state, item) if part.id not in sent_walls]
+        parts = stored_members(item, state) if item.kind is NoticeKind.MISSED else worth_sending(state, item)
+        unsent = [part for part in parts if part.id not in sent_walls]
         ending = _ending_if_nothing_remains(item, unsent, state)
         if ending is not None:
             _start_settling(held, ending, now)
@@ -570,8 +572,7 @@ def _parts_already_sent(
     may_have_arrived = item.arrival is not Arrival.NO and not is_absent
     if not notified or may_have_arrived:
         return {}
-    members = [state.notifications[name] for name in item.members if name in state.notifications]
-    sent = [part for part in members or [item] if _is_already_sent(part, notified)]
+    sent = [part for part in stored_members(item, state) or [item] if _is_already_sent(part, notified)]
     return {part.id: notified[part.service, part.channel] for part in sent}
 
 
@@ -585,7 +586,7 @@ def _ending_if_nothing_remains(item: Notification, unsent: list[Notification], s
     if not unsent:
         return Ending(outcome=Outcome.ACCEPTED, detail=phrases.ALREADY_SENT)
     are_resolved = all(part.kind.is_alert and not is_open(state, part) for part in unsent)
-    if are_resolved and item.arrival is Arrival.NO:
+    if are_resolved and item.arrival is Arrival.NO and item.kind is not NoticeKind.MISSED:
         # Once the claim is released, the ledger withdraws these alerts and treats them as missed.
         return Ending(outcome=Outcome.NOT_SENT, detail="its new alerts are resolved")
     return None

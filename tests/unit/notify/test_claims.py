@@ -673,6 +673,24 @@ def test_a_digest_leaves_out_what_was_notified_without_quorum(
     assert settle.took_s == (40 if known else 0)
 
 
+@pytest.mark.parametrize(("known", "expected"), [(("web",), [("db",)]), (("web", "db"), [])])
+def test_a_summary_leaves_out_only_what_was_notified_without_quorum(known, expected) -> None:
+    book = Book()
+    alerts = [replace(one, stage=Stage.CANCELLED) for name in ("web", "db") for one in book.opened(name)]
+    book.closed("web")
+    book.closed("db")
+    summary = replace(alerts[0], id="summary", kind=NoticeKind.MISSED, incident=0, stage=Stage.PENDING)
+    summary = replace(summary, members=tuple(one.id for one in alerts))
+    book.state = replace(book.state, notifications={one.id: one for one in (*alerts, summary)})
+    bench = Bench(book, wanted=settings(service("web"), service("db")))
+    (claim,) = bench.step().claims
+    bench.apply(claim)
+    notified = {(name, "chat"): instant(60.0).wall for name in known}
+    orders = bench.sender.step(book.state, bench.session, bench.settings, instant(100.0), notified=notified)
+    names = {one.id: one.service for one in alerts}
+    assert [tuple(names[id_] for id_ in order.item.members) for order in orders.sends] == expected
+
+
 def test_a_digest_is_not_sent_if_its_only_new_alert_ends_during_the_claim() -> None:
     book = Book()
     web, db = *book.opened("web"), *book.opened("db")
