@@ -48,6 +48,7 @@ class Exemption(Enum):
     UNCERTAIN_ALERT = 60, "a fault during the outage leaves it unknown whether its alert has arrived"
     LOST_DISK = 3600, "the peer that alone knew of an outage or a message has lost its disk"
     UNCERTAIN_REPLY = 60, "after a fault, a bot that cannot read its channel does not repeat a reply"
+    REFUSED_RECOVERY = 0, "the channel refuses a recovery, and the service's next alert waits behind it"
     REJECTED_EDIT = 0, "the channel answers an edit or a reply with a permanent error"
 
     # A message may be repeated.

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from simulation.exemptions import Exemption, Span
 from simulation.history import History
 from simulation.receivers import Delivery, Word, read
-from simulation.replay import Replay, Settled
+from simulation.replay import Item, Replay, Settled
 
 from watchtower.core.model import NoticeKind, Outcome
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S
@@ -48,9 +48,22 @@ def _was_sent_unconfirmed(history: History, replay: Replay, settled: Settled) ->
     parts = replay.parts(settled.id)
     return all(
         part.kind is NoticeKind.FIRING
-        and _has_alert(history, settled, part.channel, replay.name_of(part.service))
+        and (
+            _has_alert(history, settled, part.channel, replay.name_of(part.service))
+            or _had_alert(history, replay, settled, part)
+        )
         for part in parts
     )
+
+
+def _had_alert(history: History, replay: Replay, settled: Settled, part: Item) -> bool:
+    """Whether the incident is over, and the channel has shown an unconfirmed alert during it."""
+    closed = replay.closed.get(part.incident)
+    if closed is None or closed.at > settled.at:
+        return False
+    arrived = [one for one in history.deliveries if one.channel == part.channel]
+    shown = _shown_unconfirmed(history, arrived, replay.name_of(part.service))
+    return history.exemptions.grant_during(Exemption.SENT_UNCONFIRMED, replay.span(part.incident), shown)
 
 
 def _has_alert(history: History, settled: Settled, channel: str, name: str) -> bool:

@@ -78,13 +78,24 @@ def _may_wait(history: History, replay: Replay, number: int, channel: str) -> bo
     if at < slowed_until and grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, channel)):
         return True
     if closed:
-        return grant(Exemption.PERMANENT_ERROR, at, delays.left_to_fallback(history, channel))
+        errors = delays.left_to_fallback(history, channel)
+        return grant(Exemption.PERMANENT_ERROR, at, errors) or _is_overtaken(history, replay, number, channel)
     return any(
         grant(Exemption.CAUSE_FAILS, at, delays.believed_failing(history, promise.cause))
         or grant(Exemption.INHIBITED, at, delays.believed_failing(history, promise.source))
         for promise in audience.promises(history.shape)
         if promise.service == opened.name
     )
+
+
+def _is_overtaken(history: History, replay: Replay, number: int, channel: str) -> bool:
+    """Whether the channel was still refusing the recovery when the service's next incident had begun."""
+    service, (_, closed_at) = replay.opened[number].service, replay.span(number)
+    refusals = (one for one in history.rejected if one.channel == channel and one.at > closed_at)
+    refused_at = [one.at for one in refusals if (service, NoticeKind.RESOLVED) in one.about]
+    later = [replay.span(one.number) for one in replay.opened.values() if one.service == service]
+    spans = [span for span in later if span[0] > closed_at]
+    return any(history.exemptions.grant(Exemption.REFUSED_RECOVERY, at, spans) for at in refused_at)
 
 
 def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]:
