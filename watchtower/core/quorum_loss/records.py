@@ -169,8 +169,9 @@ class AlertRecords:
         self._store(Event.RELEASED, unconfirmed.without(alert, subjects))
 
     def prune(self) -> None:
-        """Forget the oldest finished records."""
-        for alert in list(filter(states.is_finished, self))[:-FINISHED_KEPT]:
+        """Forget the finished records whose last message is oldest. Peers may not know of the newer ends."""
+        finished = sorted(filter(states.is_finished, self), key=lambda alert: alert.at_wall)
+        for alert in finished[:-FINISHED_KEPT]:
             del self._alerts[alert.id]
 
     # The other peers

@@ -175,6 +175,13 @@ def test_only_the_oldest_finished_records_are_pruned() -> None:
     assert stored(records) == [record(), *finished[1:]]
 
 
+def test_an_old_record_that_has_just_ended_is_not_pruned() -> None:
+    finished = [record(id=str(number), subjects=()) for number in range(FINISHED_KEPT)]
+    records = known(just_ended := record(subjects=(), at_wall=200), *finished)
+    records.prune()
+    assert stored(records) == [just_ended, *finished[1:]]
+
+
 def test_an_alert_that_its_sender_has_dropped_is_forgotten_unless_it_is_in_flight() -> None:
     records = begun(message(WAITING))
     records.learn([replace(IN_DOUBT, id="other")])
