@@ -84,6 +84,7 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(222373958, "ideal", id="a power cut delays the alert after a crossing"),
         pytest.param(222373988, "ideal", id="the all-clear of a second notice that is in doubt"),
         pytest.param(212215456, "ideal", id="a digest with an alert that was sent and ended unconfirmed"),
+        pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )
 def test_rare_orders_among_all_features(seed: int, level: str) -> None:

@@ -88,6 +88,7 @@ def gather(
     if item.kind is NoticeKind.POST or settings.is_public(item.channel):
         return PostFacts(item=item, post=post_of(state, item), is_repeat=is_repeat)
 
+    is_repeat = is_repeat or _replaces_uncertain_alert(item, state)
     about = _about(item, state, settings)
     channel = settings.channels.get(item.channel)
     silences = Silences(state, settings, now_wall or item.notice.at_wall)
@@ -169,6 +170,13 @@ class DeliveryFacts(Struct, frozen=True, kw_only=True):
     """The number of stored members of a digest or summary, and else 1."""
     sent_by_fallback: tuple[str, ...]
     """For each of these parts that a fallback has delivered, the name of that channel."""
+
+
+def _replaces_uncertain_alert(item: Notification, state: State) -> bool:
+    """True for the alert after a mute, if the mute has stopped an earlier one that may have arrived."""
+    earlier = indexes.of_incidents(state, (item.incident,)) if item.kind is NoticeKind.FIRING else ()
+    messages = (outbox.message_of(state, one) for one in earlier if one.lane == item.lane)
+    return any(one.stage is Stage.SUPERSEDED and one.arrival is Arrival.MAYBE for one in messages)
 
 
 def _delivery(item: Notification, state: State, settings: Settings, *, is_repeat: bool) -> DeliveryFacts:

@@ -134,6 +134,11 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
             is_other
             or _fails_again(history, replay, subject, again)
             or _is_crossed(history, subject, earlier, again)
+            or (
+                again.is_marked
+                and _is_superseded(replay, earlier)
+                and _is_unrecorded(history, earlier, again)
+            )
         )
     if subject == CLUSTER_SUBJECT and (earlier.is_confirmed or again.is_confirmed):
         return True  # the ledger's incidents of the cluster have other causes than a lost majority
@@ -148,6 +153,11 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
         or _is_forgotten(history, earlier, again)
     )
+
+
+def _is_superseded(replay: Replay, receipt: Receipt) -> bool:
+    """Whether a mute has ended its repeats, so that the next one has another id."""
+    return any(one.id == receipt.delivery_id and one.outcome is Outcome.SUPERSEDED for one in replay.settles)
 
 
 def _is_forgotten(history: History, earlier: Receipt, again: Receipt) -> bool:

@@ -192,6 +192,15 @@ def test_a_recovery_says_when_its_alert_may_not_have_arrived(
     assert render(resolved, made.state(firing, resolved), made.settings()).notes == notes
 
 
+@pytest.mark.parametrize(("arrival", "notes"), [(Arrival.MAYBE, (STOPPED_NOTE,)), (Arrival.NO, ())])
+def test_the_alert_after_a_mute_is_marked_if_the_one_before_may_have_arrived(arrival, notes) -> None:
+    first = replace(
+        made.notification(stage=Stage.SUPERSEDED, arrival=arrival), id="feedfeedfeedfeed", order=6
+    )
+    second = made.notification()
+    assert render(second, made.state(first, second), made.settings()).notes == notes
+
+
 def test_the_subject_keeps_the_cluster_name_however_long_the_rest() -> None:
     """The cluster's name distinguishes production from staging."""
     settings = made.settings()
