@@ -485,7 +485,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
         if self.content is Content.FEED:
             return ()
         shown = self.incidents + self.rest if self.content is Content.MISSED else self.rest
-        return tuple(one.service for one in shown if one.is_open and one.service not in self.news)
+        news = set(self.news)
+        return tuple(one.service for one in shown if one.is_open and one.service not in news)
 
     @property
     def posted(self) -> dict[str, PostedAlert]:

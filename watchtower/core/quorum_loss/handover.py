@@ -157,9 +157,7 @@ class Handover:
                 joined.setdefault((channel, page), []).extend(item.id for item in items)
         for (channel, page), ids in joined.items():
             alert = self._records.draft(channel, (), closed_walls[channel, page])
-            self._records.inherit(
-                replace(alert, taken_by=channel, replaces=tuple(ids), may_cross=True, key=page)
-            )
+            self._records.inherit(retraction.of_closed_page(alert, page, ids))
 
     def follow_retractions(self, context: Context) -> LedgerAlerts:
         """Note which inherited alerts the ledger has retracted. Return the alerts that are still its own."""
@@ -215,6 +213,9 @@ def _left_to_ledger(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
     taken_over = [subject for subject in services if step.is_taken_over(subject, alert)]
     if not step.settings.is_pager(alert.taken_by):
         return taken_over
+    # An incident that has opened the page again since the first recovery will close it.
+    if retraction.is_second_recovery(alert) and step.status.has_quorum and step.ledger.is_page_in_use(alert):
+        return services
     # A page is closed from here, unless the ledger has continued under its key.
     return services if any(step.ledger.has_page(subject, alert) for subject in taken_over) else []
 

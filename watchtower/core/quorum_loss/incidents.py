@@ -340,6 +340,15 @@ class LedgerAlerts:
         """True if the open incident of `service` uses the page that `alert` opened."""
         return alert.thread in self._pages.all_opened(self._state.service(service).incident, alert.taken_by)
 
+    def is_page_in_use(self, alert: UnconfirmedAlert) -> bool:
+        """True if any open incident uses the page that `alert` is about."""
+        return (alert.taken_by, alert.thread) in self._pages_in_use
+
+    @cached_property
+    def _pages_in_use(self) -> set[tuple[str, str]]:
+        unended = self.unended()
+        return {(channel, page) for channel, page, items in unended if outbox.is_open(self._state, items[0])}
+
     @cached_property
     def _pages(self) -> Pages:
         return Pages(self._state)

@@ -130,11 +130,12 @@ class AlertRecords:
         Peers that this one does not reach may have resolved them before. So they get a copy with a new id and
         time, which no earlier recovery ends. It replaces the channel's earlier copies, or they would pile up.
         """
+        listed = dict.fromkeys(message.listed)
         for alert in self.unresolved:
             if alert.taken_by == channel and delivery_of(alert) is ABANDONED:
-                self.release(alert, message.listed)
-        for has_posted in sorted(set(map(is_posted, message.listed))):
-            subjects = tuple(subject for subject in message.listed if is_posted(subject) is has_posted)
+                self.release(alert, (subject for subject in alert.subjects if subject in listed))
+        for has_posted in sorted(set(map(is_posted, listed))):
+            subjects = tuple(subject for subject in listed if is_posted(subject) is has_posted)
             alert = self.draft(message.alerts[0].channel, subjects, at_wall)
             self._store(Event.LISTED, replace(alert, taken_by=channel, copy_of=message.id))
 

@@ -33,6 +33,7 @@ RETRACTED_MAX: Final = 500
 CROSSES_S: Final = 5.0
 """A message that was settled this shortly before a recovery may have arrived after it."""
 _AGAIN: Final = "-again-"
+_JOINED: Final = "-joined"
 
 
 def replaced(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
@@ -55,12 +56,12 @@ def command(
 def pending(
     state: State, alerts: Iterable[UnconfirmedAlert], stranded: AbstractSet[str] = frozenset()
 ) -> dict[str, float]:
-    """The ids to retract now, each with the time of its recovery.
+    """The ids to retract now, each with the time of its recovery. 0.0 means none, and keeps acknowledgements.
 
     Alerts in flight, and those of `stranded` services, are left for later.
     """
     return {
-        id_: alert.at_wall
+        id_: 0.0 if alert.id.endswith(_JOINED) else alert.at_wall
         for alert in alerts
         for id_ in alert.replaces
         if (item := state.notifications.get(id_)) is None
@@ -159,6 +160,12 @@ def is_closed_with_page(state: State, items: list[Notification], closed_wall: fl
     """True if these alerts of one incident were all on their page when it was closed, and it still fails."""
     has_reopened = any(_has_left_since(state, item, closed_wall) for item in items)
     return outbox.is_open(state, items[0]) and not has_reopened
+
+
+def of_closed_page(draft: UnconfirmedAlert, page: str, ids: Iterable[str]) -> UnconfirmedAlert:
+    """The record that retracts these alerts because their page was closed, and not because they recovered."""
+    alert = replace(draft, id=f"{draft.id}{_JOINED}", taken_by=draft.channel, key=page)
+    return replace(alert, replaces=tuple(ids), may_cross=True)
 
 
 def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:

@@ -10,6 +10,7 @@ from support.core.records import attempted, facts, in_digest, incident, item, le
 
 from watchtower.core.ledger.outbox import digest_page
 from watchtower.core.model import Evidence, NoticeKind, Opinion, PeerRow, Stage
+from watchtower.core.quorum_loss import retraction
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.scope import Scope
@@ -239,5 +240,25 @@ def test_a_shared_page_is_closed_for_the_alerts_that_had_joined_it(
     scene = Scene(replace(closed, **fields), state=state, **position)
     for _ in range(2):
         handover_of(scene).observe(scene.step().context)
-    taken = [replace(alert, id="m", by="a") for alert in scene.records if alert.id != "m"]
-    assert taken == ([replace(closed, replaces=("db",), at_wall=taken_wall)] if taken_wall else [])
+    taken = [alert for alert in scene.records if alert.id != "m"]
+    expected = [replace(closed, replaces=("db",), at_wall=taken_wall)] if taken_wall else []
+    assert [replace(alert, id="m", by="a") for alert in taken] == expected
+    assert retraction.pending(state, taken) == ({"db": 0.0} if taken_wall else {})
+
+
+@pytest.mark.parametrize(
+    ("id_", "page", "closed_wall", "position", "left"),
+    [
+        ("m-again-1", PAGE, 0, STABLE, ()),
+        ("m", PAGE, 0, STABLE, ("web",)),
+        ("m-again-1", digest_page("other"), 0, STABLE, ("web",)),
+        ("m-again-1", PAGE, 70, STABLE, ("web",)),
+        ("m-again-1", PAGE, 0, {"status": ALONE}, ("web",)),
+    ],
+)
+def test_a_page_is_not_closed_again_while_another_incident_uses_it(id_, page, closed_wall, position, left):
+    unsent_end = item("end", incident=2, service="db", channel="pager", kind=NoticeKind.RESOLVED)
+    state = ledger(on_page("db", 2, page), replace(unsent_end, stage=Stage.PENDING), closed_wall=closed_wall)
+    scene = Scene(record(id=id_, channel="pager", taken_by="pager", key=PAGE), state=state, **position)
+    handover_of(scene).release(scene.step())
+    assert [alert.subjects for alert in scene.records] == [left]
