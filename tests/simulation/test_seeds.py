@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
-from simulation import losses, outcome, plans, together
+from simulation import losses, outcome, placement, plans, together
 from simulation.plans import Plan
 
 pytestmark = pytest.mark.slow
@@ -89,3 +89,15 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
 )
 def test_rare_orders_among_all_features(seed: int, level: str) -> None:
     must_be_good(together.draw_plan(seed, 3, level))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(602779884, id="more finished records than a peer keeps"),
+        pytest.param(602779888, id="an unconfirmed alert expires, and fires again"),
+    ],
+)
+def test_rare_orders_with_placement(seed: int) -> None:
+    must_be_good(placement.placed_plan(together.draw_plan(seed, placement.PEERS, "ideal")))

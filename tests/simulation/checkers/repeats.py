@@ -217,9 +217,11 @@ def _ends_another_alert(history: History, replay: Replay, subject: str, again: R
     ends = (one for one in recoveries if not _is_late_alert(replay, subject, one))
     if any((one.process, one.is_confirmed) == (again.process, again.is_confirmed) for one in ends):
         return False
-    # After an earlier all-clear, the next one waits until the majority is stable.
-    wait_s = STABLE_S if subject == CLUSTER_SUBJECT else 0.0
-    losses = [(since, until + wait_s) for since, until in history.spans("no quorum")]
+    losses = history.spans("no quorum")
+    if subject == CLUSTER_SUBJECT:
+        # If a loss outlasts an all-clear, the next one waits until the majority is stable.
+        first_at = min((one.at for one in history.deliveries if one.ends_notice), default=math.inf)
+        losses = [(since, until + STABLE_S * (until > first_at)) for since, until in losses]
     return history.exemptions.grant(Exemption.SECOND_RECOVERY, again.at, losses)
 
 
@@ -249,6 +251,10 @@ def _is_news(history: History, replay: Replay, subject: str, earlier: Receipt, a
     changes = [
         (max(at, earlier.at), max(at, earlier.at)) for at, condition in between if condition not in same
     ]
+    if subject in history.pods and again.channel == NO_ENDS:
+        # An alert expires while Prometheus is silent, and this channel is not notified of that.
+        since_then = (second for second in history.seconds if earlier.at < second.at < again.at)
+        changes += [(second.at, second.at) for second in since_then if name not in second.down]
     confirmed = (receipt for receipt in (earlier, again) if receipt.is_confirmed)
     incidents = [number for receipt in confirmed for number, _ in _events(replay, subject, receipt)]
     changes += [replay.span(number) for number in incidents if replay.opened[number].level is not Level.DOWN]

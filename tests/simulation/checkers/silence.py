@@ -91,9 +91,10 @@ def _may_wait(history: History, replay: Replay, number: int, channel: str) -> bo
 def _is_overtaken(history: History, replay: Replay, number: int, channel: str) -> bool:
     """Whether the channel was still refusing the recovery when the service's next incident had begun."""
     service, (_, closed_at) = replay.opened[number].service, replay.span(number)
-    refusals = (one for one in history.rejected if one.channel == channel and one.at > closed_at)
+    refusals = (one for one in history.rejected if one.channel == channel and one.mode == "forbids")
     refused_at = [one.at for one in refusals if (service, NoticeKind.RESOLVED) in one.about]
-    later = [replay.span(one.number) for one in replay.opened.values() if one.service == service]
+    alerts = (one for one in replay.items.values() if (one.service, one.channel) == (service, channel))
+    later = [replay.span(one.incident) for one in alerts if one.kind is NoticeKind.FIRING]
     spans = [span for span in later if span[0] > closed_at]
     return any(history.exemptions.grant(Exemption.REFUSED_RECOVERY, at, spans) for at in refused_at)
 
