@@ -236,7 +236,8 @@ def test_a_shared_page_is_closed_for_the_alerts_that_had_joined_it(
     fields, other, closed_wall, position, taken_wall
 ) -> None:
     closed = record(channel="pager", taken_by="pager", subjects=(), replaces=("web",), key=PAGE, at_wall=80)
-    state = ledger(on_page("web", 1), other, closed_wall=closed_wall)
+    summary = item("summary", kind=NoticeKind.MISSED, incident=0)
+    state = ledger(on_page("web", 1), other, summary, closed_wall=closed_wall)
     scene = Scene(replace(closed, **fields), state=state, **position)
     for _ in range(2):
         handover_of(scene).observe(scene.step().context)
