@@ -263,3 +263,18 @@ def test_a_page_is_not_closed_again_while_another_incident_uses_it(id_, page, cl
     scene = Scene(record(id=id_, channel="pager", taken_by="pager", key=PAGE), state=state, **position)
     handover_of(scene).release(scene.step())
     assert [alert.subjects for alert in scene.records] == [left]
+
+
+@pytest.mark.parametrize(("page", "left"), [(PAGE, ()), (digest_page("other"), ("web",))])
+def test_a_page_is_left_to_the_ledger_if_that_continues_under_its_key(page, left) -> None:
+    scene = Scene(
+        record(channel="pager", taken_by="pager", key=PAGE), state=ledger(on_page("web", 1, page)), **STABLE
+    )
+    handover_of(scene).release(scene.step())
+    assert [alert.subjects for alert in scene.records] == [left]
+
+
+def test_an_alert_in_a_digest_can_open_a_closed_page_again() -> None:
+    member, digest = in_digest(on_page("db", 2, sent_wall=90))
+    state = ledger(member, digest)
+    assert [retraction.is_closed_with_page(state, [member], wall) for wall in (80, 95)] == [False, True]
