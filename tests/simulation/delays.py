@@ -15,6 +15,7 @@ from simulation.targets import NAMED
 from watchtower.core.alerting.flapping import flap_window_s
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, HANDOVER_S
 from watchtower.core.settings import Rate
+from watchtower.notify.claims import BEGIN_S
 
 PROMISED_S: Final = 60
 """docs/guarantees.md: critical alerts are delivered within a minute, despite faults."""
@@ -30,6 +31,17 @@ def of_delivery(history: History, channels: Sequence[str], *, is_mild: bool = Fa
     yield Delay(Exemption.HANDOVER, without_majority(history), handover_s(history.shape))
     yield Delay(Exemption.FAULT, history.hindrances(*channels), PROMISED_S - UNHINDERED_S)
     yield Delay(Exemption.HOURLY_LIMIT, at_limit(history, *channels), MILD_S if is_mild else history.pause_s)
+    yield Delay(Exemption.OTHER_PAGES, list(_spent_on_pages(history, channels)))
+
+
+def _spent_on_pages(history: History, channels: Sequence[str]) -> Iterator[Span]:
+    """The time that each request to a pager takes its sender, where that is a second or more."""
+    pagers = [name for name in channels if configuration.CHANNEL_KINDS[name] == "merging"]
+    for page in (one for one in history.deliveries if one.channel in pagers):
+        if not page.is_confirmed:
+            yield page.at - history.step_s, page.at
+        elif history.is_during("slow disks", "", page.at):
+            yield page.at - BEGIN_S, page.at
 
 
 def of_probing(history: History, service: str, *, needed: int = 1) -> Iterator[Delay]:

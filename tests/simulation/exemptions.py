@@ -25,6 +25,7 @@ class Exemption(Enum):
     FAULT = 60, "a peer, a link or this channel has a fault: a minute is guaranteed instead of 15 s"
     CHANNEL_FAILS = 0, "the channel does not accept messages"
     SLOW_CHANNEL = 0, "the channel is slow, and each page takes a request to close"
+    OTHER_PAGES = 0, "the pager is sent other pages, each after a sync of slow disks or in a step of its own"
     PERMANENT_ERROR = 300, "a channel with a fallback has answered with a permanent error"
     HOURLY_LIMIT = 3600, "the channel has reached its hourly limit: a minute if critical, otherwise five"
     TOO_FEW_PEERS = 0, "too few healthy peers may probe the service"

@@ -20,6 +20,7 @@ from simulation.receivers import Delivery
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.ledger import state_machine as ledger_apply
 from watchtower.core.model import Incident, Level, State
+from watchtower.peer import quorum_loss
 
 
 def cell(current: Level | None, verdict: Level) -> str:
@@ -180,6 +181,8 @@ class History:
         self.terms = 0
         self.slower_s = 0.0
         """How much longer than in production detection may take, because the loops run less often."""
+        self.step_s = quorum_loss.STEP_EVERY_S
+        """How often a peer decides what to send without a majority. It is longer on the ideal log."""
         self.pause_s = 0.0
         """How long users may wait for a critical alert because a channel is slowed down."""
         self.calm_service = ""

@@ -84,6 +84,7 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(222373958, "ideal", id="a power cut delays the alert after a crossing"),
         pytest.param(222373988, "ideal", id="the all-clear of a second notice that is in doubt"),
         pytest.param(212215456, "ideal", id="a digest with an alert that was sent and ended unconfirmed"),
+        pytest.param(412148386, "ideal", id="many pages are left from several losses"),
         pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )
@@ -101,3 +102,24 @@ def test_rare_orders_among_all_features(seed: int, level: str) -> None:
 )
 def test_rare_orders_with_placement(seed: int) -> None:
     must_be_good(placement.placed_plan(together.draw_plan(seed, placement.PEERS, "ideal")))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("seed", "level"),
+    [
+        pytest.param(649110393, "ideal", id="an alert goes to a last resort, and then to its channel"),
+        pytest.param(649110393, "raft", id="a removed peer closes an alert, and is added again"),
+        pytest.param(649110410, "ideal", id="the sender has not applied the last claim"),
+    ],
+)
+def test_rare_orders_around_a_lost_majority(seed: int, level: str) -> None:
+    must_be_good(losses.draw_plan(seed, 3, level))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "seed", [pytest.param(62690486, id="the majority is lost too briefly to ask an isolated peer")]
+)
+def test_rare_orders_in_usual_plans(seed: int) -> None:
+    must_be_good(plans.draw_plan(seed, 3, "ideal"))

@@ -11,13 +11,15 @@ from collections.abc import Iterator
 from itertools import takewhile
 from typing import Final
 
-from simulation import delays
+from simulation import audience, delays
 from simulation.channels import Receipt
+from simulation.checkers.convergence import APPLIED_S
 from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemption
 from simulation.grouping import NO_ENDS, SWITCH
 from simulation.history import History
 from simulation.plans import FAILURES
+from simulation.receivers import Delivery
 from simulation.replay import Replay
 
 from watchtower.core.model import Level, NoticeKind, Outcome
@@ -147,6 +149,7 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or _is_news(history, replay, subject, earlier, again)
         or _is_crossed(history, subject, earlier, again)
         or _was_not_asked(history, earlier, again)
+        or _has_missed_the_claim(history, replay, earlier, again)
         or _admits_doubt(history, again)
         or (_has_overtaken(history, earlier, again) and _admits_doubt(history, earlier))
         or _ends_another_alert(history, replay, subject, again)
@@ -167,10 +170,13 @@ def _is_forgotten(history: History, earlier: Receipt, again: Receipt) -> bool:
     return history.exemptions.grant(Exemption.LOST_DISK, again.at, delays.overlaps(wipes, alone))
 
 
+def _deliveries_of(history: History, receipt: Receipt) -> Iterator[Delivery]:
+    return (one for one in history.deliveries if (one.channel, one.at) == (receipt.channel, receipt.at))
+
+
 def _posted_at(history: History, receipt: Receipt) -> float:
     """When its sender decided on the message, and began to connect."""
-    own = (one for one in history.deliveries if (one.channel, one.at) == (receipt.channel, receipt.at))
-    return min((one.posted_at for one in own), default=receipt.at)
+    return min((one.posted_at for one in _deliveries_of(history, receipt)), default=receipt.at)
 
 
 def _has_overtaken(history: History, earlier: Receipt, again: Receipt) -> bool:
@@ -179,11 +185,24 @@ def _has_overtaken(history: History, earlier: Receipt, again: Receipt) -> bool:
 
 
 def _was_not_asked(history: History, earlier: Receipt, again: Receipt) -> bool:
-    """Whether the ledger's sender had a majority when the unconfirmed message was sent."""
-    if not again.is_confirmed or history.is_during("no quorum", again.peer, earlier.at):
+    """Whether the ledger's sender had a majority when the unconfirmed message was sent, or a short loss."""
+    asks_after_s = audience.settings_of(history.shape).cluster.without_quorum.after_s / 2
+    losses = (span for span in history.spans("no quorum", again.peer) if span[1] - span[0] >= asks_after_s)
+    if not again.is_confirmed or any(since <= earlier.at <= until for since, until in losses):
         return False
     alone = [span for span in history.spans("no quorum", earlier.peer) if span[0] <= earlier.at <= span[1]]
     return history.exemptions.grant(Exemption.UNASKED_SENDER, again.at, alone)
+
+
+def _has_missed_the_claim(history: History, replay: Replay, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the majority was lost before the second sender had applied the claim for the first message."""
+    claims = [claim.entry for claim in replay.claims if claim.id == earlier.delivery_id]
+    applied = max((one.entries for one in _deliveries_of(history, again)), default=math.inf)
+    if again.is_confirmed or applied >= min(claims, default=0):
+        return False
+    losses = history.spans("no quorum", again.peer)
+    sudden = [(since, until) for since, until in losses if earlier.at <= since <= earlier.at + APPLIED_S]
+    return history.exemptions.grant(Exemption.UNRECORDED_DELIVERY, again.at, sudden)
 
 
 def _fails_again(history: History, replay: Replay, subject: str, again: Receipt) -> bool:

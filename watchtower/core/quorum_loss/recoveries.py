@@ -47,7 +47,7 @@ class SentRecoveries:
 
     def record_attempt(self, message: Outgoing, channels: list[str]) -> None:
         """Record that these channels may get the message."""
-        if message.content is Content.RESOLVED and self._stepped:
+        if _is_recovery(message) and self._stepped:
             ends = dict.fromkeys(_pairs(message, channels), self._stepped.wall)
             self._recovering.setdefault(message.channels[0], {}).update(ends)
 
@@ -58,7 +58,7 @@ class SentRecoveries:
         self._recovering.pop(message.channels[0], None)
         if message.content in (Content.DOWN, Content.NO_MAJORITY):
             self.announced.difference_update(product(message.subjects, taken_by))
-        if message.content is Content.RESOLVED:
+        if _is_recovery(message):
             self.announced.update(product(message.subjects, taken_by + perhaps))
             self.recovered_wall |= dict.fromkeys(_pairs(message, taken_by + perhaps), now.wall)
         elif message.content is Content.DOWN:
@@ -82,6 +82,11 @@ class SentRecoveries:
         if is_final or state.gate < RETRACTIONS_SINCE:
             self.recovered_wall.clear()
         return found
+
+
+def _is_recovery(message: Outgoing) -> bool:
+    """The message with which a removed peer closes its own alerts leaves those of the majority standing."""
+    return message.content is Content.RESOLVED and not message.is_removed
 
 
 def _pairs(message: Outgoing, channels: list[str]) -> list[tuple[str, str]]:

@@ -164,7 +164,7 @@ class Sending:
             self._unsent.forget_summarized(first, message.periods, -math.inf if message.is_apart else boot)
         elif message.is_apart:
             self._groups.note_sent(first, boot)
-        elif message.content is Content.DOWN:
+        elif message.content is Content.DOWN and not message.is_forwarded:  # that was counted before
             limit = first, any(incident.severity is Severity.CRITICAL for incident in message.incidents)
             self._limit_boot[limit] = max(self._limit_boot.get(limit, boot), boot) + ALERTS_EVERY_S
 
@@ -207,6 +207,7 @@ class Sending:
                 stranded=tuple(sorted(step.scope.stranded)),
                 is_unstable=flapping.follows_all_clear(alert, self._records),
                 is_again=missing.is_again,
+                is_forwarded=missing.is_forwarded,
                 is_apart=missing.is_apart,
             )
             if missing.is_forwarded:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 from support.core.records import item, ledger
 
 from watchtower.core.model import (
@@ -61,6 +62,14 @@ def test_a_recovery_counts_wherever_it_may_have_arrived() -> None:
     recoveries.record_outcome(end, ["mail"], ["pager"], NOW)
     assert recoveries.saved == (WEB, Recovery("db", "mail", 100), Recovery("db", "pager", 100))
     assert [recoveries.may_repeat(end, name) for name in ("chat", "mail", "pager")] == [False, True, True]
+
+
+def test_the_closing_message_of_a_removed_peer_is_no_recovery() -> None:
+    recoveries, closure = running(), replace(message(Content.RESOLVED, "web"), is_removed=True)
+    recoveries.record_attempt(closure, ["chat"])
+    assert recoveries.saved == ()
+    recoveries.record_outcome(closure, ["chat"], [], NOW)
+    assert recoveries.saved == ()
 
 
 @pytest.mark.parametrize(

@@ -194,6 +194,13 @@ def test_an_alert_that_a_last_resort_has_is_retried_only_on_its_own_channel() ->
     assert (message.channels, message.is_again) == (("chat",), True)
 
 
+def test_that_retry_does_not_count_as_another_of_the_first_three_messages() -> None:
+    peer = Peer()
+    peer.send(100, [DISK], taken_by="mail")
+    assert named(peer.send(100, [DISK])) == [("chat", DISK)]
+    assert [len(peer.send(100, [f"alert/Load/{number}"])) for number in range(3)] == [1, 1, 0]
+
+
 def test_it_is_retried_there_even_if_the_primary_channel_has_changed() -> None:
     peer = Peer(record(channel="hook"), settings=routed("notify: hook"))
     assert named(peer.begin(fails=["web"])) == [("hook", "web")]
