@@ -616,7 +616,8 @@ def _start_settling(held: Held, ending: Ending, now: Instant) -> Settle:
 def _settlement(order: Sending, ending: Ending) -> Ending:
     """The result as the ledger is to store it. Later decisions read its phrases (core/phrases.py)."""
     is_only_copy = order.item.arrival is Arrival.MAYBE and not order.may_repeat
-    if is_only_copy and ending.outcome is Outcome.AMBIGUOUS:
+    # Nobody reads the copies at a dead man's switch, and a long pause after them would set it off.
+    if (is_only_copy or order.channel.dead_mans_switch) and ending.outcome is Outcome.AMBIGUOUS:
         ending = replace(ending, detail=f"{ending.detail}{phrases.UNSEEN}")
 
     will_be_split = order.can_split and ending.is_about_content
