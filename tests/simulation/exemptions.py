@@ -59,7 +59,7 @@ class Exemption(Enum):
     PEERS_APART = 12, "the senders of the two messages could not ask each other"
     MARKED_REPEAT = 60, "after a fault, a sender says that it does not know what was sent without a majority"
     SECOND_RECOVERY = 60, "a peer had no majority, and each sender ends the alerts that it knows of"
-    FAILS_AGAIN = 30, "a peer without a majority has reported a recovery, and the service fails again"
+    FAILS_AGAIN = 30, "a peer without a majority has seen a recovery, and the service fails again"
     UNASKED_SENDER = 60, "the first sender was cut off from a majority, which does not ask what it has sent"
     CROSSED_MESSAGES = 150, "the opposite message may have arrived in between"
     CHANGED_STATUS = 150, "the service has had another status since the first message"

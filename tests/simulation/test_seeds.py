@@ -85,6 +85,9 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(222373988, "ideal", id="the all-clear of a second notice that is in doubt"),
         pytest.param(212215456, "ideal", id="a digest with an alert that was sent and ended unconfirmed"),
         pytest.param(412148386, "ideal", id="many pages are left from several losses"),
+        pytest.param(436796082, "ideal", id="an isolated peer's recovery follows another one's alert"),
+        pytest.param(256162739, "ideal", id="a retraction of an alert whose recovery was never tried"),
+        pytest.param(964646398, "ideal", id="a digest has the first alert of an acknowledged incident"),
         pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )

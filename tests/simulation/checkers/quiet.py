@@ -50,7 +50,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         ]
         for name in (name for name, word in read(delivery).items() if word is Word.DOWN):
             # A channel may be in two steps, and an acknowledgement does not withdraw its first alert.
-            is_first = (name, delivery.channel) in firsts and _is_first_alert(history, name, delivery)
+            is_first = (name, delivery.channel) in firsts and _is_first_alert(history, replay, name, delivery)
             is_step = (name, delivery.channel) in steps and not is_first
             if _is_muted(history, known, name, delivery):
                 why = f"{name} is muted"
@@ -104,11 +104,13 @@ def _previous(history: History, name: str, delivery: Delivery) -> Delivery | Non
     return max((one for one in earlier if name in read(one)), key=lambda one: one.at, default=None)
 
 
-def _is_first_alert(history: History, name: str, delivery: Delivery) -> bool:
+def _is_first_alert(history: History, replay: Replay, name: str, delivery: Delivery) -> bool:
     """Whether it is a plain alert, and the channel's first message about this outage."""
     last = _previous(history, name, delivery)
     is_new = last is None or not _lasts(history, name, last.at, delivery.at)
-    return is_new and delivery.subject.startswith(f"[DOWN] {name} (")
+    parts = replay.parts(delivery.id) if delivery.is_summary and delivery.is_confirmed else ()
+    is_in_digest = {part.kind for part in parts if part.service == name} == {NoticeKind.FIRING}
+    return is_new and (is_in_digest or delivery.subject.startswith(f"[DOWN] {name} ("))
 
 
 def _is_correction(history: History, name: str, delivery: Delivery) -> bool:

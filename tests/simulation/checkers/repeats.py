@@ -134,7 +134,7 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         is_other = _events(replay, subject, earlier).isdisjoint(_events(replay, subject, again))
         return (
             is_other
-            or _fails_again(history, replay, subject, again)
+            or _fails_again(history, replay, subject, earlier, again)
             or _is_crossed(history, subject, earlier, again)
             or (
                 again.is_marked
@@ -205,12 +205,18 @@ def _has_missed_the_claim(history: History, replay: Replay, earlier: Receipt, ag
     return history.exemptions.grant(Exemption.UNRECORDED_DELIVERY, again.at, sudden)
 
 
-def _fails_again(history: History, replay: Replay, subject: str, again: Receipt) -> bool:
-    """Whether the ledger alerts once more, because an unconfirmed recovery may have followed its alert."""
+def _fails_again(history: History, replay: Replay, subject: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether the ledger alerts once more, because a peer without a majority has seen a recovery."""
     # The alert is retracted once its recovery is tried, because another peer may deliver that.
     tried = (*history.receipts, *history.rejected, *history.swallowed)
     unconfirmed = (one for one in tried if one.channel == again.channel and not one.is_confirmed)
     recovered = [(one.at, one.at) for one in unconfirmed if (subject, NoticeKind.RESOLVED) in one.about]
+    if any(
+        part.id in replay.retracted for part in replay.parts(earlier.delivery_id) if part.service == subject
+    ):
+        # The majority may return before the first attempt at a true recovery.
+        failures = history.failures(history.pods.get(subject, subject))
+        recovered += [(until, until) for _, until in failures if earlier.at < until < again.at]
     losses = [loss for loss in history.spans("no quorum") if any(delays.overlaps([loss], recovered))]
     # A further fault may delay the message once it is claimed. Other checkers judge that.
     decided_at = replay.claimed_at(again.delivery_id, 1)

@@ -535,6 +535,18 @@ def test_where_no_copy_is_seen_twice_an_alert_is_repeated_until_it_is_taken() ->
         bench.apply(settle)
 
 
+def test_a_dead_mans_switch_is_fed_however_many_answers_are_lost() -> None:
+    usual = settings(service("web"))
+    bench = Bench(
+        wanted=replace(usual, channels={"chat": replace(usual.channels["chat"], dead_mans_switch=True)})
+    )
+    bench.book.opened()
+    for _ in range(8):
+        settle = bench.ended(bench.claimed(60.0), LOST)
+        assert settle.outcome is Outcome.AMBIGUOUS
+        bench.apply(settle)
+
+
 def test_a_full_channel_and_a_draining_sender_claim_nothing() -> None:
     bench = Bench()
     bench.book.opened()
