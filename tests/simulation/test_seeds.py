@@ -88,6 +88,7 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(436796082, "ideal", id="an isolated peer's recovery follows another one's alert"),
         pytest.param(256162739, "ideal", id="a retraction of an alert whose recovery was never tried"),
         pytest.param(964646398, "ideal", id="a digest has the first alert of an acknowledged incident"),
+        pytest.param(520295359, "ideal", id="a closed page is opened and left just before the retraction"),
         pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )

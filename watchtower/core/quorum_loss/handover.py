@@ -185,9 +185,8 @@ class Handover:
         for alert in (alert for alert in self._records if alert.replaces and self._turns.majority.is_held):
             self._records.note_retracted(retraction.without_settled_ids(state, alert))
             is_listed = alert.taken_by in of_alertmanager and retraction.is_listed_again(state, alert)
-            if again := retraction.second_recovery(
-                state, replace(alert, may_cross=alert.may_cross or is_listed)
-            ):
+            may_cross = alert.may_cross or is_listed or retraction.is_opened_again(state, alert)
+            if again := retraction.second_recovery(state, replace(alert, may_cross=may_cross)):
                 self._records.inherit(again)
         self._ledger = LedgerAlerts(state, retraction.replaced(self._records), of_alertmanager)
         return self._ledger
@@ -196,8 +195,8 @@ class Handover:
 
     def release(self, step: StepContext) -> None:
         """Release the subjects that the ledger has taken over, or that have recovered and need no message."""
-        in_flight = self._records.in_flight
-        for alert in (alert for alert in self._records.unresolved if alert.id not in in_flight):
+        kept = self._records.in_flight | retraction.waiting(self._records)
+        for alert in (alert for alert in self._records.unresolved if alert.id not in kept):
             unwanted = (one for one in _resolved_here(step, alert) if not step.is_owed_recovery(one, alert))
             self._records.release(alert, (*_left_to_ledger(step, alert), *unwanted))
 

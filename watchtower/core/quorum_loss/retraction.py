@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -107,14 +107,35 @@ def is_second_recovery(alert: UnconfirmedAlert) -> bool:
     return _AGAIN in alert.id
 
 
+def waiting(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
+    """The ids of the second recoveries of shared pages whose alerts are yet to be retracted.
+
+    Until then it is unknown whether the ledger will close such a page, or still needs it.
+    """
+    known = tuple(alerts)
+    pages = {(alert.taken_by, alert.key) for alert in known if alert.replaces and is_shared(alert.key)}
+    return {one.id for one in known if is_second_recovery(one) and (one.taken_by, one.key) in pages}
+
+
 def is_listed_again(state: State, alert: UnconfirmedAlert) -> bool:
     """True if a message about their group may have followed the recovery, and listed the alerts as firing."""
     keys = {state.notifications[id_].notice.group for id_ in alert.replaces if id_ in state.notifications}
-    return any(
-        item.stage is Stage.CLAIMED or item.settled_wall > alert.at_wall - CROSSES_S
-        for item in state.notifications.values()
-        if item.channel == alert.taken_by and item.attempt and item.notice.group and item.notice.group in keys
-    )
+    return any(item.notice.group and item.notice.group in keys for item in _may_follow(state, alert))
+
+
+def is_opened_again(state: State, alert: UnconfirmedAlert) -> bool:
+    """True if a message may have opened their shared page after the recovery.
+
+    If its incident ends before the retraction, it leaves the page to these alerts, which will not close it.
+    """
+    return is_shared(alert.key) and any(item.notice.page == alert.key for item in _may_follow(state, alert))
+
+
+def _may_follow(state: State, alert: UnconfirmedAlert) -> Iterator[Notification]:
+    """The ledger's messages that may have reached the channel after the recovery."""
+    tried = (item for item in state.notifications.values() if item.channel == alert.taken_by and item.attempt)
+    since_wall = alert.at_wall - CROSSES_S
+    return (item for item in tried if item.stage is Stage.CLAIMED or item.settled_wall > since_wall)
 
 
 def being_sent(state: State) -> set[tuple[str, str]]:

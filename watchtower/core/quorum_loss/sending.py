@@ -252,7 +252,8 @@ class Sending:
         unresolved = self._records.unresolved
         may_cross = step.status.has_quorum and any(alert.may_cross for alert in unresolved)
         claimed = retraction.being_sent(step.context.state) if may_cross else set()
-        for alert in unresolved:
+        waiting = retraction.waiting(self._records) if step.status.has_quorum else set()
+        for alert in (alert for alert in unresolved if alert.id not in waiting):
             # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
             is_early = alert.may_cross and any((one, alert.taken_by) in claimed for one in alert.subjects)
             if not is_early and self._turns.is_my_turn(step.boot, alert):

@@ -126,6 +126,25 @@ def test_a_recent_message_of_the_group_may_list_the_alert_again(
 
 
 @pytest.mark.parametrize(
+    ("key", "page", "is_opened"),
+    [("digest-1", "digest-1", True), ("digest-1", "digest-2", False), ("incident-1", "incident-1", False)],
+)
+def test_a_recent_message_may_open_a_shared_page_again(key: str, page: str, *, is_opened: bool) -> None:
+    later = item("o", notice=facts(page=page), attempt=1, settled_wall=96)
+    assert retraction.is_opened_again(ledger(later), replace(ENDED, key=key)) is is_opened
+
+
+@pytest.mark.parametrize(
+    ("first", "waits"),
+    [({}, True), ({"replaces": ()}, False), ({"key": "digest-2"}, False), ({"taken_by": "mail"}, False)],
+)
+def test_a_second_closing_of_a_shared_page_waits_for_the_retraction(first: dict, *, waits: bool) -> None:
+    again = record(id="m-again-1", key="digest-1")
+    closed = record(**{"key": "digest-1", "replaces": ("n",)} | first)
+    assert retraction.waiting([closed, again]) == ({again.id} if waits else set())
+
+
+@pytest.mark.parametrize(
     ("state", "being_sent", "retracted"),
     [
         (ledger(CLAIMED), {("web", "chat")}, set()),
