@@ -89,6 +89,7 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(256162739, "ideal", id="a retraction of an alert whose recovery was never tried"),
         pytest.param(964646398, "ideal", id="a digest has the first alert of an acknowledged incident"),
         pytest.param(520295359, "ideal", id="a closed page is opened and left just before the retraction"),
+        pytest.param(128621778, "ideal", id="a second notice gets no answer, and goes to another channel"),
         pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )
@@ -114,6 +115,7 @@ def test_rare_orders_with_placement(seed: int) -> None:
     [
         pytest.param(649110393, "ideal", id="an alert goes to a last resort, and then to its channel"),
         pytest.param(649110393, "raft", id="a removed peer closes an alert, and is added again"),
+        pytest.param(345503066, "ideal", id="a recovery just after the poll of the returning majority"),
         pytest.param(649110410, "ideal", id="the sender has not applied the last claim"),
     ],
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from simulation.checkers.repeats import MEETING_S
 from simulation.exemptions import Exemption, Span
 from simulation.history import History
 from simulation.receivers import Delivery, Word, read
@@ -79,10 +80,13 @@ def _has_alert(history: History, settled: Settled, channel: str, name: str) -> b
 
 
 def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:
-    """Whether its sender was cut off before the next poll. pages.py demands the alert that must follow."""
+    """Whether no poll could have learned of it. pages.py demands the alert that must follow."""
     sender = history.processes[recovery.process].peer
     cuts = (cut for peer in history.statuses for cut in history.cuts(sender, peer))
     since_then = [(recovery.at, healed) for cut, healed in cuts if cut - ASK_EVERY_S <= recovery.at <= healed]
+    # The peers poll once as the majority returns, and the sender may learn of that return later.
+    returns = (until for _, until in history.spans("no quorum", sender))
+    since_then += [(recovery.at, at) for at in returns if at - MEETING_S <= recovery.at <= at]
     return history.exemptions.grant(Exemption.PEERS_APART, settled.at, since_then)
 
 

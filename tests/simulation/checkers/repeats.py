@@ -15,7 +15,7 @@ from simulation import audience, delays
 from simulation.channels import Receipt
 from simulation.checkers.convergence import APPLIED_S
 from simulation.configuration import CHANNEL_KINDS
-from simulation.exemptions import Exemption
+from simulation.exemptions import Exemption, longer
 from simulation.grouping import NO_ENDS, SWITCH
 from simulation.history import History
 from simulation.plans import FAILURES
@@ -151,6 +151,7 @@ def _may_say_again(history: History, replay: Replay, subject: str, earlier: Rece
         or _was_not_asked(history, earlier, again)
         or _has_missed_the_claim(history, replay, earlier, again)
         or _admits_doubt(history, again)
+        or (subject == CLUSTER_SUBJECT and _ends_a_later_notice(history, again))
         or (_has_overtaken(history, earlier, again) and _admits_doubt(history, earlier))
         or _ends_another_alert(history, replay, subject, again)
         or (not earlier.is_confirmed and _is_unrecorded(history, earlier, again))
@@ -226,6 +227,14 @@ def _fails_again(history: History, replay: Replay, subject: str, earlier: Receip
 def _admits_doubt(history: History, again: Receipt) -> bool:
     faults = history.hindrances(again.channel)
     return again.is_marked and history.exemptions.grant(Exemption.MARKED_REPEAT, again.at, faults)
+
+
+def _ends_a_later_notice(history: History, again: Receipt) -> bool:
+    """Whether a marked all-clear has waited for a stable majority, after a notice that may have arrived."""
+    unanswered = {one.delivery_id for one in history.swallowed if one.channel == again.channel}
+    is_owed = any(notice.id in unanswered for notice in history.later_notices())
+    waits = longer(history.spans("no quorum"), STABLE_S)
+    return is_owed and again.is_marked and history.exemptions.grant(Exemption.MARKED_REPEAT, again.at, waits)
 
 
 def _ends_another_alert(history: History, replay: Replay, subject: str, again: Receipt) -> bool:
