@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
 from typing import Final
 
 from msgspec.structs import replace
@@ -108,8 +109,7 @@ class AlertRecords:
     ) -> None:
         """A channel has accepted the message, and others may have received it before."""
         self._sending.pop(message.channels[0], None)
-        for has_posted in sorted(set(map(is_posted, message.news))) if message.is_apart else ():
-            news = tuple(subject for subject in message.news if is_posted(subject) is has_posted)
+        for news in _by_kind(message.news if message.is_apart else ()):
             self._store(Event.ALERT_ACCEPTED, replace(self.draft(taken_by, news, at_wall), taken_by=taken_by))
         for original in message.recorded:
             alert = replace(self._alerts.get(original.id, original), maybe_delivered=())
@@ -134,8 +134,7 @@ class AlertRecords:
         for alert in self.unresolved:
             if alert.taken_by == channel and delivery_of(alert) is ABANDONED:
                 self.release(alert, (subject for subject in alert.subjects if subject in listed))
-        for has_posted in sorted(set(map(is_posted, listed))):
-            subjects = tuple(subject for subject in listed if is_posted(subject) is has_posted)
+        for subjects in _by_kind(listed):
             alert = self.draft(message.alerts[0].channel, subjects, at_wall)
             self._store(Event.LISTED, replace(alert, taken_by=channel, copy_of=message.id))
 
@@ -201,6 +200,12 @@ class AlertRecords:
         elif other.taken_by and not known.taken_by and unconfirmed.has_unknown_attempt(known, other):
             self._leave_copies(replace(known, taken_by=other.taken_by), known.maybe_delivered)
         self._store(Event.LEARNED, unconfirmed.merged(known, other))
+
+
+def _by_kind(subjects: Iterable[str]) -> Iterator[tuple[str, ...]]:
+    """The services, and then the Prometheus alerts. A record names only one kind."""
+    for _, some in groupby(sorted(subjects, key=is_posted), key=is_posted):
+        yield tuple(some)
 
 
 def _perhaps(alert: UnconfirmedAlert, channels: tuple[str, ...]) -> tuple[str, ...]:
