@@ -21,6 +21,8 @@ PROMISED_S: Final = 60
 """docs/guarantees.md: critical alerts are delivered within a minute, despite faults."""
 UNHINDERED_S: Final = 15
 """The limit while no peer or channel has had a recent fault, even with a slow pager and many recoveries."""
+SYNCS_PER_PAGE: Final = 4
+"""The claim and the outcome are each synced by the leader, and then by a follower."""
 MILD_S: Final = 300
 """What is not critical is delivered within five minutes."""
 
@@ -41,7 +43,7 @@ def _spent_on_pages(history: History, channels: Sequence[str]) -> Iterator[Span]
         if not page.is_confirmed:
             yield page.at - history.step_s, page.at
         elif history.is_during("slow disks", "", page.at):
-            yield page.at - BEGIN_S, page.at
+            yield page.at - min(BEGIN_S, SYNCS_PER_PAGE * history.sync_s), page.at
 
 
 def of_probing(history: History, service: str, *, needed: int = 1) -> Iterator[Delay]:

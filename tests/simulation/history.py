@@ -183,6 +183,8 @@ class History:
         """How much longer than in production detection may take, because the loops run less often."""
         self.step_s = quorum_loss.STEP_EVERY_S
         """How often a peer decides what to send without a majority. It is longer on the ideal log."""
+        self.sync_s = 0.0
+        """The longest sync while all disks were slow."""
         self.pause_s = 0.0
         """How long users may wait for a critical alert because a channel is slowed down."""
         self.calm_service = ""

@@ -667,6 +667,7 @@ class Injector:
         for name in self._world.peers:
             self.slow_disk(fault, (name,))
         self._spell("slow disks", "", fault.for_s)
+        self._world.history.sync_s = max(self._world.history.sync_s, fault.much)
         return ""
 
     def _quick(self, host: Host) -> None:

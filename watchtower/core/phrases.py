@@ -48,7 +48,7 @@ class AttemptCause(Struct, frozen=True, kw_only=True):
     is_bad_gateway: bool
     """Ambiguous, because a gateway could not reach the channel. The message has probably not arrived."""
     is_only_copy: bool
-    """Ambiguous, but nobody sees a repeat: the channel was searched first, or it merges repeats."""
+    """Ambiguous, but nobody sees a repeat: the channel was searched first, merges repeats, or is a switch."""
     is_own_fault: bool
     """Not sent or ambiguous, because of an internal error."""
     is_already_sent: bool

@@ -433,7 +433,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `is_confirmed`: a majority agrees with the recovery.
     - `goes_on`: the subjects that still fail and pass to the ledger.
     - `is_again`: the channel may have received it under another id.
-    - `is_forwarded`: a last resort has it already, and it now goes only to its own channel.
+    - `is_forwarded`: a last resort has this first alert already, and it now goes only to its own channel.
     - `periods`: the times of the missed outages.
     - `incidents`: its subjects as this peer sees them. `state`: the other incidents, such as dependents.
       In both, an incident that the ledger does not have is numbered 0. `since_wall` is 0.0 if unknown.

@@ -64,7 +64,7 @@ from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Notified
 from watchtower.core.view import STILL_S
 from watchtower.notify.facts import stored_members
-from watchtower.notify.recorder import Ending
+from watchtower.notify.recorder import DETAIL_MAX, Ending
 
 CONNECT_TIMEOUT_S: Final = 4.0
 BEGIN_S: Final = 5.0
@@ -618,7 +618,8 @@ def _settlement(order: Sending, ending: Ending) -> Ending:
     is_only_copy = order.item.arrival is Arrival.MAYBE and not order.may_repeat
     # Nobody reads the copies at a dead man's switch, and a long pause after them would set it off.
     if (is_only_copy or order.channel.dead_mans_switch) and ending.outcome is Outcome.AMBIGUOUS:
-        ending = replace(ending, detail=f"{ending.detail}{phrases.UNSEEN}")
+        kept = ending.detail[: DETAIL_MAX - len(phrases.UNSEEN)]
+        ending = replace(ending, detail=f"{kept}{phrases.UNSEEN}")
 
     will_be_split = order.can_split and ending.is_about_content
     outcome = outcome_of(order.item, ending, is_last=order.is_last and not will_be_split)

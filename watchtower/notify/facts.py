@@ -173,9 +173,12 @@ class DeliveryFacts(Struct, frozen=True, kw_only=True):
 
 
 def _replaces_uncertain_alert(item: Notification, state: State) -> bool:
-    """True for the alert after a mute, if the mute has stopped an earlier one that may have arrived."""
-    earlier = indexes.of_incidents(state, (item.incident,)) if item.kind is NoticeKind.FIRING else ()
-    messages = (outbox.message_of(state, one) for one in earlier if one.lane == item.lane)
+    """True if it has an alert after a mute that has stopped an earlier one, which may have arrived."""
+    parts = stored_members(item, state) if item.kind is NoticeKind.DIGEST else [item]
+    lanes = {part.incident: part.lane for part in parts if part.kind is NoticeKind.FIRING}
+    earlier = indexes.of_incidents(state, lanes)
+    standing = (one for one in earlier if one.lane == lanes[one.incident] and not one.is_retracted)
+    messages = (outbox.message_of(state, one) for one in standing)
     return any(one.stage is Stage.SUPERSEDED and one.arrival is Arrival.MAYBE for one in messages)
 
 

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.formatting import listed, utc_and_local
-from watchtower.core.model import NoticeKind, Notification, Outcome, Severity, State
+from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Severity, State
 from watchtower.core.records.audit import SentAudit
 from watchtower.core.settings import Settings
 from watchtower.notify import alertmanager, digests, incidents, wording
@@ -142,7 +142,8 @@ def _notes(item: Notification, delivery: DeliveryFacts) -> Iterator[str]:
     """The notes about the delivery itself."""
     if delivery.is_repeat:
         was_response_lost = any(attempt.outcome is Outcome.AMBIGUOUS for attempt in item.attempts)
-        yield LOST_NOTE if was_response_lost else STOPPED_NOTE
+        is_own_doubt = item.arrival is not Arrival.NO  # otherwise the attempt was at an earlier alert
+        yield STOPPED_NOTE if is_own_doubt and not was_response_lost else LOST_NOTE
     if delivery.is_recovery_without_alert:
         yield UNDELIVERED_NOTE
     if delivery.members_without_alert:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulation.checkers.repeats import MEETING_S
 from simulation.exemptions import Exemption, Span
 from simulation.history import History
 from simulation.receivers import Delivery, Word, read
@@ -49,10 +48,7 @@ def _was_sent_unconfirmed(history: History, replay: Replay, settled: Settled) ->
     parts = replay.parts(settled.id)
     return all(
         part.kind is NoticeKind.FIRING
-        and (
-            _has_alert(history, settled, part.channel, replay.name_of(part.service))
-            or _had_alert(history, replay, settled, part)
-        )
+        and (_has_alert(history, replay, settled, part) or _had_alert(history, replay, settled, part))
         for part in parts
     )
 
@@ -67,26 +63,26 @@ def _had_alert(history: History, replay: Replay, settled: Settled, part: Item) -
     return history.exemptions.grant_during(Exemption.SENT_UNCONFIRMED, replay.span(part.incident), shown)
 
 
-def _has_alert(history: History, settled: Settled, channel: str, name: str) -> bool:
-    """Whether the channel shows an unconfirmed alert, or would but for an isolated peer's recovery."""
-    grant = history.exemptions.grant
-    arrived = [one for one in history.deliveries if one.channel == channel]
+def _has_alert(history: History, replay: Replay, settled: Settled, part: Item) -> bool:
+    """Whether the channel shows an unconfirmed alert, or would but for another peer's recovery.
+
+    That peer was cut off, or it retracts the settled alert. pages.py demands the alert that must follow.
+    """
+    grant, name = history.exemptions.grant, replay.name_of(part.service)
+    arrived = [one for one in history.deliveries if one.channel == part.channel]
     if grant(Exemption.SENT_UNCONFIRMED, settled.at, _shown_unconfirmed(history, arrived, name)):
         return True
     recoveries = (one for one in arrived if not one.is_confirmed and read(one).get(name) is Word.UP)
-    unknown = [one for one in recoveries if _is_unknown(history, one, settled)]
+    unknown = [one for one in recoveries if part.id in replay.retracted or _is_unknown(history, one, settled)]
     shown = _shown_unconfirmed(history, [one for one in arrived if one not in unknown], name)
     return grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
 
 
 def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:
-    """Whether no poll could have learned of it. pages.py demands the alert that must follow."""
+    """Whether its sender was cut off before the next poll."""
     sender = history.processes[recovery.process].peer
     cuts = (cut for peer in history.statuses for cut in history.cuts(sender, peer))
     since_then = [(recovery.at, healed) for cut, healed in cuts if cut - ASK_EVERY_S <= recovery.at <= healed]
-    # The peers poll once as the majority returns, and the sender may learn of that return later.
-    returns = (until for _, until in history.spans("no quorum", sender))
-    since_then += [(recovery.at, at) for at in returns if at - MEETING_S <= recovery.at <= at]
     return history.exemptions.grant(Exemption.PEERS_APART, settled.at, since_then)
 
 

@@ -216,8 +216,11 @@ def _fails_again(history: History, replay: Replay, subject: str, earlier: Receip
         part.id in replay.retracted for part in replay.parts(earlier.delivery_id) if part.service == subject
     ):
         # The majority may return before the first attempt at a true recovery.
-        failures = history.failures(history.pods.get(subject, subject))
-        recovered += [(until, until) for _, until in failures if earlier.at < until < again.at]
+        name = history.pods.get(subject, subject)
+        returns = [until for _, until in history.spans("no quorum")]
+        before_s = audience.found_s(history.shape, name) + ATTEMPT_S
+        ends = (until for _, until in history.failures(name) if earlier.at < until < again.at)
+        recovered += [(at, at) for at in ends if any(0 <= back - at < before_s for back in returns)]
     losses = [loss for loss in history.spans("no quorum") if any(delays.overlaps([loss], recovered))]
     # A further fault may delay the message once it is claimed. Other checkers judge that.
     decided_at = replay.claimed_at(again.delivery_id, 1)
@@ -232,7 +235,10 @@ def _admits_doubt(history: History, again: Receipt) -> bool:
 def _ends_a_later_notice(history: History, again: Receipt) -> bool:
     """Whether a marked all-clear has waited for a stable majority, after a notice that may have arrived."""
     unanswered = {one.delivery_id for one in history.swallowed if one.channel == again.channel}
-    is_owed = any(notice.id in unanswered for notice in history.later_notices())
+    is_all_clear = any(one.ends_notice for one in _deliveries_of(history, again))
+    is_owed = is_all_clear and any(
+        one.id in unanswered and one.at < again.at for one in history.later_notices()
+    )
     waits = longer(history.spans("no quorum"), STABLE_S)
     return is_owed and again.is_marked and history.exemptions.grant(Exemption.MARKED_REPEAT, again.at, waits)
 

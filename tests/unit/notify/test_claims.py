@@ -542,7 +542,7 @@ def test_a_dead_mans_switch_is_fed_however_many_answers_are_lost() -> None:
     )
     bench.book.opened()
     for _ in range(8):
-        settle = bench.ended(bench.claimed(60.0), LOST)
+        settle = bench.ended(bench.claimed(60.0), replace(LOST, detail="a long error " * 15))
         assert settle.outcome is Outcome.AMBIGUOUS
         bench.apply(settle)
 

@@ -192,13 +192,16 @@ def test_a_recovery_says_when_its_alert_may_not_have_arrived(
     assert render(resolved, made.state(firing, resolved), made.settings()).notes == notes
 
 
-@pytest.mark.parametrize(("arrival", "notes"), [(Arrival.MAYBE, (STOPPED_NOTE,)), (Arrival.NO, ())])
+@pytest.mark.parametrize(("arrival", "notes"), [(Arrival.MAYBE, (LOST_NOTE,)), (Arrival.NO, ())])
 def test_the_alert_after_a_mute_is_marked_if_the_one_before_may_have_arrived(arrival, notes) -> None:
     first = replace(
         made.notification(stage=Stage.SUPERSEDED, arrival=arrival), id="feedfeedfeedfeed", order=6
     )
     second = made.notification()
     assert render(second, made.state(first, second), made.settings()).notes == notes
+    digest = replace(second, id="d1ge57d1ge57d1ge", kind=NoticeKind.DIGEST, incident=0, members=(second.id,))
+    assert render(digest, made.state(first, second, digest), made.settings()).notes == notes
+    assert not render(second, made.state(replace(first, is_retracted=True), second), made.settings()).notes
 
 
 def test_the_subject_keeps_the_cluster_name_however_long_the_rest() -> None:

@@ -67,7 +67,6 @@ class Handover:
         is_early = self._has_outdated_alerts or not self._turns.is_informed
         if is_early or retraction.pending(state, self._records, stranded):
             return None
-        retracted = self._retracted(state)
         return {
             (subject, alert.taken_by): alert.at_wall
             for alert in sorted(self._records.unresolved, key=lambda alert: alert.at_wall)
@@ -76,25 +75,7 @@ class Handover:
             if subject != CLUSTER_SUBJECT and not self._ledger.contradicts(subject, alert)
             # The ledger may ask before the next step has marked the subject as ENDING.
             if not self._has_later_recovery(subject, alert)
-            if not ((subject, alert.taken_by) in retracted and self._has_other_peer_followed(alert))
         }
-
-    def _retracted(self, state: State) -> set[tuple[str, str]]:
-        """The service and channel of each retracted alert whose incident goes on."""
-        items = state.notifications.values() if self._records.unresolved else ()
-        return {
-            (item.service, item.channel)
-            for item in items
-            if item.is_retracted and outbox.is_open(state, item)
-        }
-
-    def _has_other_peer_followed(self, alert: UnconfirmedAlert) -> bool:
-        """True if another peer has sent to the channel after the alert, perhaps without knowing of it.
-
-        That may be the recovery behind a retraction, whose record names no subject any more.
-        """
-        others = (other for other in self._records if other.by != alert.by)
-        return any(other.taken_by == alert.taken_by and other.at_wall > alert.at_wall for other in others)
 
     def _has_later_recovery(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if a recovery has followed the alert on its channel. The alert's sender may not know that."""

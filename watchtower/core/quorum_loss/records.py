@@ -169,7 +169,7 @@ class AlertRecords:
         self._store(Event.RELEASED, unconfirmed.without(alert, subjects))
 
     def prune(self) -> None:
-        """Forget the finished records whose last message is oldest. Peers may not know of the newer ends."""
+        """Forget the oldest finished records. Other peers may not have learned of the newer recoveries."""
         finished = sorted(filter(states.is_finished, self), key=lambda alert: alert.at_wall)
         for alert in finished[:-FINISHED_KEPT]:
             del self._alerts[alert.id]

@@ -30,6 +30,8 @@ class SentRecoveries:
         """By subject and channel, kept for as long as another record of the same outage may turn up."""
         self._recovering: dict[str, dict[tuple[str, str], float]] = {}
         """Recoveries in flight, by their message's first channel."""
+        self._retracted: set[tuple[str, str]] = set()
+        """The recoveries that the ledger has learned of."""
         self._stepped: Instant | None = None
 
     @property
@@ -60,7 +62,9 @@ class SentRecoveries:
             self.announced.difference_update(product(message.subjects, taken_by))
         if _is_recovery(message):
             self.announced.update(product(message.subjects, taken_by + perhaps))
-            self.recovered_wall |= dict.fromkeys(_pairs(message, taken_by + perhaps), now.wall)
+            ended = _pairs(message, taken_by + perhaps)
+            self.recovered_wall |= dict.fromkeys(ended, now.wall)
+            self._retracted.difference_update(ended)
         elif message.content is Content.DOWN:
             for pair in _pairs(message, taken_by):
                 self.recovered_wall.pop(pair, None)
@@ -75,10 +79,8 @@ class SentRecoveries:
         self, state: State, known: AbstractSet[str], *, is_final: bool
     ) -> dict[tuple[str, float], list[str]]:
         """Apply `retraction.crossed` to the recoveries, and forget them after the final comparison."""
-        found = retraction.crossed(state, self.recovered_wall, known)
-        # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
-        for pair in retraction.retracted(state, known):
-            self.recovered_wall.pop(pair, None)
+        self._retracted = (self._retracted | retraction.retracted(state, known)) & set(self.recovered_wall)
+        found = retraction.crossed(state, self.recovered_wall, known, self._retracted)
         if is_final or state.gate < RETRACTIONS_SINCE:
             self.recovered_wall.clear()
         return found

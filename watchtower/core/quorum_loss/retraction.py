@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pagers import is_shared
@@ -120,7 +121,8 @@ def waiting(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
 def is_listed_again(state: State, alert: UnconfirmedAlert) -> bool:
     """True if a message about their group may have followed the recovery, and listed the alerts as firing."""
     keys = {state.notifications[id_].notice.group for id_ in alert.replaces if id_ in state.notifications}
-    return any(item.notice.group and item.notice.group in keys for item in _may_follow(state, alert))
+    of_groups = (item for key in keys if key for item in indexes.of_group(state, key, alert.taken_by))
+    return any(_may_follow(item, alert) for item in of_groups)
 
 
 def is_opened_again(state: State, alert: UnconfirmedAlert) -> bool:
@@ -128,14 +130,14 @@ def is_opened_again(state: State, alert: UnconfirmedAlert) -> bool:
 
     If its incident ends before the retraction, it leaves the page to these alerts, which will not close it.
     """
-    return is_shared(alert.key) and any(item.notice.page == alert.key for item in _may_follow(state, alert))
+    on_page = indexes.with_page(state, alert.key) if is_shared(alert.key) else ()
+    return any(_may_follow(item, alert) for item in on_page)
 
 
-def _may_follow(state: State, alert: UnconfirmedAlert) -> Iterator[Notification]:
-    """The ledger's messages that may have reached the channel after the recovery."""
-    tried = (item for item in state.notifications.values() if item.channel == alert.taken_by and item.attempt)
-    since_wall = alert.at_wall - CROSSES_S
-    return (item for item in tried if item.stage is Stage.CLAIMED or item.settled_wall > since_wall)
+def _may_follow(item: Notification, alert: UnconfirmedAlert) -> bool:
+    """True if the ledger's message may have reached the channel after the recovery."""
+    is_recent = item.stage is Stage.CLAIMED or item.settled_wall > alert.at_wall - CROSSES_S
+    return item.channel == alert.taken_by and item.attempt > 0 and is_recent
 
 
 def being_sent(state: State) -> set[tuple[str, str]]:
@@ -154,11 +156,16 @@ def retracted(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
 
 
 def crossed(
-    state: State, recovered_wall: Mapping[tuple[str, str], float], known: AbstractSet[str]
+    state: State,
+    recovered_wall: Mapping[tuple[str, str], float],
+    known: AbstractSet[str],
+    after_retraction: AbstractSet[tuple[str, str]] = frozenset(),
 ) -> dict[tuple[str, float], list[str]]:
     """The alerts of open incidents that a recovery may have followed, by its channel and time.
 
-    `recovered_wall` is by service and channel; the ids in `known` are left out.
+    `recovered_wall` is by service and channel; the ids in `known` are left out. An alert `after_retraction`
+    follows the recovery, even if a clock that was ahead says otherwise. The exception is one that was settled
+    as sent before it existed, because an unconfirmed alert stands for it.
     """
     found: dict[tuple[str, float], list[str]] = {}
     for item in state.notifications.values():
@@ -166,7 +173,9 @@ def crossed(
         if at_wall is None or item.is_retracted or item.id in known:
             continue
         is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
-        if is_sent and not _has_left_since(state, item, at_wall):
+        is_new = (item.service, item.channel) in after_retraction
+        since_wall = min(at_wall, item.created_wall) if is_new else at_wall
+        if is_sent and not _has_left_since(state, item, since_wall):
             found.setdefault((item.channel, at_wall), []).append(item.id)
     return found
 

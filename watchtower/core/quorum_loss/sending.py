@@ -207,7 +207,7 @@ class Sending:
                 stranded=tuple(sorted(step.scope.stranded)),
                 is_unstable=flapping.follows_all_clear(alert, self._records),
                 is_again=missing.is_again,
-                is_forwarded=missing.is_forwarded,
+                is_forwarded=missing.is_forwarded and not missing.step,
                 is_apart=missing.is_apart,
             )
             if missing.is_forwarded:
@@ -252,7 +252,7 @@ class Sending:
         unresolved = self._records.unresolved
         may_cross = step.status.has_quorum and any(alert.may_cross for alert in unresolved)
         claimed = retraction.being_sent(step.context.state) if may_cross else set()
-        waiting = retraction.waiting(self._records) if step.status.has_quorum else set()
+        waiting = retraction.waiting(self._records)
         for alert in (alert for alert in unresolved if alert.id not in waiting):
             # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
             is_early = alert.may_cross and any((one, alert.taken_by) in claimed for one in alert.subjects)

@@ -44,27 +44,6 @@ def test_an_alert_that_an_unconfirmed_recovery_follows_is_not_counted(recovered_
     assert handover.notified(scene.state, frozenset()) == ({("web", "chat"): 80} if is_counted else {})
 
 
-@pytest.mark.parametrize(
-    ("other", "of_ledger", "closed_wall", "is_counted"),
-    [
-        ({}, {}, 0, False),
-        ({"by": "a"}, {}, 0, True),
-        ({"at_wall": 80}, {}, 0, True),
-        ({"taken_by": "mail"}, {}, 0, True),
-        ({}, {"is_retracted": False}, 0, True),
-        ({}, {"channel": "mail"}, 0, True),
-        ({}, {}, 50, True),
-    ],
-)
-def test_an_alert_is_not_counted_if_another_peer_may_have_sent_a_retracted_alerts_recovery_since(
-    other, of_ledger, closed_wall, is_counted
-) -> None:
-    finished = record(**{"id": "end", "by": "c", "subjects": (), "at_wall": 81} | other)
-    state = ledger(item(**{"is_retracted": True} | of_ledger), closed_wall=closed_wall)
-    scene = Scene(record(at_wall=80), finished, **STABLE, state=state)
-    assert notified(scene) == ({("web", "chat"): 80} if is_counted else {})
-
-
 @pytest.mark.parametrize(("channel", "kind"), [("chat", NoticeKind.RESOLVED), ("hook", NoticeKind.MISSED)])
 def test_an_alert_that_a_recovery_of_the_ledger_follows_is_not_counted(channel, kind) -> None:
     end = item("end", channel=channel, kind=kind, members=("n",), settled_wall=101)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.records import item, ledger
+from support.core.records import attempted, item, ledger
 
 from watchtower.core.model import (
     Instant,
@@ -103,10 +103,31 @@ def test_recoveries_are_kept_for_the_final_comparison(gate: int, *, is_final: bo
     assert (WEB in recoveries.saved) is is_kept
 
 
-@pytest.mark.parametrize(("channel", "saved"), [("chat", ()), ("mail", (WEB,))])
-def test_a_recovery_is_forgotten_once_its_alert_is_retracted(
-    channel: str, saved: tuple[Recovery, ...]
-) -> None:
+def after_retraction(channel: str = "chat") -> SentRecoveries:
     recoveries = running(WEB)
     assert not recoveries.crossed(ledger(item(channel=channel, is_retracted=True)), {"n"}, is_final=False)
-    assert recoveries.saved == saved
+    return recoveries
+
+
+def crosses(recoveries: SentRecoveries, created_wall: float, left_wall: float) -> bool:
+    next_alert = replace(attempted(left_wall), id="next", created_wall=created_wall)
+    return bool(recoveries.crossed(ledger(next_alert), set(), is_final=False))
+
+
+@pytest.mark.parametrize(
+    ("channel", "created_wall", "left_wall", "is_crossed"),
+    [
+        pytest.param("chat", 90, 91, False, id="the clock of the recovery was ahead"),
+        pytest.param("mail", 90, 91, True, id="the retraction was on another channel"),
+        pytest.param("chat", 105, 80, True, id="an unconfirmed alert from before the recovery stands for it"),
+        pytest.param("chat", 105, 101, False, id="one from after the recovery does"),
+    ],
+)
+def test_the_alert_after_a_retraction(channel, created_wall, left_wall, is_crossed) -> None:
+    assert crosses(after_retraction(channel), created_wall, left_wall) is is_crossed
+
+
+def test_an_earlier_retraction_says_nothing_about_the_next_recovery() -> None:
+    recoveries = after_retraction()
+    recoveries.record_outcome(message(Content.RESOLVED, "web"), ["chat"], [], NOW)
+    assert crosses(recoveries, 90, 91)
