@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from msgspec import Struct
 from simulation import audience, configuration, delays, placement
@@ -17,7 +18,7 @@ from simulation.exemptions import Delay, Exemption, Span, longer
 from simulation.grouping import NO_ENDS, SWITCH, WATCHDOG
 from simulation.history import History, Second
 from simulation.plans import NODES, PODS
-from simulation.receivers import OWN, Delivery, Pager, Reader, read
+from simulation.receivers import OWN, Delivery, Pager, Reader, Word, read
 from simulation.replay import Replay
 
 from watchtower.core.model import Opinion
@@ -100,7 +101,10 @@ def _delays_of_alert(history: History, promise: Promise, since: float) -> Iterat
     own = [
         one for one in history.deliveries if one.channel in channels and one.at <= since and name in read(one)
     ]
-    yield Delay(Exemption.LOST_DISK, _forgotten(history, own[-1]) if own else ())
+    # Another peer may have closed its own page since, because the ledger takes the first to be open.
+    unconfirmed = takewhile(lambda one: not one.is_confirmed, reversed(own))
+    recoveries = [one for one in unconfirmed if read(one)[name] is Word.UP]
+    yield Delay(Exemption.LOST_DISK, [at for one in own[-1:] + recoveries for at in _forgotten(history, one)])
 
 
 def _forgotten(history: History, sent: Delivery) -> list[Span]:
