@@ -34,12 +34,12 @@ class Database:
         self._start()
 
     def answers(self, timeout_s: int) -> bool:
-        """Whether a new connection can run a query."""
+        """Whether it accepts a login. A query has no timeout, and would hang if a fault began just then."""
         try:
-            with psycopg.connect(self.url, connect_timeout=timeout_s, sslmode="disable") as connection:
-                return connection.execute("select 1").fetchone() == (1,)
+            psycopg.connect(self.url, connect_timeout=timeout_s, sslmode="disable").close()
         except psycopg.OperationalError:
             return False
+        return True
 
     @contextlib.contextmanager
     def killed(self) -> Iterator[None]:
