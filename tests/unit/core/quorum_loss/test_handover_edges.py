@@ -265,6 +265,18 @@ def test_a_page_is_not_closed_again_while_another_incident_uses_it(id_, page, cl
     assert [alert.subjects for alert in scene.records] == [left]
 
 
+def test_a_page_that_was_opened_again_is_left_to_the_ledger_only_after_the_retraction() -> None:
+    closed = record(channel="pager", taken_by="pager", subjects=(), replaces=("web",), key=PAGE, at_wall=80)
+    web, db = on_page("web", 1), replace(on_page("db", 2, sent_wall=90), attempt=1, settled_wall=90)
+    scene = Scene(replace(closed, may_cross=False), **STABLE)
+    for is_retracted, owed in ((False, [("web",)]), (True, [])):
+        scene.state = ledger(replace(web, is_retracted=is_retracted), db)
+        step, handover = scene.step(), handover_of(scene)
+        handover.follow_retractions(step.context)
+        handover.release(step)
+        assert [alert.subjects for alert in scene.records.unresolved] == owed
+
+
 @pytest.mark.parametrize(("page", "left"), [(PAGE, ()), (digest_page("other"), ("web",))])
 def test_a_page_is_left_to_the_ledger_if_that_continues_under_its_key(page, left) -> None:
     scene = Scene(

@@ -92,10 +92,10 @@ def incident_of(subject: str, closed_wall: float = 0.0) -> Incident:
 
 def test_listed_alerts_get_a_copy_for_each_kind() -> None:
     records = known()
-    records.record_listing(listing(POSTED, "db"), "chat", 120)
+    records.record_listing(listing("db", POSTED, "web"), "chat", 120)
     copy = record(channel="mail", taken_by="chat", copy_of="m", at_wall=120, may_cross=False)
     assert stored(records) == [
-        replace(copy, id="0", subjects=("db",)),
+        replace(copy, id="0", subjects=("db", "web")),
         replace(copy, id="1", subjects=(POSTED,), has_posted=True),
     ]
 

@@ -320,6 +320,14 @@ def test_services_and_prometheus_alerts_have_separate_recoveries() -> None:
     ]
 
 
+def test_a_shared_page_is_not_closed_again_before_the_retraction() -> None:
+    """The majority may have opened it for an outage that this peer does not know of."""
+    closed = replace(PAGED, key="digest-1", subjects=(), replaces=("n",))
+    again = replace(PAGED, id="m-again-1", key="digest-1")
+    assert not Peer(closed, again).begin(up=["web"])
+    assert named(Peer(again).begin(up=["web"])) == [("pager", "web")]
+
+
 def test_a_fallback_gets_each_recovery_once() -> None:
     peer = Peer(record(subjects=("web", "db")))
     peer.send(100, up=["web"], taken_by="")
