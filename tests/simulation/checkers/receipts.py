@@ -66,16 +66,26 @@ def _had_alert(history: History, replay: Replay, settled: Settled, part: Item) -
 def _has_alert(history: History, replay: Replay, settled: Settled, part: Item) -> bool:
     """Whether the channel shows an unconfirmed alert, or would but for another peer's recovery.
 
-    That peer was cut off, or it retracts the settled alert. pages.py demands the alert that must follow.
+    That peer was cut off since, or had no majority yet and retracts the settled alert. pages.py demands the
+    alert that must follow.
     """
     grant, name = history.exemptions.grant, replay.name_of(part.service)
     arrived = [one for one in history.deliveries if one.channel == part.channel]
     if grant(Exemption.SENT_UNCONFIRMED, settled.at, _shown_unconfirmed(history, arrived, name)):
         return True
     recoveries = (one for one in arrived if not one.is_confirmed and read(one).get(name) is Word.UP)
-    unknown = [one for one in recoveries if part.id in replay.retracted or _is_unknown(history, one, settled)]
+    is_retracted = part.id in replay.retracted
+    unknown = [
+        one
+        for one in recoveries
+        if (is_retracted and _is_sent_alone(history, one)) or _is_unknown(history, one, settled)
+    ]
     shown = _shown_unconfirmed(history, [one for one in arrived if one not in unknown], name)
     return grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
+
+
+def _is_sent_alone(history: History, recovery: Delivery) -> bool:
+    return history.is_during("no quorum", history.processes[recovery.process].peer, recovery.at)
 
 
 def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:
