@@ -66,8 +66,7 @@ def _had_alert(history: History, replay: Replay, settled: Settled, part: Item) -
 def _has_alert(history: History, replay: Replay, settled: Settled, part: Item) -> bool:
     """Whether the channel shows an unconfirmed alert, or would but for another peer's recovery.
 
-    That peer was cut off since, or did not know of the alert and retracts the settled one. pages.py demands
-    the alert that must follow.
+    No poll could learn of that recovery, and pages.py demands the alert that must follow.
     """
     grant, name = history.exemptions.grant, replay.name_of(part.service)
     arrived = [one for one in history.deliveries if one.channel == part.channel]
@@ -78,19 +77,17 @@ def _has_alert(history: History, replay: Replay, settled: Settled, part: Item) -
     unknown = [
         one
         for one in recoveries
-        if (is_retracted and _follows_another_peer(history, one, name)) or _is_unknown(history, one, settled)
+        if (is_retracted and _misses_last_poll(history, one)) or _is_unknown(history, one, settled)
     ]
     shown = _shown_unconfirmed(history, [one for one in arrived if one not in unknown], name)
     return grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
 
 
-def _follows_another_peer(history: History, recovery: Delivery, name: str) -> bool:
-    """Whether it was sent without a majority, after an alert of a peer that its sender could not ask then."""
+def _misses_last_poll(history: History, recovery: Delivery) -> bool:
+    """Whether its sender had a majority again before the next poll, after which nobody polls."""
     sender = history.processes[recovery.process].peer
-    earlier = (one for one in history.deliveries if one.channel == recovery.channel and one.at < recovery.at)
-    alerts = (one for one in earlier if not one.is_confirmed and read(one).get(name) is Word.DOWN)
-    was_apart = any(history.is_cut(sender, history.processes[one.process].peer, one.at) for one in alerts)
-    return was_apart and history.is_during("no quorum", sender, recovery.at)
+    returns = (until for _, until in history.spans("no quorum", sender))
+    return any(at - ASK_EVERY_S <= recovery.at <= at for at in returns)
 
 
 def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:
