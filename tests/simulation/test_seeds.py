@@ -91,6 +91,7 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(520295359, "ideal", id="a closed page is opened and left just before the retraction"),
         pytest.param(128621778, "ideal", id="a second notice gets no answer, and goes to another channel"),
         pytest.param(630761646, "ideal", id="an isolated peer closes a page, and loses its disk"),
+        pytest.param(245417013, "ideal", id="a new alerter finds a hold ended, and its cause confirmed"),
         pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )

@@ -18,6 +18,8 @@ from watchtower.core.records.revisions import RevisionStage, is_behind, pending
 
 CLOCK_SAMPLES: Final = 3
 CLOCK_OFFSET_MAX_S: Final = 5.0
+DEBOUNCE_S: Final = 0.5
+"""How long a status must last before it changes an incident."""
 LATE_S: Final = 1.0
 LATE_MAX_S: Final = 15.0
 """A report whose age is between these two may have been delayed, or may be from a clock that is behind."""

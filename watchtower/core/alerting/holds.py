@@ -1,7 +1,7 @@
 """Holds the alert of a service with `needs:` while probes may still show that it is not to blame.
 
 A hold begins when the service fails, gets worse or is unmuted, and when its cause ends. Its latest end is
-fixed at that moment, so nothing extends or restarts it. It ends earlier once no probe that matters is
+fixed at that moment, so no probe extends or restarts it. It ends earlier once no probe that matters is
 pending. Peers show such probes as suspect votes (probes/related.py).
 """
 
@@ -24,6 +24,7 @@ from watchtower.core.schema.parts import Need
 from watchtower.core.settings import UNANSWERED_AFTER_S, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.view import DEBOUNCE_S
 
 EARLY_S: Final = 1.0
 """After this time every peer has probed the needs or voted that it is still waiting for them."""
@@ -48,6 +49,7 @@ def held(context: Context, incident: Incident) -> Muted | None:
     before = incident.muted
     if before is not None and before.why is MuteReason.HELD:
         is_running = context.now.wall < ends_wall(context, incident)
+        is_running = is_running or service.name in _behind_new_failures(context)
         return replace(before, until_wall=_until_wall(context, service, before)) if is_running else None
     if before is not None and before.is_grouped:
         return _after_grouping(context, incident, service, before.root)
@@ -253,13 +255,35 @@ def _of_needs_s(context: Context, name: str, pending_s: dict[str, float]) -> flo
 
 def _is_being_confirmed(context: Context, service: Service) -> bool:
     """True from a suspicion or a first probe until the failure has its incident."""
-    current = context.view.held_verdicts.get(service.name)
-    incident = context.state.open_incident(service.name)
-    level = current.verdict.level if current else None
-    if level and incidents.move(incident.level if incident else None, level) in (Move.OPENED, Move.WORSENED):
+    if _awaits_incident(context, service.name):
         return True
-    votes = _votes(context, service)
-    return any(vote.suspect or (level is None and _is_first_probe(vote)) for vote in votes)
+    is_undecided = _level(context, service.name) is None
+    return any(vote.suspect or (is_undecided and _is_first_probe(vote)) for vote in _votes(context, service))
+
+
+@per_pass
+def _behind_new_failures(context: Context) -> frozenset[str]:
+    """The dependents of the needs whose failure the alerter is writing to the ledger just now.
+
+    Their holds last until it is written. An alerter that takes over would otherwise end a hold in the same
+    pass in which it opens the incident of the cause.
+    """
+    held, stable_boot = context.view.held_verdicts, context.now.boot - DEBOUNCE_S
+    failed = (name for name in _pending_s(context) if _awaits_incident(context, name))
+    stable = (name for name in failed if held[name].since_boot <= stable_boot)
+    return frozenset(causes.dependents_of(context.settings, *stable))
+
+
+def _awaits_incident(context: Context, name: str) -> bool:
+    """True if the status calls for opening the service's incident, or for making it worse."""
+    incident, level = context.state.open_incident(name), _level(context, name)
+    move = incidents.move(incident.level if incident else None, level) if level else None
+    return move in (Move.OPENED, Move.WORSENED)
+
+
+def _level(context: Context, name: str) -> Level | None:
+    current = context.view.held_verdicts.get(name)
+    return current.verdict.level if current else None
 
 
 def _is_first_probe(vote: Vote) -> bool:

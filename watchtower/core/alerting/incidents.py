@@ -36,10 +36,8 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.versions import GROUPS_SINCE, HELD_SUMMARIES_SINCE, PLACEMENT_SINCE
-from watchtower.core.view import HeldVerdict
+from watchtower.core.view import DEBOUNCE_S, HeldVerdict
 
-DEBOUNCE_S: Final = 0.5
-"""How long a status must last before it changes an incident."""
 DEGRADED_DEBOUNCE_S: Final = 5.0
 """Replaces DEBOUNCE_S for a degraded peer or cluster, because peers are often unhealthy for a moment."""
 CLUSTER_DRAFTS_MAX: Final = 10

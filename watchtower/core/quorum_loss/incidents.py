@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import active_hours, announce, groups, muting
 from watchtower.core.alerting.context import Context, per_pass
-from watchtower.core.alerting.incidents import DEBOUNCE_S, transitions
+from watchtower.core.alerting.incidents import transitions
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.pagers import Pages
@@ -38,7 +38,7 @@ from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import OwnVotes, UnconfirmedAlert
-from watchtower.core.view import HeldVerdict
+from watchtower.core.view import DEBOUNCE_S, HeldVerdict
 
 
 def is_outage(subject: str, level: Level) -> bool:
