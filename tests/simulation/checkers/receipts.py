@@ -10,6 +10,7 @@ from simulation.receivers import Delivery, Word, read
 from simulation.replay import Item, Replay, Settled
 
 from watchtower.core.model import NoticeKind, Outcome
+from watchtower.core.quorum_loss.progress import BACK_S
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S
 
 
@@ -64,7 +65,7 @@ def _had_alert(history: History, replay: Replay, settled: Settled, part: Item) -
 
 
 def _has_alert(history: History, replay: Replay, settled: Settled, part: Item) -> bool:
-    """Whether the channel shows an unconfirmed alert, or would but for another peer's recovery.
+    """Whether the channel shows an unconfirmed alert, or would but for a recovery.
 
     No poll could learn of that recovery, and pages.py demands the alert that must follow.
     """
@@ -77,17 +78,17 @@ def _has_alert(history: History, replay: Replay, settled: Settled, part: Item) -
     unknown = [
         one
         for one in recoveries
-        if (is_retracted and _misses_last_poll(history, one)) or _is_unknown(history, one, settled)
+        if (is_retracted and _misses_last_poll(history, one, settled)) or _is_unknown(history, one, settled)
     ]
     shown = _shown_unconfirmed(history, [one for one in arrived if one not in unknown], name)
     return grant(Exemption.SENT_UNCONFIRMED, settled.at, shown)
 
 
-def _misses_last_poll(history: History, recovery: Delivery) -> bool:
-    """Whether its sender had a majority again before the next poll, after which nobody polls."""
+def _misses_last_poll(history: History, recovery: Delivery, settled: Settled) -> bool:
+    """Whether its sender's majority returned before the next poll, and was still new at the settlement."""
     sender = history.processes[recovery.process].peer
     returns = (until for _, until in history.spans("no quorum", sender))
-    return any(at - ASK_EVERY_S <= recovery.at <= at for at in returns)
+    return any(at - ASK_EVERY_S <= recovery.at <= at and settled.at <= at + BACK_S for at in returns)
 
 
 def _is_unknown(history: History, recovery: Delivery, settled: Settled) -> bool:

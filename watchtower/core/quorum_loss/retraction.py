@@ -164,16 +164,18 @@ def crossed(
     """The alerts of open incidents that a recovery may have followed, by its channel and time.
 
     `recovered_wall` is by service and channel; the ids in `known` are left out. An alert `after_retraction`
-    follows the recovery, even if a clock that was ahead says otherwise. The exception is one that was settled
-    as sent before it existed, because an unconfirmed alert stands for it.
+    follows the recovery, even if a clock that was ahead says otherwise. The exception is one for which an
+    older unconfirmed alert stands, and that shows only when it is settled.
     """
     found: dict[tuple[str, float], list[str]] = {}
     for item in state.notifications.values():
         at_wall = recovered_wall.get((item.service, item.channel))
         if at_wall is None or item.is_retracted or item.id in known:
             continue
-        is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
         is_new = (item.service, item.channel) in after_retraction
+        if is_new and not _deliveries(state, item):
+            continue
+        is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
         since_wall = min(at_wall, item.created_wall) if is_new else at_wall
         if is_sent and not _has_left_since(state, item, since_wall):
             found.setdefault((item.channel, at_wall), []).append(item.id)

@@ -6,9 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.records import attempted, item, ledger
 
-from watchtower.core.model import (
-    Instant,
-)
+from watchtower.core.model import Arrival, Instant, Stage
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import (
@@ -125,6 +123,12 @@ def crosses(recoveries: SentRecoveries, created_wall: float, left_wall: float) -
 )
 def test_the_alert_after_a_retraction(channel, created_wall, left_wall, is_crossed) -> None:
     assert crosses(after_retraction(channel), created_wall, left_wall) is is_crossed
+
+
+def test_the_alert_after_a_retraction_is_not_crossed_while_it_is_sent() -> None:
+    sending = item(id="next", stage=Stage.CLAIMED, arrival=Arrival.NO, attempts=(), created_wall=90)
+    assert not after_retraction().crossed(ledger(sending), set(), is_final=False)
+    assert after_retraction("mail").crossed(ledger(sending), set(), is_final=False)
 
 
 def test_an_earlier_retraction_says_nothing_about_the_next_recovery() -> None:
