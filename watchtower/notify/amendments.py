@@ -338,7 +338,9 @@ def _in_place_of(first: First, at_wall: float, state: State, settings: Settings)
     parts = {}
     for part in first.parts:
         is_outdated_follow_up = part.incident in done and part.kind.is_follow_up
-        parts[part.id] = replace(part, kind=NoticeKind.FIRING) if is_outdated_follow_up else part
+        kind = NoticeKind.FIRING if is_outdated_follow_up else part.kind
+        # A digest leaves out retracted alerts, and would turn green while their incidents are open.
+        parts[part.id] = replace(part, kind=kind, is_retracted=UNSET)
     incidents = {number: replace(first.incidents[number], ack=None) for number in done}
     state = replace(state, incidents=state.incidents | incidents)
     item = parts.get(first.message.id, first.message)

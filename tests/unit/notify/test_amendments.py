@@ -152,6 +152,19 @@ def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> Non
     assert (edit.tone, edit.delivery_id, len(edit.members)) == (Tone.SUCCESS, draft.id, 2)
 
 
+def test_a_digest_stays_red_while_the_incident_of_a_retracted_alert_is_open(peer: Peer) -> None:
+    book = peer.book
+    members = tuple(book.opened(name)[0].id for name in ("api", "db"))
+    draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
+    book.must("a", c.Coalesce(epoch=book.state.lease.epoch, draft=draft, members=members, at_wall=WALL))
+    deliver(book, book.state.notifications[draft.id])
+    book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
+    book.must("a", c.Retract(ids=members[1:], at_wall=WALL))
+    end(book, "api")
+    (edit,) = peer.run()
+    assert (edit.tone, edit.notes, len(edit.members)) == (Tone.FAILURE, ("1 of 2 ended",), 2)
+
+
 def test_notifications_go_first_and_retry_after_holds_for_all(peer: Peer) -> None:
     acknowledge(peer.book)
     peer.book.must("a", peer.book.closing(policy_rev=1))
