@@ -92,6 +92,8 @@ def test_acknowledged_pages_among_all_features(seed: int) -> None:
         pytest.param(128621778, "ideal", id="a second notice gets no answer, and goes to another channel"),
         pytest.param(630761646, "ideal", id="an isolated peer closes a page, and loses its disk"),
         pytest.param(245417013, "ideal", id="a new alerter finds a hold ended, and its cause confirmed"),
+        pytest.param(865851920, "raft", id="only a retracted alert of a digest is still open"),
+        pytest.param(865851948, "ideal", id="two peers send a group's recovery and its next alert"),
         pytest.param(212215465, "ideal", id="a mute stops an alert that may have arrived"),
     ],
 )

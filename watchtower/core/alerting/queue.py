@@ -12,8 +12,9 @@ from typing import Final
 
 from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.pagers import Pages
-from watchtower.core.model import ChannelRow, NoticeKind, Notification, Severity, Stage, State
+from watchtower.core.model import ChannelRow, Level, NoticeKind, Notification, Severity, Stage, State
 from watchtower.core.rules.priority import SHARE, Priority, by_priority, priority
 from watchtower.core.settings import Settings
 
@@ -54,9 +55,9 @@ def sendable(state: State, settings: Settings) -> list[Notification]:
         rank = -1 if _is_owed_a_turn(item, row) else ranks[item.id]
         return item.failures if row.trouble or item.is_singled_out else 0, rank, item.order
 
-    return sorted(
-        (item for item in queued if outbox.is_next(state, item, heads) and item.id not in held), key=turn
-    )
+    first = [item for item in queued if outbox.is_next(state, item, heads) and item.id not in held]
+    early = _early_group_recoveries(first, settings)
+    return sorted((item for item in first if item.id not in early), key=turn)
 
 
 def _is_owed_a_turn(item: Notification, row: ChannelRow) -> bool:
@@ -112,3 +113,19 @@ def _blocked_recoveries(state: State, queued: list[Notification]) -> set[str]:
     known = Pages(state)
     keys = {(item.channel, known.key(item) if item.incident else item.notice.page) for item in claimed}
     return {item.id for item in ends if (item.channel, known.key(item)) in keys}
+
+
+def _early_group_recoveries(first: list[Notification], settings: Settings) -> set[str]:
+    """The recoveries that would resolve a group in Alertmanager's JSON before another peer's alert of it.
+
+    The two could arrive in the wrong order. Once the alert is claimed, the recovery lists it as firing.
+    """
+    names = {name for name, channel in settings.channels.items() if channel.is_alertmanager}
+    grouped = [item for item in first if item.notice.group and item.channel in names]
+    alerts = (item for item in grouped if item.notice.level is not Level.UP and outbox.is_waiting(item))
+    senders: dict[str, set[str]] = {}
+    for item in alerts:
+        if not item.is_singled_out:  # that may never be accepted
+            senders.setdefault(row_of(item), set()).add(item.sender)
+    recoveries = (item for item in grouped if item.notice.level is Level.UP)
+    return {item.id for item in recoveries if senders.get(row_of(item), set()) - {item.sender}}
