@@ -57,7 +57,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
-from watchtower.core.quorum_loss import flapping, pending, retraction, scope, turns, unconfirmed
+from watchtower.core.quorum_loss import flapping, handover, pending, retraction, scope, turns, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
@@ -1528,7 +1528,7 @@ def _(patch):
 )
 def _(patch):
     """The status from before a loss of the majority resolves a newer alert, which is then sent again."""
-    patch(Handover, "_may_have_ended", lambda _self, step, subject, _alert: step.is_agreed_up(subject))
+    patch(handover, "_is_up_since", lambda step, subject, _alert: step.is_agreed_up(subject))
 
 
 @fault(

@@ -120,6 +120,9 @@ def test_rare_orders_with_placement(seed: int) -> None:
         pytest.param(649110393, "ideal", id="an alert goes to a last resort, and then to its channel"),
         pytest.param(649110393, "raft", id="a removed peer closes an alert, and is added again"),
         pytest.param(345503066, "ideal", id="a recovery just after the poll of the returning majority"),
+        pytest.param(861502063, "ideal", id="a peer returns with an alert whose recovery another has sent"),
+        pytest.param(861502132, "ideal", id="an alert arrives just after its sender has stopped"),
+        pytest.param(861502135, "ideal", id="an alert overtakes its own copy to a last resort"),
         pytest.param(649110410, "ideal", id="the sender has not applied the last claim"),
     ],
 )

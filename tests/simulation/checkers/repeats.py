@@ -120,7 +120,7 @@ def _is_unrecorded(history: History, earlier: Receipt, again: Receipt) -> bool:
         losses = delays.without_majority(history) if again.is_confirmed else []
         waited_s = sum(until - since for since, until in delays.overlaps(losses, [(earlier.at, again.at)]))
         return grant(Exemption.LOST_ANSWER, again.at, [(earlier.at, earlier.at + waited_s)])
-    died = history.processes[earlier.process].died
+    died = max(history.processes[earlier.process].died, earlier.at)  # a message can outlive its sender
     kinds = TROUBLES if earlier.is_confirmed else ("paused",)
     troubles = [(died, died), *(span for what in kinds for span in history.spans(what, earlier.peer))]
     return grant(Exemption.UNRECORDED_DELIVERY, again.at, delays.overlaps(troubles, [(earlier.at, again.at)]))

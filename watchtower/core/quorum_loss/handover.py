@@ -57,6 +57,8 @@ class Handover:
         self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
         self._pagers: frozenset[str] = frozenset()
         self._has_outdated_alerts = False
+        self.up_wall: dict[str, float] = {}
+        """When the subjects of the records last became up. It is cleared once all records are finished."""
 
     def notified(self, state: State, stranded: frozenset[str]) -> Notified | None:
         """The alerts that the ledger need not send again.
@@ -78,8 +80,12 @@ class Handover:
         }
 
     def _has_later_recovery(self, subject: str, alert: UnconfirmedAlert) -> bool:
-        """True if a recovery has followed the alert on its channel. The alert's sender may not know that."""
-        return self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0) > alert.at_wall
+        """True if a recovery may have followed the alert on its channel.
+
+        The alert's sender may not know that, and may bring its record only when the subject fails again.
+        """
+        recovered_wall = self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0)
+        return max(recovered_wall, self.up_wall.get(subject, 0.0)) > alert.at_wall
 
     def observe(self, context: Context) -> None:
         """Look for alerts of the ledger that the loss of the majority has made wrong."""
@@ -188,17 +194,24 @@ class Handover:
         """
         for alert in self._records.unresolved:
             if step.status.has_quorum:
-                up = [subject for subject in alert.subjects if self._may_have_ended(step, subject, alert)]
+                agreed = [subject for subject in alert.subjects if _is_up_since(step, subject, alert)]
+                self._note_up(step, agreed)
+                followed = (subject for subject in alert.subjects if self._has_later_recovery(subject, alert))
+                up = [*agreed, *followed]
             else:
                 up = _resolved_here(step, alert)
             self._records.mark_ending(alert, up)
 
-    def _may_have_ended(self, step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:
-        if self._has_later_recovery(subject, alert):
-            return True
-        # Just after the majority is back, the status of an ongoing outage may date from before the loss.
-        is_outdated = step.is_ongoing(subject) or step.has_status_from_before(subject, alert)
-        return step.is_agreed_up(subject) and not is_outdated
+    def _note_up(self, step: StepContext, subjects: list[str]) -> None:
+        for subject in subjects:
+            if held := step.context.view.held_verdicts.get(subject):
+                self.up_wall[subject] = step.context.now.wall - (step.boot - held.since_boot)
+
+
+def _is_up_since(step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:
+    # Just after the majority is back, the status of an ongoing outage may date from before the loss.
+    is_outdated = step.is_ongoing(subject) or step.has_status_from_before(subject, alert)
+    return step.is_agreed_up(subject) and not is_outdated
 
 
 def _resolved_here(step: StepContext, alert: UnconfirmedAlert) -> list[str]:

@@ -206,13 +206,20 @@ class Sending:
                 elsewhere=step.scope.elsewhere,
                 stranded=tuple(sorted(step.scope.stranded)),
                 is_unstable=flapping.follows_all_clear(alert, self._records),
-                is_again=missing.is_again,
+                is_again=missing.is_again or self._is_on_its_way(alert),
                 is_forwarded=missing.is_forwarded and not missing.step,
                 is_apart=missing.is_apart,
             )
             if missing.is_forwarded:
                 message = replace(message, channels=unconfirmed.own_chain(step.context, missing.channel))
             yield self._begin(step, message)
+
+    def _is_on_its_way(self, alert: UnconfirmedAlert) -> bool:
+        """True if another message, which has fallen back to the alert's channel, may bring some of it."""
+        others = (other for other in self._records.unaccepted if other.channel != alert.channel)
+        fallen_back = (other for other in others if alert.channel in other.maybe_delivered)
+        known = {subject for other in fallen_back if other.step >= alert.step for subject in other.subjects}
+        return alert.channel not in self._pagers and not known.isdisjoint(alert.subjects)
 
     def _draft(self, step: StepContext, wanted: PendingMessage) -> UnconfirmedAlert:
         """The unaccepted alert, or a new one. One that is in doubt is repeated unchanged."""

@@ -184,6 +184,16 @@ def test_with_a_majority_a_current_status_or_a_later_recovery_marks_it(
     assert [alert.ending for alert in scene.records] == [("web",) * is_ending]
 
 
+@pytest.mark.parametrize(("at_wall", "is_counted"), [(79, False), (80, True)])
+def test_a_late_record_stands_for_no_outage_after_the_service_was_up(at_wall, is_counted) -> None:
+    state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})
+    scene = Scene(record(at_wall=50), **STABLE, state=state, held={"web": agreed(since=80)})
+    handover = handover_of(scene)
+    handover.mark_possible_recoveries(scene.step())
+    scene.records.learn([record(id="late", by="c", at_wall=at_wall)])
+    assert handover.notified(state, frozenset()) == ({("web", "chat"): 80} if is_counted else {})
+
+
 def test_a_status_from_before_the_loss_ends_no_newer_alert() -> None:
     """The alert would no longer stand for its outage, which the ledger would then alert again."""
     state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})

@@ -125,6 +125,21 @@ def test_an_alert_is_marked_where_it_falls_back_to_a_channel_that_has_it(
     assert peer.sending.for_channel(message, channel) == replace(message, is_again=is_again)
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_again"),
+    [
+        ({}, True),
+        ({"step": 1}, True),
+        ({"maybe_delivered": ("pager",)}, False),
+        ({"subjects": ("db",)}, False),
+    ],
+)
+def test_an_alert_is_marked_while_another_falls_back_to_its_channel(changes, is_again) -> None:
+    peer = Peer(replace(IN_DOUBT, channel="mail", **changes))
+    (message,) = (one for one in peer.begin(fails=["web"]) if one.channels[0] == "chat")
+    assert message.is_again is is_again
+
+
 @pytest.mark.parametrize(("alert", "saved"), [(record(), (Recovery("web", "chat", 100),)), (PAGED, ())])
 def test_a_recovery_in_doubt_is_remembered_unless_it_closes_a_page(alert, saved) -> None:
     peer = Peer(alert)
