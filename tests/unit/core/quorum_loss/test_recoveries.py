@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.records import attempted, item, ledger
+from support.core.records import attempted, in_digest, item, ledger
 
 from watchtower.core.model import Arrival, Instant, Stage
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
@@ -129,6 +129,13 @@ def test_the_alert_after_a_retraction_is_not_crossed_while_it_is_sent() -> None:
     sending = item(id="next", stage=Stage.CLAIMED, arrival=Arrival.NO, attempts=(), created_wall=90)
     assert not after_retraction().crossed(ledger(sending), set(), is_final=False)
     assert after_retraction("mail").crossed(ledger(sending), set(), is_final=False)
+
+
+def test_an_alert_in_flight_hides_no_crossed_one_in_a_digest() -> None:
+    sending = item(id="next", stage=Stage.CLAIMED, arrival=Arrival.NO, attempts=())
+    settled = in_digest(replace(attempted(80), id="settled", created_wall=105))
+    found = after_retraction().crossed(ledger(sending, *settled), set(), is_final=False)
+    assert found == {("chat", 100): ["settled"]}
 
 
 def test_an_earlier_retraction_says_nothing_about_the_next_recovery() -> None:
