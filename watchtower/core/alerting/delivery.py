@@ -29,6 +29,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import indexes, phrases
+from watchtower.core.alerting import queue
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part, lanes
@@ -461,7 +462,7 @@ def channel_states(
 ) -> dict[str, ChannelState]:
     """Every channel that is configured or has something in the outbox; `turns`: who may send, in order."""
     items = state.notifications.values()
-    stuck = frozenset(_stuck_lanes(state))
+    stuck = frozenset(_stuck_lanes(state, settings))
     dead = frozenset(item.id for item in items if _is_unacceptable(item))
     fallbacks = {
         name: oncall.fallback_of(name, settings, state.swaps, now_wall) for name in settings.channels
@@ -535,9 +536,10 @@ def _notified_on_call(state: State, settings: Settings) -> dict[tuple[str, int],
     return found
 
 
-def _stuck_lanes(state: State) -> Iterator[str]:
+def _stuck_lanes(state: State, settings: Settings) -> Iterator[str]:
     """Lanes in which something fails, by itself or in a digest, or waits for its group."""
     yield from (item.lane for item in state.held())
+    yield from (item.lane for item in queue.early_group_recoveries(state.queued(), settings))
     for item in state.notifications.values():
         if not item.failures or not outbox.is_unfinished(state, item):
             continue

@@ -56,7 +56,7 @@ def sendable(state: State, settings: Settings) -> list[Notification]:
         return item.failures if row.trouble or item.is_singled_out else 0, rank, item.order
 
     first = [item for item in queued if outbox.is_next(state, item, heads) and item.id not in held]
-    early = _early_group_recoveries(first, settings)
+    early = {item.id for item in early_group_recoveries(first, settings)}
     return sorted((item for item in first if item.id not in early), key=turn)
 
 
@@ -115,17 +115,17 @@ def _blocked_recoveries(state: State, queued: list[Notification]) -> set[str]:
     return {item.id for item in ends if (item.channel, known.key(item)) in keys}
 
 
-def _early_group_recoveries(first: list[Notification], settings: Settings) -> set[str]:
+def early_group_recoveries(queued: list[Notification], settings: Settings) -> list[Notification]:
     """The recoveries that would resolve a group in Alertmanager's JSON before another peer's alert of it.
 
     The two could arrive in the wrong order. Once the alert is claimed, the recovery lists it as firing.
     """
     names = {name for name, channel in settings.channels.items() if channel.is_alertmanager}
-    grouped = [item for item in first if item.notice.group and item.channel in names]
+    grouped = [item for item in queued if item.notice.group and item.channel in names]
     alerts = (item for item in grouped if item.notice.level is not Level.UP and outbox.is_waiting(item))
     senders: dict[str, set[str]] = {}
     for item in alerts:
         if not item.is_singled_out:  # that may never be accepted
             senders.setdefault(row_of(item), set()).add(item.sender)
     recoveries = (item for item in grouped if item.notice.level is Level.UP)
-    return {item.id for item in recoveries if senders.get(row_of(item), set()) - {item.sender}}
+    return [item for item in recoveries if senders.get(row_of(item), set()) - {item.sender}]

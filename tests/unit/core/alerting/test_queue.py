@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from support.core.records import facts, item, ledger
 from support.notify.builders import settings
 
-from watchtower.core.alerting import queue
-from watchtower.core.model import Attempt, Level, NoticeKind, Outcome, Stage
+from watchtower.core.alerting import delivery, queue
+from watchtower.core.model import Attempt, Level, NoticeKind, Outcome, Severity, Stage
 from watchtower.core.phrases import DEFERRED
 
 PLAIN = settings({"chat": "json://192.0.2.1/"})
@@ -46,3 +46,15 @@ SINGLED_OUT = (Attempt(number=1, peer="b", outcome=Outcome.REJECTED, detail=DEFE
 def test_a_recovery_waits_until_it_can_list_the_alert_of_its_group(config, changes, expected) -> None:
     state = ledger(replace(ALERT, **changes), RECOVERY)
     assert {one.id for one in queue.sendable(state, config)} == expected
+
+
+@pytest.mark.parametrize(("waited_s", "channel"), [(55, "chat"), (56, "mail")])
+def test_an_alert_behind_a_waiting_recovery_falls_back_in_time(waited_s, channel) -> None:
+    config = replace(PROGRAM, channels={"chat": replace(PROGRAM.channels["chat"], fallback="mail")})
+    critical = replace(WEST, severity=Severity.CRITICAL)
+    again = replace(
+        ALERT, id="again", order=3, incident=3, service="db", lane="db", notice=critical, sender="a"
+    )
+    now_wall = again.created_wall + waited_s
+    chat = delivery.channel_states(ledger(ALERT, RECOVERY, again), config, ("a", "b"), now_wall)["chat"]
+    assert delivery.next_attempt(again, chat, now_wall).channel == channel
