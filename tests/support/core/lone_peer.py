@@ -59,6 +59,7 @@ class Peer:
         self.state = state or State()
         self.now = 100.0
         self.failed_wall = WALL
+        self.status_since = 0.0
         self.ahead_s = 0.0
         self.unhealthy_reason = ""
         self.ids = 0
@@ -87,7 +88,9 @@ class Peer:
         for name in self.settings.services:
             level = Level.DOWN if name in fails else Level.UP
             verdict = Verdict(level=level, reason="")
-            held_verdicts[name] = HeldVerdict(verdict=verdict, level=level, since_boot=0.0, held_boot=0.0)
+            held_verdicts[name] = HeldVerdict(
+                verdict=verdict, level=level, since_boot=self.status_since, held_boot=0.0
+            )
         own = OwnVotes(
             down={name: down(self.failed_wall) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off
         )

@@ -39,7 +39,7 @@ from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.states import OPEN, subjects_in
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
 from watchtower.core.status import Notified, UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
@@ -57,8 +57,10 @@ class Handover:
         self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
         self._pagers: frozenset[str] = frozenset()
         self._has_outdated_alerts = False
-        self.up_wall: dict[str, float] = {}
-        """When the subjects of the records last became up. It is cleared once all records are finished."""
+        self._up_boot: dict[str, float] = {}
+        """When the subjects of the records last became up. It is kept for records that come late."""
+        self._booted_wall = 0.0
+        """Turns those times into wall times, even if the clock has been corrected since."""
 
     def notified(self, state: State, stranded: frozenset[str]) -> Notified | None:
         """The alerts that the ledger need not send again.
@@ -85,10 +87,12 @@ class Handover:
         The alert's sender may not know that, and may bring its record only when the subject fails again.
         """
         recovered_wall = self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0)
-        return max(recovered_wall, self.up_wall.get(subject, 0.0)) > alert.at_wall
+        up_wall = self._booted_wall + self._up_boot[subject] if subject in self._up_boot else 0.0
+        return max(recovered_wall, up_wall) > alert.at_wall
 
     def observe(self, context: Context) -> None:
         """Look for alerts of the ledger that the loss of the majority has made wrong."""
+        self._booted_wall = context.now.wall - context.now.boot
         self._pagers = frozenset(filter(context.settings.is_pager, context.settings.channels))
         self._has_outdated_alerts = self._finds_outdated_alerts(context)
         if self._turns.majority.is_held and self._recoveries.recovered_wall:
@@ -205,7 +209,10 @@ class Handover:
     def _note_up(self, step: StepContext, subjects: list[str]) -> None:
         for subject in subjects:
             if held := step.context.view.held_verdicts.get(subject):
-                self.up_wall[subject] = step.context.now.wall - (step.boot - held.since_boot)
+                self._up_boot.pop(subject, None)  # the latest goes to the end
+                self._up_boot[subject] = held.since_boot
+        while len(self._up_boot) > SERVICES_MAX:
+            del self._up_boot[next(iter(self._up_boot))]
 
 
 def _is_up_since(step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:

@@ -95,7 +95,6 @@ class QuorumLossSender:
         self._tidy_posted(context.now)
         if self.is_idle:
             self._recoveries.announced.clear()
-            self._handover.up_wall.clear()
             return ()
         step = self._latest_step = self._prepare(context, status, own)
         if step is None:

@@ -6,7 +6,7 @@ import pytest
 from msgspec import convert
 from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant
-from support.core.lone_peer import ALONE, LOSS, WELL, Peer, announced, config
+from support.core.lone_peer import ALL_CLEAR, ALONE, LOSS, WELL, Peer, announced, config
 
 from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import incident_key
@@ -40,6 +40,22 @@ def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() ->
     peer.live(3, WELL, "web")
     assert peer.loss.notified.keys() == {("web", "chat")}
     assert [*peer.live(1, WELL), *peer.live(1, WELL, "web")] == []
+    assert peer.loss.notified == {}
+
+
+def test_a_record_that_comes_long_after_the_recovery_stands_for_no_new_outage() -> None:
+    """Peer c had alerted too, and was then away. The channel shows this peer's recovery last."""
+    peer = Peer(config())
+    peer.live(30, ALONE, "web")
+    (own,) = (alert for alert in peer.loss.alerts if alert.subjects == ("web",))
+    peer.status_since = peer.now + 1
+    assert peer.live(120, WELL) == [(*ALL_CLEAR, "web")]
+    assert peer.loss.is_idle
+    peer.loss.on_answers(
+        {"c": PeerState(has_quorum=True, alerts=(replace(own, id="late", by="c"),))}, instant(peer.now)
+    )
+    assert "late" in {alert.id for alert in peer.loss.alerts}
+    peer.live(1, WELL, "web")
     assert peer.loss.notified == {}
 
 

@@ -8,13 +8,14 @@ from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import DISK, POSTED_ONLY, RETURNING, SECOND, STABLE, Scene, agreed, routed
 from support.core.records import attempted, facts, in_digest, incident, item, ledger, record
 
+from watchtower.core.alerting.context import Context
 from watchtower.core.ledger.outbox import digest_page
 from watchtower.core.model import Evidence, NoticeKind, Opinion, PeerRow, Stage
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.scope import Scope
-from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
 from watchtower.core.status import PeerState, Recovery
 from watchtower.core.versions import RETRACTIONS_SINCE
 
@@ -184,14 +185,31 @@ def test_with_a_majority_a_current_status_or_a_later_recovery_marks_it(
     assert [alert.ending for alert in scene.records] == [("web",) * is_ending]
 
 
-@pytest.mark.parametrize(("at_wall", "is_counted"), [(79, False), (80, True)])
-def test_a_late_record_stands_for_no_outage_after_the_service_was_up(at_wall, is_counted) -> None:
+@pytest.mark.parametrize("set_back_s", [0, 20])
+@pytest.mark.parametrize(("sent_at", "is_counted"), [(79, False), (80, True)])
+def test_a_late_record_stands_for_no_outage_after_the_service_was_up(sent_at, is_counted, set_back_s) -> None:
     state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})
     scene = Scene(record(at_wall=50), **STABLE, state=state, held={"web": agreed(since=80)})
-    handover = handover_of(scene)
-    handover.mark_possible_recoveries(scene.step())
+    handover, step, at_wall = handover_of(scene), scene.step(), sent_at - set_back_s
+    handover.observe(step.context)
+    handover.mark_possible_recoveries(step)
+    corrected = replace(step.context.now, wall=step.context.now.wall - set_back_s)
+    handover.observe(Context(state, scene.settings, step.context.view, corrected))
     scene.records.learn([record(id="late", by="c", at_wall=at_wall)])
-    assert handover.notified(state, frozenset()) == ({("web", "chat"): 80} if is_counted else {})
+    assert handover.notified(state, frozenset()) == ({("web", "chat"): at_wall} if is_counted else {})
+
+
+@pytest.mark.parametrize(("count", "is_counted"), [(SERVICES_MAX, False), (SERVICES_MAX + 1, True)])
+def test_only_the_latest_times_at_which_subjects_were_up_are_kept(count, is_counted) -> None:
+    state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})
+    subjects = ("oldest", "web", *(f"other-{number}" for number in range(count - 2)))
+    held = dict.fromkeys(subjects, agreed(since=80))
+    scene = Scene(record(at_wall=50, subjects=subjects), **STABLE, state=state, held=held)
+    handover, step = handover_of(scene), scene.step()
+    handover.observe(step.context)
+    handover.mark_possible_recoveries(step)
+    scene.records.learn([record(id="late", by="c", at_wall=79, subjects=("oldest", "web"))])
+    assert handover.notified(state, frozenset()) == ({("oldest", "chat"): 79} if is_counted else {})
 
 
 def test_a_status_from_before_the_loss_ends_no_newer_alert() -> None:
