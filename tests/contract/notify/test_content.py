@@ -17,13 +17,14 @@ from support.notify.builders import MESSAGE
 from support.sinks.http import HttpSink
 from support.sinks.mail import MailSink
 
+from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
 from watchtower.notify import channels, transport
 from watchtower.notify.mail.channel import compose
 from watchtower.notify.mail.headers import OWN_HEADERS
-from watchtower.notify.message import Link, LinkKind, Message, clean
+from watchtower.notify.message import Link, LinkKind, Message
 from watchtower.notify.plain_form import SUMMARY
 from watchtower.notify.recorder import Ending, Recorder
 
@@ -69,6 +70,7 @@ def send(url: str, message: Message) -> Ending:
 @given(TEXTS)
 @example(PIECES[0])
 @example(PIECES[1])
+@example("backup @daily")
 @example("Lager Süd meldet: Kühlung 3 läuft seit 14 Minuten über Soll, bitte prüfen, ob in Köln zu ist")
 def test_text_stays_text_in_a_mail(text: str) -> None:
     texts = dict.fromkeys(("subject", "summary", "footer", "root", "delivery_id"), text)

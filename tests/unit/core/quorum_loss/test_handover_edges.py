@@ -202,9 +202,13 @@ def test_a_late_record_stands_for_no_outage_after_the_service_was_up(sent_at, is
 @pytest.mark.parametrize(("count", "is_counted"), [(SERVICES_MAX, False), (SERVICES_MAX + 1, True)])
 def test_only_the_latest_times_at_which_subjects_were_up_are_kept(count, is_counted) -> None:
     state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})
-    subjects = ("oldest", "web", *(f"other-{number}" for number in range(count - 2)))
+    subjects = ("web", "oldest", *(f"other-{number}" for number in range(count - 2)))
     held = dict.fromkeys(subjects, agreed(since=80))
-    scene = Scene(record(at_wall=50, subjects=subjects), **STABLE, state=state, held=held)
+    alerts = (
+        record(at_wall=50, subjects=subjects[:2]),
+        record(id="next", at_wall=51, subjects=("web", *subjects[2:])),
+    )
+    scene = Scene(*alerts, **STABLE, state=state, held=held)
     handover, step = handover_of(scene), scene.step()
     handover.observe(step.context)
     handover.mark_possible_recoveries(step)
