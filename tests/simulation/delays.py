@@ -15,6 +15,7 @@ from simulation.targets import NAMED
 from watchtower.core.alerting.flapping import flap_window_s
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, HANDOVER_S
 from watchtower.core.settings import Rate
+from watchtower.core.verdicts.evaluate import is_by_votes
 from watchtower.notify.claims import BEGIN_S
 
 PROMISED_S: Final = 60
@@ -61,6 +62,14 @@ def of_votes(history: History, service: str) -> Iterator[Delay]:
     """The delays before the votes of running peers make a change of the service an alert."""
     yield Delay(Exemption.FLAPPING, flapping(history, service, history.seen_failing(service)))
     yield Delay(Exemption.SLOW_RESOLVER, history.spans("slow lookups") if service in NAMED else ())
+
+
+def of_a_lost_site(history: History, service: str) -> Iterator[Delay]:
+    """docs/operations/topology.md: beside a witness, the site that is left waits for `partial_after`."""
+    probed = audience.settings_of(history.shape).services.get(service)
+    if history.shape.witness and probed and is_by_votes(probed):
+        outnumbered = history.when(lambda second: second.has_majority and second.watchers < second.needed)
+        yield Delay(Exemption.TOO_FEW_PEERS, outnumbered, probed.confirm.partial_after_s)
 
 
 def handover_s(shape: Shape) -> float:

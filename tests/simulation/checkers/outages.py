@@ -62,6 +62,7 @@ def _found_s(history: History, name: str) -> float:
 def _delays(history: History, name: str) -> Iterator[Delay]:
     yield Delay(Exemption.MUTED, delays.silenced(history, name))
     yield from delays.of_votes(history, name)
+    yield from delays.of_a_lost_site(history, name)
     yield Delay(Exemption.OLD_CLAIM, list(_starts_under_a_claim(history, name)), CLAIM_S)
 
 

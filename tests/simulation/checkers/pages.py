@@ -97,6 +97,7 @@ def _delays_of_alert(history: History, promise: Promise, since: float) -> Iterat
     if not promise.is_probed:
         yield Delay(Exemption.NEEDS_MAJORITY, delays.without_majority(history))
     yield from delays.of_probing(history, name)
+    yield from delays.of_a_lost_site(history, name)
     yield from delays.of_delivery(history, channels)
     own = [
         one for one in history.deliveries if one.channel in channels and one.at <= since and name in read(one)
