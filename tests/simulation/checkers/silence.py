@@ -19,7 +19,7 @@ from simulation.receivers import Word, read
 from simulation.replay import Item, Replay
 
 from watchtower.core.alerting.missed import READ_LATER
-from watchtower.core.model import NoticeKind, Severity, Stage
+from watchtower.core.model import NoticeKind, Outcome, Severity, Stage
 
 ENDING_S: Final = 25.0
 NOTIFY_S: Final = 5.0
@@ -89,14 +89,17 @@ def _may_wait(history: History, replay: Replay, number: int, channel: str) -> bo
 
 
 def _is_overtaken(history: History, replay: Replay, number: int, channel: str) -> bool:
-    """Whether the channel was still refusing the recovery when the service's next incident had begun."""
+    """Whether a refused recovery was refused again, or abandoned, during the service's next incident."""
     service, (_, closed_at) = replay.opened[number].service, replay.span(number)
     refusals = (one for one in history.rejected if one.channel == channel and one.mode == "forbids")
     refused_at = [one.at for one in refusals if (service, NoticeKind.RESOLVED) in one.about]
-    alerts = (one for one in replay.items.values() if (one.service, one.channel) == (service, channel))
-    later = [replay.span(one.incident) for one in alerts if one.kind is NoticeKind.FIRING]
+    items = [one for one in replay.items.values() if (one.service, one.channel) == (service, channel)]
+    ends = {one.id for one in items if one.incident == number and one.kind is NoticeKind.RESOLVED}
+    abandoned_at = [one.at for one in replay.settles if one.id in ends and one.outcome is Outcome.DEAD]
+    later = [replay.span(one.incident) for one in items if one.kind is NoticeKind.FIRING]
     spans = [span for span in later if span[0] > closed_at]
-    return any(history.exemptions.grant(Exemption.REFUSED_RECOVERY, at, spans) for at in refused_at)
+    moments = refused_at + abandoned_at if refused_at else []
+    return any(history.exemptions.grant(Exemption.REFUSED_RECOVERY, at, spans) for at in moments)
 
 
 def _known_before(history: History, replay: Replay) -> Iterator[tuple[str, str]]:
