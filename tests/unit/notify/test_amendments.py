@@ -135,31 +135,34 @@ def test_the_end_needs_no_recovery(peer: Peer, is_pruned: bool) -> None:
     assert (edit.tone, edit.delivery_id, edit.opened.receipt) == (Tone.SUCCESS, first.id, RECEIPT)
 
 
-def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> None:
-    book = peer.book
+def delivered_digest(book: Book) -> Notification:
+    """A digest of new alerts of api and db, which chat has accepted."""
     members = tuple(book.opened(name)[0].id for name in ("api", "db"))
     draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
     book.must("a", c.Coalesce(epoch=book.state.lease.epoch, draft=draft, members=members, at_wall=WALL))
     deliver(book, book.state.notifications[draft.id])
+    return book.state.notifications[draft.id]
+
+
+def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> None:
+    book = peer.book
+    digest = delivered_digest(book)
     end(book, "api")
     acknowledge(book, 3)
     assert [(one.kind, one.opened.delivery_id) for one in peer.run()] == [
-        ("digest", draft.id),
-        ("acknowledged", draft.id),
+        ("digest", digest.id),
+        ("acknowledged", digest.id),
     ]
     end(book, "db")
     (edit,) = peer.run()
-    assert (edit.tone, edit.delivery_id, len(edit.members)) == (Tone.SUCCESS, draft.id, 2)
+    assert (edit.tone, edit.delivery_id, len(edit.members)) == (Tone.SUCCESS, digest.id, 2)
 
 
 def test_a_digest_stays_red_while_the_incident_of_a_retracted_alert_is_open(peer: Peer) -> None:
     book = peer.book
-    members = tuple(book.opened(name)[0].id for name in ("api", "db"))
-    draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
-    book.must("a", c.Coalesce(epoch=book.state.lease.epoch, draft=draft, members=members, at_wall=WALL))
-    deliver(book, book.state.notifications[draft.id])
+    digest = delivered_digest(book)
     book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
-    book.must("a", c.Retract(ids=members[1:], at_wall=WALL))
+    book.must("a", c.Retract(ids=digest.members[1:], at_wall=WALL))
     end(book, "api")
     (edit,) = peer.run()
     assert (edit.tone, edit.notes, len(edit.members)) == (Tone.FAILURE, ("1 of 2 ended",), 2)
