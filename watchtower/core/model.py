@@ -585,8 +585,8 @@ class Outcome(StrEnum):
 class Attempt(Struct, frozen=True, kw_only=True):
     """One attempt to send, as its sender settled it.
 
-    It began `took_s` before `at_wall`: with its claim, or when a part of it was sent without a majority. If
-    it only confirmed an earlier delivery, it counts from the creation of the notification.
+    It began `took_s` before `at_wall`: with its claim. If it only confirmed an earlier delivery, it counts
+    from the creation of the notification. Before 0.12.0, an unconfirmed alert could be such a delivery.
     """
 
     number: int

@@ -25,7 +25,6 @@ TOO_LATE: Final = "its time to send had run out"
 UNANSWERED: Final = "no answer"
 UNSEEN: Final = "; no other copy is seen"
 OWN_FAULT: Final = "watchtower itself failed"
-ALREADY_SENT: Final = "already sent while there was no majority"
 _BAD_GATEWAY: Final = "HTTP 502"
 _ATTEMPT_PHRASES: Final = re.compile(f"{TOO_LATE}|{UNANSWERED}|{OWN_FAULT}|{_BAD_GATEWAY}")
 
@@ -51,8 +50,6 @@ class AttemptCause(Struct, frozen=True, kw_only=True):
     """Ambiguous, but nobody sees a repeat: the channel was searched first, merges repeats, or is a switch."""
     is_own_fault: bool
     """Not sent or ambiguous, because of an internal error."""
-    is_already_sent: bool
-    """Accepted without a request, because the channel has unconfirmed alerts that stand for it."""
 
 
 @lru_cache(maxsize=1_024)  # every pass over the outbox asks about the same few details
@@ -66,7 +63,6 @@ def attempt_cause(detail: str) -> AttemptCause:
         is_bad_gateway=_BAD_GATEWAY in detail,
         is_only_copy=detail.endswith(UNSEEN),
         is_own_fault=OWN_FAULT in detail,
-        is_already_sent=detail == ALREADY_SENT,
     )
 
 

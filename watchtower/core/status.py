@@ -353,7 +353,7 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
 
 
 Notified = Mapping[tuple[str, str], float]
-"""When each unconfirmed alert was sent that is still the latest message, by service and channel."""
+"""When each unconfirmed alert was sent that has had no recovery, by service and channel."""
 
 
 class Recovery(Struct, frozen=True, array_like=True):
@@ -432,7 +432,6 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `is_unstable`: the majority is flapping, so this notice stands for further losses too.
     - `is_confirmed`: a majority agrees with the recovery.
     - `goes_on`: the subjects that still fail and pass to the ledger.
-    - `is_again`: the channel may have received it under another id.
     - `is_forwarded`: a last resort has this first alert already, and it now goes only to its own channel.
     - `periods`: the times of the missed outages.
     - `incidents`: its subjects as this peer sees them. `state`: the other incidents, such as dependents.
@@ -448,7 +447,6 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     channels: tuple[str, ...]
     alerts: tuple[UnconfirmedAlert, ...]
     subjects: tuple[str, ...]
-    may_repeat: bool = False
     seen: Mapping[str, Vote] = {}
     seen_by: Mapping[str, str] = {}
     unprobed: tuple[str, ...] = ()
@@ -460,7 +458,6 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     is_unstable: bool = False
     is_confirmed: bool = False
     goes_on: tuple[str, ...] = ()
-    is_again: bool = False
     is_forwarded: bool = False
     periods: Mapping[str, tuple[float, float]] = {}
     incidents: tuple[Incident, ...] = ()
@@ -470,6 +467,10 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     rest: tuple[Incident, ...] = ()
     news: tuple[str, ...] = ()
     is_apart: bool = False
+
+    def is_retry(self, channel: str) -> bool:
+        """True if the channel may have received an earlier attempt at this message."""
+        return all(channel in alert.maybe_delivered for alert in self.alerts)
 
     @property
     def is_escalation(self) -> bool:

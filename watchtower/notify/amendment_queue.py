@@ -412,7 +412,7 @@ class AmendmentQueue:
         self._add(Job(_edit(alert, end, now), now.boot, is_local=True))
 
     def _of_unconfirmed(self, state: State, settings: Settings, now: Instant) -> Iterable[Amendment]:
-        """Amendments of unconfirmed alerts. The ledger does not repeat these, so they start the thread."""
+        """Amendments of unconfirmed alerts. They have the replies until the ledger has a thread there too."""
         due: dict[str, Amendment] = {}
         for alert in reversed(self._unconfirmed):
             incidents = [*filter(None, map(state.open_incident, sorted(alert.failing)))]

@@ -26,7 +26,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection
 from enum import StrEnum
-from types import MappingProxyType
 from typing import Final
 
 from msgspec import Struct
@@ -48,7 +47,7 @@ from watchtower.core.alerting.delivery import (
 )
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
-from watchtower.core.ledger.outbox import is_open, is_waiting, worth_sending
+from watchtower.core.ledger.outbox import is_waiting
 from watchtower.core.model import (
     Arrival,
     ChannelRow,
@@ -59,11 +58,8 @@ from watchtower.core.model import (
     Stage,
     State,
 )
-from watchtower.core.quorum_loss.incidents import is_outage
 from watchtower.core.settings import Channel, Settings
-from watchtower.core.status import Notified
 from watchtower.core.view import STILL_S
-from watchtower.notify.facts import stored_members
 from watchtower.notify.recorder import DETAIL_MAX, Ending
 
 CONNECT_TIMEOUT_S: Final = 4.0
@@ -87,7 +83,6 @@ MARGIN_S: Final = 1.0
 CLOCK_RATE_ERROR: Final = 0.001
 REPROPOSE_S: Final = 0.5
 
-_NOTHING: Final[Notified] = MappingProxyType({})
 FORGOTTEN_MAX: Final = 1_000
 IDLE_S: Final = 3_600.0
 
@@ -162,7 +157,7 @@ class Held(Struct):
     settle: Settle | None = None
     not_before_boot: float = 0.0
     first_wall: float = math.inf
-    """The earliest time at which it, or a part of it, was sent outside this claim.
+    """The earliest time at which it may have been sent under an earlier claim.
 
     An isolated peer may have sent a recovery since.
     """
@@ -249,13 +244,12 @@ class Claims:
         now: Instant,
         full: Collection[str] = (),
         *,
-        notified: Notified | None = _NOTHING,
+        is_paused: bool = False,
     ) -> Orders:
         """Compare the held claims with the applied `state` and return what to do.
 
-        `full` names the channels that cannot take another send now. `notified` is what was sent without a
-        majority, and is therefore not in the ledger. It is None while unknown, and nothing is claimed or
-        started during that time.
+        `full` names the channels that cannot take another send now. While `is_paused`, nothing is claimed
+        or sent.
         """
         has_recent_report = now.wall - state.row(self._me).reported_wall <= STILL_S
         self._timers.observe(state, now, is_current=session != 0 and has_recent_report)
@@ -267,7 +261,7 @@ class Claims:
         for held in self._in_phases(*_NOT_YET_SENDING):
             if not self._is_mine(state.notifications.get(held.id), held.claim_id, session):
                 self._forget_if_useless(held, state, now)
-            elif order := self._begin(held, state, settings, now, notified):
+            elif order := self._begin(held, state, settings, now, is_paused=is_paused):
                 begun.append(order)
 
         # 2. Propose the outcome of each claim that has one.
@@ -277,7 +271,7 @@ class Claims:
         # 3. Claim what is due.
         waiting = self._waiting()
         due_boots = self._due_boots(waiting, state, settings, now)
-        blocked = settings.channels.keys() if notified is None else full
+        blocked = settings.channels.keys() if is_paused else full
         due = {item.id for item in waiting if item.channel not in blocked and due_boots[item.id] <= now.boot}
         claims = self._claim_due(state, settings, now, due)
 
@@ -352,7 +346,7 @@ class Claims:
             self._forget(held)
 
     def _begin(
-        self, held: Held, state: State, settings: Settings, now: Instant, notified: Notified | None
+        self, held: Held, state: State, settings: Settings, now: Instant, *, is_paused: bool
     ) -> Search | Sending | None:
         """Move a granted claim on to its next phase. Returns the order for that phase, if it needs one."""
         item = state.notifications[held.id]
@@ -365,9 +359,7 @@ class Claims:
         channel = settings.channels[held.channel]
         if item.arrival is Arrival.MAYBE and held.found is None:
             return _start_search(held, item, channel, now)
-        if notified is None:
-            return None
-        return _start_sending(held, item, channel, state, notified=notified, now=now)
+        return None if is_paused else _start_sending(held, item, channel, state)
 
     # 2. Settling
 
@@ -532,24 +524,10 @@ def _start_search(held: Held, item: Notification, channel: Channel, now: Instant
     return Search(item=item, channel=channel, claim_id=held.claim_id, until_boot=until_boot)
 
 
-def _start_sending(
-    held: Held, item: Notification, channel: Channel, state: State, *, notified: Notified, now: Instant
-) -> Sending | None:
-    """Send the item, omitting the parts that were sent while there was no majority."""
-    to_send = item
-    sent_walls = _parts_already_sent(item, state, notified, held.found)
-    if sent_walls:
-        held.first_wall = min(sent_walls.values())
-        parts = stored_members(item, state) if item.kind is NoticeKind.MISSED else worth_sending(state, item)
-        unsent = [part for part in parts if part.id not in sent_walls]
-        ending = _ending_if_nothing_remains(item, unsent, state)
-        if ending is not None:
-            _start_settling(held, ending, now)
-            return None
-        to_send = replace(item, members=tuple(part.id for part in unsent))
+def _start_sending(held: Held, item: Notification, channel: Channel, state: State) -> Sending:
     held.phase = Phase.SENDING
     return Sending(
-        item=to_send,
+        item=item,
         channel=channel,
         claim_id=held.claim_id,
         send_until_boot=held.send_until_boot,
@@ -559,37 +537,6 @@ def _start_sending(
         is_last=is_hopeless(item, state.channels.get(item.channel, ChannelRow())),
         can_split=can_split(state, item),
     )
-
-
-def _parts_already_sent(
-    item: Notification, state: State, notified: Notified, found: Found | None
-) -> dict[str, float]:
-    """The times, by id, at which the item or its members were sent without a majority.
-
-    An item that may have been delivered is repeated whole, unless a search showed that it was not.
-    """
-    is_absent = found is not None and found.trace is Trace.ABSENT
-    may_have_arrived = item.arrival is not Arrival.NO and not is_absent
-    if not notified or may_have_arrived:
-        return {}
-    sent = [part for part in stored_members(item, state) or [item] if _is_already_sent(part, notified)]
-    return {part.id: notified[part.service, part.channel] for part in sent}
-
-
-def _is_already_sent(item: Notification, notified: Notified) -> bool:
-    is_outage_alert = item.kind is NoticeKind.FIRING and is_outage(item.service, item.notice.level)
-    return is_outage_alert and (item.service, item.channel) in notified
-
-
-def _ending_if_nothing_remains(item: Notification, unsent: list[Notification], state: State) -> Ending | None:
-    """The result if the parts that were not sent without a majority need no message either."""
-    if not unsent:
-        return Ending(outcome=Outcome.ACCEPTED, detail=phrases.ALREADY_SENT)
-    are_resolved = all(part.kind.is_alert and not is_open(state, part) for part in unsent)
-    if are_resolved and item.arrival is Arrival.NO and item.kind is not NoticeKind.MISSED:
-        # Once the claim is released, the ledger withdraws these alerts and treats them as missed.
-        return Ending(outcome=Outcome.NOT_SENT, detail="its new alerts are resolved")
-    return None
 
 
 def _start_settling(held: Held, ending: Ending, now: Instant) -> Settle:

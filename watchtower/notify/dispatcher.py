@@ -186,7 +186,7 @@ class Dispatcher:
         now = self._clock.now()
         full = self._transport.full | self.paths.shut(now) | frozenset(self._notifying)
         orders = self._claims.step(
-            self._state, self._session, self._settings, now, full, notified=self._notified
+            self._state, self._session, self._settings, now, full, is_paused=self._notified is None
         )
         # If one of these tasks fails, its claim expires and is taken over.
         for claim in orders.claims:
@@ -253,7 +253,8 @@ class Dispatcher:
             self._stats.takeovers_total += 1
         fence = partial(self._may_send, order)
         recorder = Recorder(fence, redact=self.redactor.redact)
-        message = partial(self._render, order, self._state, self._settings, self._clock.now().wall)
+        now_wall = self._clock.now().wall
+        message = partial(self._render, order, self._state, self._settings, now_wall, self._notified or {})
         left_s = order.ends_boot - self._clock.now().boot
 
         ending = await self._attempt(left_s, channel, message, recorder)
@@ -272,14 +273,16 @@ class Dispatcher:
         holds_claim = self._claims.may_send(self._state, self._session, order, now.boot)
         return holds_claim and not self._has_lost_lease(now)
 
-    def _render(self, order: Sending, state: State, settings: Settings, now_wall: float) -> Message:
+    def _render(
+        self, order: Sending, state: State, settings: Settings, now_wall: float, notified: Notified
+    ) -> Message:
         """Runs in a channel's thread. Large messages take turns: together they could all miss BEGIN_S."""
         if not is_large(order.item, state, settings):
-            return _message(order, state, settings, now_wall)
+            return _message(order, state, settings, now_wall, notified)
         with self._rendering:
             if not self._may_send(order):  # rendering it would make the next one late too
                 raise Fenced(phrases.TOO_LATE)
-            return _message(order, state, settings, now_wall)
+            return _message(order, state, settings, now_wall, notified)
 
     def _log(self, order: Sending, outcome: Outcome, ending: Ending) -> None:
         level = logging.INFO if outcome is Outcome.ACCEPTED else logging.WARNING
@@ -364,7 +367,7 @@ class Dispatcher:
     ) -> Outcome:
         """Send a notification without a majority, if `fence` holds before its first byte.
 
-        Nothing is claimed for the channel meanwhile: its outcome decides what the ledger must still send.
+        Nothing is claimed for the channel meanwhile: a recovery could otherwise overtake the ledger's alert.
         """
         self._notifying[name] += 1
         try:
@@ -375,7 +378,7 @@ class Dispatcher:
 
     async def _notify(self, name: str, outgoing: Outgoing, fence: Callable[[], bool]) -> Outcome:
         channel = self._settings.channels.get(name)
-        may_repeat = outgoing.may_repeat
+        may_repeat = outgoing.is_retry(name)
         if may_repeat and channel is not None:
             since_wall = outgoing.alerts[0].at_wall
             found = await self._search_channel(channel, outgoing.id, since_wall, within_s=SEARCH_S)
@@ -597,11 +600,15 @@ class Paths:
         return self.breakers.views(now)
 
 
-def _message(order: Sending, state: State, settings: Settings, now_wall: float) -> Message:
+def _message(
+    order: Sending, state: State, settings: Settings, now_wall: float, notified: Notified
+) -> Message:
     """The full message, or its plain form if that cannot be made or broke the previous attempt."""
     item = order.item
     try:
-        message = render(item, state, settings, may_repeat=order.may_repeat, now_wall=now_wall)
+        message = render(
+            item, state, settings, may_repeat=order.may_repeat, now_wall=now_wall, notified=notified
+        )
     except Exception:  # an alert without its details is better than none
         log.exception(_UNRENDERED, item.id)
         return plain_form.of_notification(item, state, settings, may_repeat=order.may_repeat)

@@ -37,10 +37,12 @@ from watchtower.core.model import (
     finding_of,
 )
 from watchtower.core.probing import redundancy, route53
+from watchtower.core.quorum_loss.incidents import is_outage
 from watchtower.core.records.audit import SentAudit
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.records.statuspage import Post
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
+from watchtower.core.status import Notified
 from watchtower.core.verdicts import chaos
 from watchtower.core.versions import DIGEST_ACKS_SINCE
 from watchtower.notify.message import Opened
@@ -81,7 +83,13 @@ class PostFacts(Struct, frozen=True, kw_only=True):
 
 
 def gather(
-    item: Notification, state: State, settings: Settings, *, may_repeat: bool, now_wall: float
+    item: Notification,
+    state: State,
+    settings: Settings,
+    *,
+    may_repeat: bool,
+    now_wall: float,
+    notified: Notified,
 ) -> Facts | PostFacts:
     """The facts for one attempt at `item`. The arguments are those of `render`."""
     is_repeat = may_repeat and item.arrival is not Arrival.NO
@@ -103,7 +111,7 @@ def gather(
         item=item,
         about=about,
         incident=state.incidents.get(item.incident),
-        delivery=_delivery(item, state, settings, is_repeat=is_repeat),
+        delivery=_delivery(item, state, settings, notified, is_repeat=is_repeat),
         mentions=mentions.of_notification(item, state, settings, now_wall),
         absent_peers=absent_peers(state, settings),
         mark=outbox.mark_of(state, item.incident) if item.kind.is_of_incident else "",
@@ -157,6 +165,8 @@ class DeliveryFacts(Struct, frozen=True, kw_only=True):
     """How this attempt relates to other messages."""
 
     is_repeat: bool
+    confirms: dict[str, float]
+    """By subject, when the channel got the unconfirmed alert that this message confirms."""
     thread: str
     """The mail thread or the page; "" unless the notification is about one incident."""
     opened: Opened | None
@@ -182,11 +192,14 @@ def _replaces_uncertain_alert(item: Notification, state: State) -> bool:
     return any(one.stage is Stage.SUPERSEDED and one.arrival is Arrival.MAYBE for one in messages)
 
 
-def _delivery(item: Notification, state: State, settings: Settings, *, is_repeat: bool) -> DeliveryFacts:
+def _delivery(
+    item: Notification, state: State, settings: Settings, notified: Notified, *, is_repeat: bool
+) -> DeliveryFacts:
     members = stored_members(item, state)
     parts = members if item.kind in (NoticeKind.DIGEST, NoticeKind.MISSED) else [item]
     return DeliveryFacts(
         is_repeat=is_repeat,
+        confirms=_confirmed(parts, state, notified),
         thread=thread_of(item, state, settings) if item.kind.is_of_incident else "",
         opened=opened(item, state),
         is_recovery_without_alert=bool(_without_alert([item], state)),
@@ -195,6 +208,16 @@ def _delivery(item: Notification, state: State, settings: Settings, *, is_repeat
         part_count=len(parts),
         sent_by_fallback=tuple(outbox.sent_by_fallback(state, parts)),
     )
+
+
+def _confirmed(parts: Iterable[Notification], state: State, notified: Notified) -> dict[str, float]:
+    """Only the alert of an outage that still lasts confirms one. A warning does not."""
+    return {
+        part.service: notified[part.service, part.channel]
+        for part in parts
+        if (part.service, part.channel) in notified and part.kind.is_alert
+        if is_outage(part.service, part.notice.level) and outbox.is_open(state, part)
+    }
 
 
 def thread_of(item: Notification, state: State, settings: Settings) -> str:

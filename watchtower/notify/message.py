@@ -31,6 +31,8 @@ ACKNOWLEDGED: Final = "acknowledged"
 """The kind of an amendment that replies in Slack or acknowledges a page. Any other is an edit."""
 UNCONFIRMED: Final = "unconfirmed"
 MARK: Final = f", {UNCONFIRMED}"
+OTHER_PEERS_NOTE: Final = "Other peers may report the same."
+"""Every message outside the ledger has it: no peer knows what the others have sent."""
 UNSEEN_ACKS: Final = "This peer cannot see acknowledgements."
 GROUP_NAME: Final = r"(?:everyone|here|channel|all|room)\b"
 _MENTION: Final = re.compile(rf"@(?={GROUP_NAME})|(?<![\w.+-])@(?=[\w!&])", re.IGNORECASE)

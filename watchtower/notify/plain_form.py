@@ -10,7 +10,7 @@ It reads the ledger by itself, and as little of it as it can, because gathering 
 from __future__ import annotations
 
 import re
-from collections.abc import Container
+from collections.abc import Container, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ from watchtower.notify.facts import alerted_singly, is_drill_confirmed, opened, 
 from watchtower.notify.message import (
     MARK,
     NOTICE,
+    OTHER_PEERS_NOTE,
     SUBJECT_MAX,
     UNSEEN_ACKS,
     Link,
@@ -69,7 +70,7 @@ def of_message(message: Message) -> Message:
         groups=(),
         members=tuple(_member(one) for one in message.members),
         evidence=(),
-        notes=(REPEAT_NOTE,) if message.is_repeat else (),
+        notes=tuple(_notes(message)),
         links=tuple(link for link in message.links if _is_own(link)),
         alert=None,
         # A search of a Slack channel finds an earlier copy by this id.
@@ -83,6 +84,13 @@ def of_message(message: Message) -> Message:
         at_wall=_time(message.at_wall),
         timezone="UTC",
     )
+
+
+def _notes(message: Message) -> Iterator[str]:
+    if message.is_repeat:
+        yield REPEAT_NOTE
+    if OTHER_PEERS_NOTE in message.notes:
+        yield OTHER_PEERS_NOTE
 
 
 def _subjects(message: Message) -> list[str]:
@@ -155,11 +163,12 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
         subject="",
         summary="",
         delivery_id=outgoing.id,
-        is_repeat=may_repeat or outgoing.is_again,
+        is_repeat=may_repeat,
         cluster=settings.cluster.name,
         peer=settings.me,
         kind=NOTICE,
         title=f"peer {settings.me} has no majority",
+        notes=(OTHER_PEERS_NOTE,),
         at_wall=at_wall,
         root=outgoing.alerts[0].thread,
     )

@@ -27,6 +27,7 @@ from watchtower.notify.message import (
     BEGAN,
     LINE_MAX,
     NOTICE,
+    OTHER_PEERS_NOTE,
     SUBJECT_MAX,
     UNCONFIRMED,
     UNSEEN_ACKS,
@@ -66,7 +67,6 @@ LISTED_WHEN_CUT_OFF_MAX: Final = 3
 HINDERING_SYNC_S: Final = 0.4
 """With faster syncs a write is still confirmed in time."""
 REPEAT_NOTE: Final = "This may be a repeat: the first attempt was not confirmed."
-AGAIN_NOTE: Final = "This may be a repeat: this peer does not know what was last sent about it."
 UNSTABLE_NOTE: Final = (
     "The majority comes and goes. Further losses are not reported until it has been stable for "
     f"{STABLE_S / 60:.0f} minutes."
@@ -95,11 +95,11 @@ def describe(
     message = _with_working_links(message, outgoing, settings)
     return replace(
         message,
-        notes=(*_notes(outgoing, channel, may_repeat=may_repeat), *message.notes),
+        notes=(*_notes(outgoing, channel, may_repeat=may_repeat), *message.notes, OTHER_PEERS_NOTE),
         mentions=_mentions(outgoing, channel, settings, at_wall),
         footer=direct_footer(outgoing.id, settings),
         delivery_id=outgoing.id,
-        is_repeat=may_repeat or outgoing.is_again,
+        is_repeat=may_repeat,
         cluster=settings.cluster.name,
         peer=settings.me,
         kind=NOTICE,
@@ -200,7 +200,7 @@ def _grouped_alert(incident: Incident, message: Message, settings: Settings) -> 
     if not message.is_unconfirmed or (incident.alert and not message.caveat):
         return alert
     mark = f"Sent by peer {settings.me} alone. {message.caveat}".rstrip()
-    return replace(alert, annotations={UNCONFIRMED: mark} | alert.annotations)
+    return replace(alert, annotations={UNCONFIRMED: f"{mark} {OTHER_PEERS_NOTE}"} | alert.annotations)
 
 
 def _with_working_links(message: Message, outgoing: Outgoing, settings: Settings) -> Message:
@@ -217,8 +217,8 @@ def _working(links: tuple[Link, ...], outgoing: Outgoing, settings: Settings) ->
 
 
 def _notes(outgoing: Outgoing, channel: str, *, may_repeat: bool) -> Iterator[str]:
-    if may_repeat or outgoing.is_again:
-        yield REPEAT_NOTE if may_repeat else AGAIN_NOTE
+    if may_repeat:
+        yield REPEAT_NOTE
     if outgoing.content is Content.RESOLVED and all(alert.copy_of for alert in outgoing.alerts):
         yield UNDELIVERED_NOTE
     if channel != outgoing.channels[0]:

@@ -27,6 +27,7 @@ from watchtower.core.formatting import listed, utc_and_local
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Severity, State
 from watchtower.core.records.audit import SentAudit
 from watchtower.core.settings import Settings
+from watchtower.core.status import Notified
 from watchtower.notify import alertmanager, digests, incidents, wording
 from watchtower.notify.facts import (
     DeliveryFacts,
@@ -54,13 +55,16 @@ def render(
     *,
     may_repeat: bool = True,
     now_wall: float = 0.0,
+    notified: Notified | None = None,
 ) -> Message:
     """The message for one attempt at `notification`. Never raises.
 
     `may_repeat` is False if a search has ruled out a duplicate. `now_wall` decides which silences are
-    active; without it, the time of the notification does.
+    active; without it, the time of the notification does. `notified` has the alerts that it may confirm.
     """
-    facts = gather(notification, state, settings, may_repeat=may_repeat, now_wall=now_wall)
+    facts = gather(
+        notification, state, settings, may_repeat=may_repeat, now_wall=now_wall, notified=notified or {}
+    )
     if isinstance(facts, PostFacts):
         return public_message(facts, settings)
     message = _content(facts, settings)
@@ -98,7 +102,7 @@ def _with_envelope(message: Message, facts: Facts, settings: Settings) -> Messag
     channel = settings.channels.get(item.channel)
     return replace(
         message,
-        notes=tuple(_notes(item, facts.delivery)),
+        notes=tuple(_notes(item, facts.delivery, settings)),
         links=_links(facts, message.tone, settings),
         mentions=facts.mentions,
         footer=_footer(item, settings),
@@ -138,12 +142,14 @@ def _links(facts: Facts, tone: Tone, settings: Settings) -> tuple[Link, ...]:
     return wording.links(item.service, settings, incident=item.incident, mark=facts.mark, absent=absent)
 
 
-def _notes(item: Notification, delivery: DeliveryFacts) -> Iterator[str]:
+def _notes(item: Notification, delivery: DeliveryFacts, settings: Settings) -> Iterator[str]:
     """The notes about the delivery itself."""
     if delivery.is_repeat:
         was_response_lost = any(attempt.outcome is Outcome.AMBIGUOUS for attempt in item.attempts)
         is_own_doubt = item.arrival is not Arrival.NO  # otherwise the attempt was at an earlier alert
         yield STOPPED_NOTE if is_own_doubt and not was_response_lost else LOST_NOTE
+    if delivery.confirms:
+        yield _confirmation_note(delivery, settings)
     if delivery.is_recovery_without_alert:
         yield UNDELIVERED_NOTE
     if delivery.members_without_alert:
@@ -153,6 +159,16 @@ def _notes(item: Notification, delivery: DeliveryFacts) -> Iterator[str]:
         yield fallback_note(item.notice.instead_of, item.notice.instead_because)
     yield from _page_notes(delivery)
     yield from _already_sent_notes(item, delivery)
+
+
+def _confirmation_note(delivery: DeliveryFacts, settings: Settings) -> str:
+    """The note on an alert whose channel has had an unconfirmed one."""
+    if delivery.part_count == 1:
+        (sent_wall,) = delivery.confirms.values()
+        when = utc_and_local(sent_wall, settings.alerting.timezone)
+        return f"This confirms the unconfirmed alert of {when}."
+    names = listed([name_of(subject, settings) for subject in delivery.confirms], 5)
+    return clean(f"This confirms the unconfirmed alerts for {names}.", LINE_MAX)
 
 
 def fallback_note(instead_of: str, because: str = "") -> str:

@@ -124,8 +124,6 @@ class QuorumLossNotices:
         # Loading the file starts the thread, because the host may have none left when the majority is lost.
         self._thread = KeptThread("quorum-loss")
         self._notified: Notified | None = None
-        self._unrecorded = 0
-        """How many messages have ended without the sender knowing it yet."""
         self._unsaved: set[asyncio.Future[None]] = set()
         """One for each message that has ended, until its outcome is in the file."""
         self._seal = Seal(settings().cluster)
@@ -343,8 +341,7 @@ class QuorumLossNotices:
         self.is_notice_undelivered = self._loss.is_notice_undelivered
 
     def _inform_dispatcher(self) -> None:
-        """The ledger's messages wait while an outcome is not recorded, or they might repeat that message."""
-        self._dispatcher.on_notified(None if self._unrecorded else self._notified)
+        self._dispatcher.on_notified(self._notified)
         self._dispatcher.on_unconfirmed(self._answer.alerts)
 
     async def _ask(self, group: asyncio.TaskGroup) -> None:
@@ -416,8 +413,8 @@ class QuorumLossNotices:
         is_wanted = partial(self._is_wanted, outgoing, step_boot)
         try:
             for channel in outgoing.channels:
-                message = await self._prepare(outgoing, channel)
-                outcome = await self._dispatcher.notify(channel, message, is_wanted)
+                await self._save_attempt(outgoing, channel)
+                outcome = await self._dispatcher.notify(channel, outgoing, is_wanted)
                 log.warning(
                     "no majority: notification %s to %s %s: %s",
                     outgoing.id,
@@ -437,26 +434,19 @@ class QuorumLossNotices:
             await asyncio.sleep(wait_s + NEXT_GROUP_S)  # noqa: TID251 - steps keep to their share
             await self._step(group)
 
-    async def _prepare(self, outgoing: Outgoing, channel: str) -> Outgoing:
-        """Save that the channel may get the message, and return the message for it."""
-        if channel == outgoing.channels[0]:  # the step has recorded and encoded this attempt
-            await self._save()
-            return outgoing
-        async with self._lock:
-            await self._in_thread(self._loss.sending.record_attempt, outgoing, channel)
-            await self._in_thread(self._encode)
+    async def _save_attempt(self, outgoing: Outgoing, channel: str) -> None:
+        """Save that the channel may get the message. The step has recorded that for the first channel."""
+        if channel != outgoing.channels[0]:
+            async with self._lock:
+                await self._in_thread(self._loss.sending.record_attempt, outgoing, channel)
+                await self._in_thread(self._encode)
         await self._save()
-        async with self._lock:
-            return await self._in_thread(self._loss.sending.for_channel, outgoing, channel)
 
     async def _record(self, outgoing: Outgoing, taken_by: str, maybe_delivered: tuple[str, ...]) -> None:
         now, saved = self._clock.now(), asyncio.get_running_loop().create_future()
         self._unsaved.add(saved)
-        self._unrecorded += 1
-        self._inform_dispatcher()
         async with self._lock:
             await self._in_thread(self._loss.sending.record_outcome, outgoing, taken_by, now, maybe_delivered)
-            self._unrecorded -= 1
             await self._publish()
             await self._in_thread(self._encode)
         await self._save()

@@ -7,9 +7,8 @@ page, or if it has recovered and the channel wants no recovery.
 When the majority returns after a loss that was long enough for alerts, the ledger sends nothing until the
 other peers have been polled (`notified` is None). Then each subject of an unconfirmed alert goes one way:
 
-1. It is still down. The ledger opens an incident as usual. Its alert is settled as delivered, without being
-   sent, on each channel that `notified` lists: those that certainly have the unconfirmed one
-   (notify/claims.py). The ledger has then *taken over*. A pager is not listed, and gets the confirmed alert.
+1. It is still down. The ledger opens an incident, and alerts as if no unconfirmed alert had been sent: no
+   peer can know what a channel shows last. Once that alert has arrived, the ledger has *taken over*.
    sending.py then closes the unconfirmed page, unless the ledger has continued under its key.
 2. A stable majority sees it up, or it was deleted (`StepContext.is_resolved`). sending.py sends the recovery,
    if the channel wants one.
@@ -54,8 +53,6 @@ class Handover:
         self._records = records
         self._turns = turns
         self._recoveries = recoveries
-        self._ledger = LedgerAlerts(State(), frozenset(), frozenset())
-        self._pagers: frozenset[str] = frozenset()
         self._has_outdated_alerts = False
         self._up_boot: dict[str, float] = {}
         """When the subjects of the records last became up. It is kept for records that come late."""
@@ -63,7 +60,7 @@ class Handover:
         """Turns those times into wall times, even if the clock has been corrected since."""
 
     def notified(self, state: State, stranded: frozenset[str]) -> Notified | None:
-        """The alerts that the ledger need not send again.
+        """The unconfirmed alerts that have had no recovery, which the ledger's alerts say that they confirm.
 
         This is None until the other peers have been polled, and the ledger knows which of its alerts have
         ended.
@@ -74,26 +71,13 @@ class Handover:
         return {
             (subject, alert.taken_by): alert.at_wall
             for alert in sorted(self._records.unresolved, key=lambda alert: alert.at_wall)
-            if alert.taken_by not in self._pagers
             for subject in subjects_in(alert, OPEN)
-            if subject != CLUSTER_SUBJECT and not self._ledger.contradicts(subject, alert)
-            # The ledger may ask before the next step has marked the subject as ENDING.
-            if not self._has_later_recovery(subject, alert)
+            if subject != CLUSTER_SUBJECT
         }
-
-    def _has_later_recovery(self, subject: str, alert: UnconfirmedAlert) -> bool:
-        """True if a recovery may have followed the alert on its channel.
-
-        The alert's sender may not know that, and may bring its record only when the subject fails again.
-        """
-        recovered_wall = self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0)
-        up_wall = self._booted_wall + self._up_boot[subject] if subject in self._up_boot else 0.0
-        return max(recovered_wall, up_wall) > alert.at_wall
 
     def observe(self, context: Context) -> None:
         """Look for alerts of the ledger that the loss of the majority has made wrong."""
         self._booted_wall = context.now.wall - context.now.boot
-        self._pagers = frozenset(filter(context.settings.is_pager, context.settings.channels))
         self._has_outdated_alerts = self._finds_outdated_alerts(context)
         if self._turns.majority.is_held and self._recoveries.recovered_wall:
             self._inherit_crossed(context.state)
@@ -161,7 +145,7 @@ class Handover:
         if not closed_walls:
             return
         joined: dict[tuple[str, str], list[str]] = {}
-        for channel, page, items in LedgerAlerts(state, retraction.replaced(self._records), set()).unended():
+        for channel, page, items in LedgerAlerts(state, retraction.replaced(self._records)).unended():
             closed_wall = closed_walls.get((channel, page))
             if closed_wall is not None and retraction.is_closed_with_page(state, items, closed_wall):
                 joined.setdefault((channel, page), []).extend(item.id for item in items)
@@ -179,8 +163,7 @@ class Handover:
             may_cross = alert.may_cross or is_listed or retraction.is_opened_again(state, alert)
             if again := retraction.second_recovery(state, replace(alert, may_cross=may_cross)):
                 self._records.inherit(again)
-        self._ledger = LedgerAlerts(state, retraction.replaced(self._records), of_alertmanager)
-        return self._ledger
+        return LedgerAlerts(state, retraction.replaced(self._records))
 
     # From this peer to the ledger, or to another peer
 
@@ -205,6 +188,15 @@ class Handover:
             else:
                 up = _resolved_here(step, alert)
             self._records.mark_ending(alert, up)
+
+    def _has_later_recovery(self, subject: str, alert: UnconfirmedAlert) -> bool:
+        """True if a recovery may have followed the alert on its channel.
+
+        The alert's sender may not know that. Its record must not stand for a new outage in the next loss.
+        """
+        recovered_wall = self._recoveries.recovered_wall.get((subject, alert.taken_by), 0.0)
+        up_wall = self._booted_wall + self._up_boot[subject] if subject in self._up_boot else 0.0
+        return max(recovered_wall, up_wall) > alert.at_wall
 
     def _note_up(self, step: StepContext, subjects: list[str]) -> None:
         for subject in subjects:

@@ -21,14 +21,12 @@ from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.pagers import Pages
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
-    Arrival,
     Evidence,
     Incident,
     Level,
     NoticeKind,
     Notification,
     Opinion,
-    Stage,
     State,
     Verdict,
     Vote,
@@ -262,22 +260,17 @@ def _applied(state: State, commands: Iterable[Command]) -> State:
 class LedgerAlerts:
     """An index of the notifications that the ledger has sent to each channel.
 
-    It omits the alerts in `replaced`, whose recovery a peer has taken over. The channels `of_alertmanager`
-    take its JSON, in which a summary of missed outages resolves them as a recovery does.
+    It omits the alerts in `replaced`, whose recovery a peer has taken over.
     """
 
-    def __init__(self, state: State, replaced: AbstractSet[str], of_alertmanager: AbstractSet[str]) -> None:
+    def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
         self._state = state
         self._left: dict[tuple[int, str], list[Notification]] = {}
         self._open: set[tuple[str, str]] = set()
-        self._unsettled: set[tuple[int, str]] = set()
         self._steps: dict[tuple[int, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
-        self._summaries: dict[tuple[str, str], list[Notification]] = {}
         for item in state.notifications.values():
-            if item.kind is NoticeKind.MISSED and item.channel in of_alertmanager:
-                self._note_summary(item)
-            elif item.kind is NoticeKind.RESOLVED and not outbox.is_withdrawn(state, item):
+            if item.kind is NoticeKind.RESOLVED and not outbox.is_withdrawn(state, item):
                 self._ends.setdefault((item.service, item.channel), []).append(item)
             # An earlier incident of the cluster is not about this loss of the majority.
             elif item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced:
@@ -285,22 +278,12 @@ class LedgerAlerts:
         self.incidents = {number for number, _ in self._steps}
         """The numbers of the incidents that were announced as down on any channel."""
 
-    def _note_summary(self, summary: Notification) -> None:
-        if summary.attempts and summary.attempts[-1].cause.is_already_sent:
-            return
-        if summary.stage is Stage.CLAIMED or summary.arrival is not Arrival.NO:
-            for member in filter(None, map(self._state.notifications.get, summary.members)):
-                self._summaries.setdefault((member.service, summary.channel), []).append(summary)
-
     def _note_alert(self, item: Notification) -> None:
         state = self._state
         if not outbox.has_left(state, item):
             return
         self._left.setdefault((item.incident, item.channel), []).append(item)
-        if not outbox.is_open(state, item):
-            return
-        if not outbox.has_arrived(state, item):
-            self._unsettled.add((item.incident, item.channel))
+        if not (outbox.is_open(state, item) and outbox.has_arrived(state, item)):
             return
         self._open.add((item.service, item.channel))
         if is_outage(item.service, item.notice.level) and item.kind is not NoticeKind.FLAPPING:
@@ -318,16 +301,6 @@ class LedgerAlerts:
         return max(
             (item.created_wall for item in items if outbox.has_arrived(self._state, item)), default=0.0
         )
-
-    def may_cover(self, due: DueStep) -> bool:
-        """True if a peer has claimed an alert of this incident for the channel, with an unknown result."""
-        return (due.incident.number, due.channel) in self._unsettled
-
-    def may_have_ended(self, service: str, channel: str) -> bool:
-        """True if a peer has claimed a recovery of the service for the channel, with an unknown result."""
-        ends = (outbox.message_of(self._state, end) for end in self._ends.get((service, channel), ()))
-        unfinished = (end for end in ends if not end.stage.finished)
-        return any(end.stage is Stage.CLAIMED or end.arrival is not Arrival.NO for end in unfinished)
 
     def has_taken_over(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
@@ -352,13 +325,6 @@ class LedgerAlerts:
     @cached_property
     def _pages(self) -> Pages:
         return Pages(self._state)
-
-    def contradicts(self, service: str, alert: UnconfirmedAlert) -> bool:
-        """True if the recovery of an earlier outage reaches the channel after `alert`."""
-        lane = service, alert.taken_by
-        ends = [outbox.message_of(self._state, end) for end in self._ends.get(lane, ())]
-        ends += self._summaries.get(lane, ())
-        return any(not end.stage.finished or end.settled_wall > alert.at_wall for end in ends)
 
     def unended(self) -> Iterator[tuple[str, str, list[Notification]]]:
         """The alerts that no recovery has followed yet, with their channel and page, incident by incident."""

@@ -30,8 +30,8 @@ class MissedOutages:
                 )
             else:
                 self._waiting[outage.service, outage.channel] = outage.since_wall, outage.until_wall
-        self._maybe_reported = {outage.service for outage in self.saved}
-        """The services that an earlier process, another peer or the majority may have reported."""
+        self._restored = {outage.service for outage in self.saved}
+        """The services of the outages that an earlier process has saved."""
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._ended)
@@ -48,9 +48,9 @@ class MissedOutages:
         return (*waiting, *ended)
 
     @property
-    def waiting(self) -> tuple[tuple[str, str, float], ...]:
-        """The service, channel and start time of each outage that is waiting for its alert."""
-        return tuple((*pair, since_wall) for pair, (since_wall, _) in self._waiting.items())
+    def waiting(self) -> tuple[tuple[str, str], ...]:
+        """The service and channel of each outage that is waiting for its alert."""
+        return tuple(self._waiting)
 
     @property
     def channels(self) -> tuple[str, ...]:
@@ -69,9 +69,8 @@ class MissedOutages:
         """Drop a waiting outage that needs no summary."""
         del self._waiting[service, channel]
 
-    def end(self, service: str, channel: str, target: str, *, may_be_reported: bool) -> None:
+    def end(self, service: str, channel: str, target: str) -> None:
         """Move the outage that waited for `channel` into the summary for `target`."""
-        self._maybe_reported |= {service} if may_be_reported else set()
         self._add(target, service, self._waiting.pop((service, channel)))
 
     def redirect(self, channel: str, target: str) -> None:
@@ -85,14 +84,14 @@ class MissedOutages:
         since_wall, until_wall = periods.get(service, period)
         periods[service] = min(since_wall, period[0]), max(until_wall, period[1])
 
-    def summaries(self, boot: float, every_s: float) -> Iterator[tuple[str, dict[str, Period], bool]]:
-        """The summaries that are due: the channel, its outages, and whether one may have been reported."""
+    def summaries(self, boot: float, every_s: float) -> Iterator[tuple[str, dict[str, Period]]]:
+        """The summaries that are due: the channel, and its outages."""
         for channel, periods in self._ended.items():
-            may_be_reported = not self._maybe_reported.isdisjoint(periods)
-            if may_be_reported:  # a new process must probe before it can say what fails again
+            # A new process must probe before it can say what fails again.
+            if not self._restored.isdisjoint(periods):
                 self._summary_boot.setdefault(channel, boot)
             if boot - self._summary_boot.get(channel, -math.inf) >= every_s:
-                yield channel, dict(periods), may_be_reported
+                yield channel, dict(periods)
 
     def forget_summarized(self, channel: str, periods: Mapping[str, Period], boot: float) -> None:
         """Forget the outages that an accepted summary listed. Keep those that ended while it was sent."""
@@ -103,4 +102,4 @@ class MissedOutages:
             if periods.get(subject) != span
         }
         self._ended |= {channel: left} if left else {}
-        self._maybe_reported &= {outage.service for outage in self.saved}
+        self._restored &= {outage.service for outage in self.saved}

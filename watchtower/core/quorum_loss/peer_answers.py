@@ -25,10 +25,6 @@ class Reply(Struct, frozen=True, kw_only=True):
     boot: float
     answer: PeerState
     knows: frozenset[str]
-    knew: frozenset[str]
-    """The same for its previous answer."""
-    new: frozenset[str]
-    """Those that one of its two previous answers lacked."""
 
 
 class PeerAnswers:
@@ -77,9 +73,7 @@ class PeerAnswers:
         if answer.has_quorum:  # it is about to replace each uncertain alert with copies, or to learn them
             uncertain = (alert for alert in answer.alerts if alert.subjects and not alert.taken_by)
             ids |= {copy_for(alert, channel).id for alert in uncertain for channel in alert.maybe_delivered}
-        before = self._replies.get(peer)
-        knew, old = (before.knows, before.knows & before.knew) if before else (frozenset(), frozenset())
-        self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids, knew=knew, new=ids - old)
+        self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
         self._busy_s[peer] = 0.0
 
     def collect_dropped(self, alerts: Iterable[UnconfirmedAlert], answered: Iterable[str]) -> frozenset[str]:

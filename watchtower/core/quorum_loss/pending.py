@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -15,15 +14,10 @@ from watchtower.core.quorum_loss.details import described
 from watchtower.core.quorum_loss.groups import LocalGroups
 from watchtower.core.quorum_loss.incidents import DueStep
 from watchtower.core.quorum_loss.missed import MissedOutages
-from watchtower.core.quorum_loss.peer_answers import PRESENT_S
 from watchtower.core.quorum_loss.unconfirmed import SentAlerts
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
-from watchtower.core.view import REPORT_EVERY_S
-
-FOUND_S: Final = 60.0
-"""A peer that takes over the services of others may need this long to find their outages."""
 
 
 class PendingMessage(Struct, frozen=True, kw_only=True):
@@ -36,7 +30,6 @@ class PendingMessage(Struct, frozen=True, kw_only=True):
     channel: str
     subjects: tuple[str, ...] = ()
     step: int = 0
-    is_again: bool = False
     is_forwarded: bool = False
     has_posted: bool = False
     is_proven: bool = False
@@ -63,12 +56,7 @@ def pending_messages(
     is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.scope.elsewhere)
     has_lost = step.is_sender() and step.status.had_quorum
     if has_lost and is_known and notice not in sent.steps and notice not in sent.forwarded:
-        yield PendingMessage(
-            content=Content.NO_MAJORITY,
-            channel=step.primary,
-            subjects=(CLUSTER_SUBJECT,),
-            is_again=notice in sent.perhaps,
-        )
+        yield PendingMessage(content=Content.NO_MAJORITY, channel=step.primary, subjects=(CLUSTER_SUBJECT,))
     if step.may_alert_alone(of_posted=False) and step.is_sender():
         for due in (due for due in step.incidents.missed if step.scope.covers(due.incident.service)):
             unsent.wait(due.incident.service, due.channel, (due.incident.since_wall, step.context.now.wall))
@@ -78,13 +66,12 @@ def pending_messages(
         is_announced = step.ledger.covers(due)
         if sent.steps.get(key, -1) >= due.step or (is_announced and not turns.is_behind):
             continue
-        if not (is_announced or key in sent.perhaps) and would_be_missed(step, due):
+        if not is_announced and would_be_missed(step, due):
             unsent.wait(*key, (due.incident.since_wall, step.context.now.wall))
         kind = PendingMessage(
             content=Content.DOWN,
             channel=due.channel,
             step=due.step,
-            is_again=is_announced or _may_repeat(step, due, sent),
             is_forwarded=key in sent.forwarded,
             has_posted=is_posted(subject),
             is_proven=subject in step.own.proven,
@@ -92,13 +79,7 @@ def pending_messages(
         needed.setdefault(kind, {})[subject] = None
     for kind in sorted(
         needed,
-        key=lambda entry: (
-            entry.channel != step.primary,
-            entry.is_forwarded,
-            entry.step,
-            entry.is_again,
-            entry.channel,
-        ),
+        key=lambda entry: (entry.channel != step.primary, entry.is_forwarded, entry.step, entry.channel),
     ):
         for group, some in groups.messages(step, kind.channel, needed[kind], may_wait=not kind.step).items():
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
@@ -110,28 +91,6 @@ def _outdated_notices(step: StepContext, alerts: Iterable[UnconfirmedAlert]) -> 
     # A peer without a network begins with a notice, or its outdated failures would leave when that is back.
     is_offline = step.own.is_cut_off and step.turns.is_notice_undelivered
     return (one.id for one in alerts if (one.is_partial and have_all_lost) or (one.is_notice and is_offline))
-
-
-def _may_repeat(step: StepContext, due: DueStep, sent: SentAlerts) -> bool:
-    """True if the channel may have this step from another message. An earlier step is no such message."""
-    key = due.incident.service, due.channel
-    may_be_in_ledger = step.ledger.may_cover(due) or _may_be_judged(step, due) or not step.status.had_quorum
-    return may_be_in_ledger or (key in sent.perhaps and key not in sent.steps)
-
-
-def _may_be_judged(step: StepContext, due: DueStep) -> bool:
-    """True if a majority that has gone on without this peer may have confirmed the outage."""
-    turns, failing_s = step.turns, step.context.now.wall - due.incident.since_wall
-    if not step.scope.elsewhere:
-        # Just after a start, the lease in an outdated ledger looks like a majority too.
-        has_gone_on = turns.elsewhere_boot > step.boot - turns.majority.without_s + PRESENT_S
-        return has_gone_on and step.boot - failing_s < turns.elsewhere_boot + FOUND_S
-    service = step.settings.services.get(due.incident.service)
-    has_voter = service is not None and any(map(service.allows, step.scope.elsewhere))
-    # Even without a voter, it has the last votes from here. The loss may be dated one report too early.
-    has_last_votes = failing_s > turns.majority.without_s - REPORT_EVERY_S
-    # An outage that falls to this peer so late may have had a voter in the majority until now.
-    return has_voter or has_last_votes or (failing_s > FOUND_S and not due.step)
 
 
 def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:

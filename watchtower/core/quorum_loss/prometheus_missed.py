@@ -25,7 +25,7 @@ class MissedAlerts:
         self._periods: dict[tuple[str, str], Period] = {}
         self._is_first = False
         self.saved: tuple[Unsent, ...] = ()
-        """The alerts that have ended. After a restart this peer summarizes them as a possible repeat."""
+        """The alerts that have ended. After a restart this peer summarizes them."""
 
     @property
     def subjects(self) -> list[str]:
@@ -68,5 +68,5 @@ def _unannounced(step: StepContext) -> Iterator[tuple[tuple[str, str], Period]]:
             continue
         for call in routing.of(context, incident).calls:
             due = DueStep(incident, call.channel, 0)
-            if not (call.after_s or step.ledger.may_cover(due)) and would_be_missed(step, due):
+            if not call.after_s and would_be_missed(step, due):
                 yield (incident.service, call.channel), (incident.since_wall, context.now.wall)

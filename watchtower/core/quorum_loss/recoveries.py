@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
-from itertools import product
 from typing import Final
 
 from watchtower.core.model import Instant, State
@@ -26,8 +25,6 @@ class SentRecoveries:
 
     def __init__(self, saved: Iterable[Recovery]) -> None:
         self.recovered_wall = {(recovery.service, recovery.channel): recovery.at_wall for recovery in saved}
-        self.announced = set(self.recovered_wall)
-        """By subject and channel, kept for as long as another record of the same outage may turn up."""
         self._recovering: dict[str, dict[tuple[str, str], float]] = {}
         """Recoveries in flight, by their message's first channel."""
         self._retracted: set[tuple[str, str]] = set()
@@ -58,22 +55,13 @@ class SentRecoveries:
     ) -> None:
         """Record which channels have received the message, and which may have."""
         self._recovering.pop(message.channels[0], None)
-        if message.content in (Content.DOWN, Content.NO_MAJORITY):
-            self.announced.difference_update(product(message.subjects, taken_by))
         if _is_recovery(message):
-            self.announced.update(product(message.subjects, taken_by + perhaps))
             ended = _pairs(message, taken_by + perhaps)
             self.recovered_wall |= dict.fromkeys(ended, now.wall)
             self._retracted.difference_update(ended)
         elif message.content is Content.DOWN:
             for pair in _pairs(message, taken_by):
                 self.recovered_wall.pop(pair, None)
-
-    def may_repeat(self, message: Outgoing, channel: str) -> bool:
-        """True if another message may have brought one of these recoveries to the channel."""
-        in_flight = (pairs for first, pairs in self._recovering.items() if first != message.channels[0])
-        known = (self.announced, *in_flight)
-        return any((subject, channel) in pairs for pairs in known for subject in message.subjects)
 
     def crossed(
         self, state: State, known: AbstractSet[str], *, is_final: bool

@@ -97,14 +97,15 @@ def second_recovery(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert |
     # Name all subjects, so that one message is enough when the other alerts are delivered later.
     subjects = tuple(dict.fromkeys(item.service for item in items))
     named = hashlib.sha256("\x1f".join(sorted(subjects)).encode()).hexdigest()[:8]
-    again = replace(
-        alert, id=f"{alert.id}{_AGAIN}{named}", key=alert.thread, maybe_delivered=(alert.taken_by,)
+    id_ = f"{alert.id}{_AGAIN}{named}"
+    # It is no retry. A program that drops repeats would keep the alert that it corrects.
+    return replace(
+        alert, id=id_, key=alert.thread, maybe_delivered=(), subjects=subjects, ending=subjects, replaces=()
     )
-    return replace(again, subjects=subjects, ending=subjects, replaces=())
 
 
 def is_second_recovery(alert: UnconfirmedAlert) -> bool:
-    """True if `second_recovery` made the record. A search cannot find the first one under its new id."""
+    """True if `second_recovery` made the record."""
     return _AGAIN in alert.id
 
 
@@ -164,8 +165,8 @@ def crossed(
     """The alerts of open incidents that a recovery may have followed, by its channel and time.
 
     `recovered_wall` is by service and channel; the ids in `known` are left out. An alert `after_retraction`
-    follows the recovery, even if a clock that was ahead says otherwise. The exception is one for which an
-    older unconfirmed alert stands, and that shows only when it is settled.
+    follows the recovery, even if a clock that was ahead says otherwise. The exception is one that a peer
+    before 0.12.0 has settled without a request, for an older unconfirmed alert.
     """
     found: dict[tuple[str, float], list[str]] = {}
     for item in state.notifications.values():

@@ -94,7 +94,6 @@ class QuorumLossSender:
         self._handover.observe(context)
         self._tidy_posted(context.now)
         if self.is_idle:
-            self._recoveries.announced.clear()
             return ()
         step = self._latest_step = self._prepare(context, status, own)
         if step is None:

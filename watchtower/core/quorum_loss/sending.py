@@ -60,6 +60,8 @@ class Sending:
         """The failures in a row and the time of the next attempt, by a message's first channel."""
         self._forwarded: set[tuple[str, str]] = set()
         """The recoveries, by alert and subject, that went to another channel because their own failed."""
+        self._failed_summaries: dict[str, Outgoing] = {}
+        """By channel. A summary has no record, so this keeps its id and who may have it for the retry."""
 
     def messages(self, step: StepContext) -> tuple[Outgoing, ...]:
         """The messages to send now. Each is in flight until `record_outcome`."""
@@ -99,20 +101,6 @@ class Sending:
 
     # Attempts and their results
 
-    def for_channel(self, message: Outgoing, channel: str) -> Outgoing:
-        """The message, marked as a repeat if it falls back to a channel that may have some of it."""
-        if channel == message.channels[0] or channel in self._pagers:
-            return message
-        if message.content is Content.RESOLVED and self._recoveries.may_repeat(message, channel):
-            return replace(message, is_again=True)
-        if message.content is not Content.DOWN:
-            return message
-        step = message.alerts[0].step
-        others = (alert for alert in self._records if alert.id != message.id and alert.step >= step)
-        received = (alert for alert in others if channel in (alert.taken_by, *alert.maybe_delivered))
-        known = {subject for alert in received for subject in alert.subjects}
-        return message if known.isdisjoint(message.subjects) else replace(message, is_again=True)
-
     def record_attempt(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `record_outcome`."""
         self._recoveries.record_attempt(message, self._without_pagers(channel))
@@ -134,7 +122,7 @@ class Sending:
             self._note_accepted(message, now.boot)
         else:
             self._records.record_failure(message, maybe_delivered)
-            self._note_failed(message, now.boot)
+            self._note_failed(message, maybe_delivered, now.boot)
         for channel in sorted(self._alertmanagers.intersection((taken_by, *maybe_delivered))):
             self._records.record_listing(message, channel, now.wall)
 
@@ -142,8 +130,12 @@ class Sending:
         """The channels on which the order of messages matters. On a pager, each page is independent."""
         return [name for name in channels if name and name not in self._pagers]
 
-    def _note_failed(self, message: Outgoing, boot: float) -> None:
+    def _note_failed(self, message: Outgoing, maybe_delivered: tuple[str, ...], boot: float) -> None:
         first = message.channels[0]
+        if message.content is Content.MISSED:
+            draft = message.alerts[0]
+            draft = replace(draft, maybe_delivered=tuple(sorted({*draft.maybe_delivered, *maybe_delivered})))
+            self._failed_summaries[first] = replace(message, alerts=(draft,))
         failures, _ = self._retries.get(first, (0, boot))
         self._retries[first] = failures + 1, boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
         # A notice that is open already proves nothing about this peer's way to the channels now.
@@ -206,20 +198,12 @@ class Sending:
                 elsewhere=step.scope.elsewhere,
                 stranded=tuple(sorted(step.scope.stranded)),
                 is_unstable=flapping.follows_all_clear(alert, self._records),
-                is_again=missing.is_again or self._is_on_its_way(alert),
                 is_forwarded=missing.is_forwarded and not missing.step,
                 is_apart=missing.is_apart,
             )
             if missing.is_forwarded:
                 message = replace(message, channels=unconfirmed.own_chain(step.context, missing.channel))
             yield self._begin(step, message)
-
-    def _is_on_its_way(self, alert: UnconfirmedAlert) -> bool:
-        """True if another message, which has fallen back to the alert's channel, may bring some of it."""
-        others = (other for other in self._records.unaccepted if other.channel != alert.channel)
-        fallen_back = (other for other in others if alert.channel in other.maybe_delivered)
-        known = {subject for other in fallen_back if other.step >= alert.step for subject in other.subjects}
-        return alert.channel not in self._pagers and not known.isdisjoint(alert.subjects)
 
     def _draft(self, step: StepContext, wanted: PendingMessage) -> UnconfirmedAlert:
         """The unaccepted alert, or a new one. One that is in doubt is repeated unchanged."""
@@ -292,18 +276,8 @@ class Sending:
         subjects = tuple(dict.fromkeys(subject for _, subject in pairs))
         message = unconfirmed.message_about(step.context, Content.RESOLVED, about, subjects)
         others = (name for name in message.channels[1:] if falls_back and step.takes_recoveries(name))
-        is_just_learned = any(self._turns.has_just_learned(alert, step.boot) for alert in about)
-        is_shared = is_just_learned or self._turns.may_share_turn(step.boot)
-        may_be_second = is_shared or any(
-            retraction.is_second_recovery(alert) or step.ledger.may_have_ended(subject, channel)
-            for alert, subject in pairs
-        )
         return replace(
-            message,
-            is_confirmed=step.status.has_quorum,
-            channels=(channel, *others),
-            is_apart=bool(group),
-            is_again=may_be_second or self._recoveries.may_repeat(message, channel),
+            message, is_confirmed=step.status.has_quorum, channels=(channel, *others), is_apart=bool(group)
         )
 
     # Messages that no recovery follows
@@ -316,7 +290,7 @@ class Sending:
         anywhere = {subject for subject, _ in sent}
         in_flight = self._records.in_flight
         sending = {subject for alert in self._records if alert.id in in_flight for subject in alert.subjects}
-        for service, channel, since_wall in self._unsent.waiting:
+        for service, channel in self._unsent.waiting:
             row = step.context.state.service(service)
             target = summary_channel(step.settings, channel, is_mentioned=service in anywhere)
             is_left_to_ledger = self._turns.is_removed or (step.is_back and row.open)
@@ -328,8 +302,7 @@ class Sending:
             ):
                 self._unsent.forget(service, channel)
             elif service not in sending and step.is_resolved(service):
-                is_reported = max(row.turns, default=0.0) >= since_wall
-                self._unsent.end(service, channel, target, may_be_reported=is_reported)
+                self._unsent.end(service, channel, target)
             elif service in step.own.down:
                 self._unsent.prolong(service, channel, step.context.now.wall)
 
@@ -339,7 +312,7 @@ class Sending:
         for channel in unsent.channels:
             if channel not in step.settings.alert_channels or channel in self._pagers:
                 unsent.redirect(channel, summary_channel(step.settings, channel, is_mentioned=False))
-        for channel, periods, may_be_reported in unsent.summaries(step.boot, ALERTS_EVERY_S):
+        for channel, periods in unsent.summaries(step.boot, ALERTS_EVERY_S):
             subjects = list(periods)
             if step.is_alertmanager(channel):
                 ready = pending.for_summary(step, channel, periods, self._records)
@@ -352,9 +325,11 @@ class Sending:
                 message,
                 channels=tuple(self._without_pagers(*message.channels)),
                 periods={subject: periods[subject] for subject in subjects},
-                is_again=channel in self._retries or may_be_reported,
                 is_apart=len(subjects) < len(periods),
             )
+            failed = self._failed_summaries.pop(channel, None)
+            if failed and failed.periods == message.periods:
+                message = replace(message, id=failed.id, alerts=failed.alerts)
             yield self._begin(step, message)
 
     def _feeds(self, step: StepContext) -> Iterator[Outgoing]:

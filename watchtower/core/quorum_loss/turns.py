@@ -12,7 +12,7 @@ from typing import Final
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import Instant
 from watchtower.core.quorum_loss.majority import LOST_S, MajorityTimer
-from watchtower.core.quorum_loss.peer_answers import PRESENT_S, PeerAnswers
+from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.progress import BACK_S, PAUSED_S
 from watchtower.core.quorum_loss.scope import is_excluded
 from watchtower.core.settings import ClusterSettings
@@ -76,7 +76,7 @@ class SenderTurns:
         self._following_boot: float | None = None
         """Since when entries of the log keep arriving."""
         self._entries, self._applied_boot = 0, 0.0
-        self._is_refused = self._is_refused_in_this_loss = self._is_due = self._is_excluded = False
+        self._is_refused = self._is_refused_in_this_loss = self._is_excluded = False
         self._unstable_boot: dict[str, float] = {}
         """By peer, the latest time at which it is known to have been without a majority."""
 
@@ -206,8 +206,7 @@ class SenderTurns:
         present, has_quorum = self.others.present(boot), self.majority.is_held
         sender = present.get(alert.by) if alert else None
         is_sender_alone = sender and has_quorum and not sender.answer.has_quorum
-        is_spreading = alert and self._may_be_spreading(alert, boot)
-        if is_spreading or is_sender_alone or not self.others.has_completed_round:
+        if is_sender_alone or not self.others.has_completed_round:
             return False
         rivals = {
             peer: reply.answer
@@ -215,12 +214,7 @@ class SenderTurns:
             if reply.answer.has_quorum is has_quorum and (alert is None or alert.id in reply.knows)
             if not of_posted or reply.answer.kept is not None
         }
-        return self._comes_before(rivals, boot) and not (alert and self._may_tie(rivals, boot))
-
-    def _may_tie(self, rivals: Iterable[str], boot: float) -> bool:
-        """True if an earlier peer may have become able with this one, and send the same recovery."""
-        is_new = not self.majority.is_held and boot - self._role_boot < PRESENT_S
-        return is_new and any(peer < self._me for peer in rivals)
+        return self._comes_before(rivals, boot)
 
     def _has_opened(self, alert: UnconfirmedAlert) -> bool:
         is_of_ledger = alert.key or alert.replaces
@@ -230,52 +224,12 @@ class SenderTurns:
         is_able = self._role is Role.ABLE
         if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
             return is_able and boot - self._role_boot >= HANDOVER_S and self._me < min(able)
-        if self._leaves_to_first(rivals):
-            return False
         reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
         # A reserve may still be sending, or may have become healthy at the same time.
         is_taking_over = self._healed_boot is not None and boot - self._healed_boot < HANDOVER_S
         if not reserve or (is_able and not is_taking_over):
             return True
         return self._role is not Role.UNFIT and self._me < min(reserve)
-
-    def _may_be_spreading(self, alert: UnconfirmedAlert, boot: float) -> bool:
-        """True while an earlier peer may be learning the alert, which takes two rounds via this one."""
-        present = self.others.present(boot)
-        is_new = alert.by in present and alert.id in present[alert.by].new
-        return self.majority.is_held and is_new and min(present) < self._me
-
-    def may_share_turn(self, boot: float) -> bool:
-        """True if another peer may send the same recoveries.
-
-        With a majority, all peers send while they know of none that is able to, and a peer that has lost it
-        takes turns only with its like. Just after a loss, any peer may still believe that this one has a
-        majority, and so not wait for it. Later, this peer ends the alerts that an earlier peer did not know,
-        but may have learned since, or ended just before.
-        """
-        present = self.others.present(boot)
-        if self.majority.is_held:
-            is_known_able = self._role is Role.ABLE and boot - self._role_boot >= PRESENT_S
-            is_split = any(not reply.answer.has_quorum for reply in present.values())
-            return is_split or (not is_known_able and bool(self.unfit(boot)))
-        if not self.has_asked_since_loss:
-            return bool(present)
-        earlier = (reply.answer for peer, reply in present.items() if peer < self._me)
-        return any(answer.can_notify and not answer.has_quorum for answer in earlier)
-
-    def has_just_learned(self, alert: UnconfirmedAlert, boot: float) -> bool:
-        """True if the later peers may not know yet that this one has the alert, and so send its recovery.
-
-        That includes a copy that they lack: each peer makes it by itself when the alert's sender is lost.
-        """
-        replies = self.others.present(boot).values()
-        is_new = any(alert.id in reply.new for reply in replies)
-        is_own_copy = bool(alert.copy_of) and any(alert.id not in reply.knows for reply in replies)
-        return (is_new or is_own_copy) and alert.by != self._me and not self.majority.is_held
-
-    def _leaves_to_first(self, rivals: Iterable[str]) -> bool:
-        """Early in a loss no peer says yet that it can notify, so each would send the same recovery."""
-        return not self._is_due and any(peer < self._me for peer in rivals)
 
     def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
         """True if there has been no majority for `after_s`, and it is this peer's turn to send."""
@@ -363,11 +317,9 @@ class SenderTurns:
         self, cluster: ClusterSettings, status: ClusterStatus, own: OwnVotes, boot: float
     ) -> None:
         due_s = cluster.without_quorum.after_s - HANDOVER_S
-        self._is_due = status.has_quorum or self.majority.without_s >= due_s
+        is_due = status.has_quorum or self.majority.without_s >= due_s
         has_ledger = status.had_quorum and not status.quarantine
-        is_fit = (
-            self._is_due and has_ledger and not self._is_refused and self._me not in cluster.witness_names
-        )
+        is_fit = is_due and has_ledger and not self._is_refused and self._me not in cluster.witness_names
         role = Role.UNFIT
         if not status.has_quorum and (status.is_removed or self._is_excluded):
             role = Role.REMOVED

@@ -23,24 +23,17 @@ OTHERS_MAX: Final = 5
 class SentAlerts:
     """An index of the unconfirmed alerts that were sent, by subject and channel.
 
-    `steps` has the latest escalation step that the channel or its fallback received. `perhaps` has the alerts
-    that it may have received, or may have seen resolved. `forwarded` has those that only a last-resort
-    channel received. `first_wall` has the time of each subject's first alert.
+    `steps` has the latest escalation step that the channel or its fallback received. `forwarded` has those
+    that only a last-resort channel received. `first_wall` has the time of each subject's first alert.
     """
 
     def __init__(
         self, context: Context, alerts: Iterable[UnconfirmedAlert], maybe_outdated: frozenset[str]
     ) -> None:
         self.steps: dict[tuple[str, str], int] = {}
-        self.perhaps: set[tuple[str, str]] = set()
         self.forwarded: set[tuple[str, str]] = set()
         self.first_wall: dict[str, float] = {}
-        for alert in (alert for alert in alerts if alert.subjects and delivery_of(alert) not in UNACCEPTED):
-            self.perhaps |= {
-                (subject, name) for subject in alert.subjects for name in (alert.channel, alert.taken_by)
-            }
-            if alert.id in maybe_outdated:
-                continue
+        for alert in (alert for alert in alerts if alert.subjects and alert.id not in maybe_outdated):
             is_own = alert.taken_by in own_chain(context, alert.channel)
             for subject in subjects_in(alert, OPEN):
                 self.first_wall[subject] = min(alert.at_wall, self.first_wall.get(subject, math.inf))
@@ -87,7 +80,6 @@ def message_about(
         channels=fallback_chain(context, alerts[0].taken_by or alerts[0].channel),
         alerts=alerts,
         subjects=subjects,
-        may_repeat=any(alert.maybe_delivered for alert in alerts),
     )
 
 
