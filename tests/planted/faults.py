@@ -56,7 +56,6 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.model import Lease as LeaseRow
-from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import flapping, handover, pending, retraction, scope, turns, unconfirmed
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.handover import Handover
@@ -1403,24 +1402,6 @@ def _(patch):
     patch(notices.Seal, "decrypt", lambda *_: ())
 
 
-@fault("begins-anew", PlanFile("without-taking-over"))
-def _(patch):
-    """Alerts sent without a majority are sent again when it is back."""
-    patch(QuorumLossSender, "notified", property(lambda _self: {}))
-
-
-@fault("old-status-ends-an-alert", PlanFile("up-from-before-the-alert"))
-def _(patch):
-    """A status from before an unconfirmed alert counts as its recovery, so the alert is sent again."""
-    patch(loss_context.StepContext, "has_status_from_before", lambda *_: False)
-
-
-@fault("both-end-a-new-alert", PlanFile("learned-by-two-at-once"))
-def _(patch):
-    """Two peers that learn of an alert in the same round each send its recovery."""
-    patch(turns.SenderTurns, "_may_be_spreading", lambda *_: False)
-
-
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
     """An outage that was alerted before the loss of the majority gets no recovery during it."""
@@ -1476,7 +1457,7 @@ def _(patch):
     ),
 )
 def _(patch):
-    """An alert without a majority stands for a new outage, though another peer has just ended it."""
+    """In the next loss an old alert stands for a new outage, though another peer may have ended it."""
     patch(Handover, "mark_possible_recoveries", lambda *_: None)
 
 
@@ -1504,30 +1485,13 @@ def _(patch):
 
 
 @fault(
-    "dates-a-takeover-now",
-    UnitTest(
-        "unit.peer.test_quorum_loss", "test_the_new_majority_learns_the_alerts_of_a_peer_that_answers_slowly"
-    ),
-)
-def _(patch):
-    """An alert that was sent without a majority counts as sent when the ledger takes it over."""
-    notified = QuorumLossSender.notified.fget
-
-    def faulty_notified(self):
-        known = notified(self)
-        return known and dict.fromkeys(known, math.inf)
-
-    patch(QuorumLossSender, "notified", property(faulty_notified))
-
-
-@fault(
     "doubts-by-an-old-verdict",
     UnitTest(
         "unit.core.quorum_loss.test_handover_edges", "test_a_status_from_before_the_loss_ends_no_newer_alert"
     ),
 )
 def _(patch):
-    """The status from before a loss of the majority resolves a newer alert, which is then sent again."""
+    """The status from before a loss of the majority ends a newer alert, which no note then confirms."""
     patch(handover, "_is_up_since", lambda step, subject, _alert: step.is_agreed_up(subject))
 
 
@@ -1664,17 +1628,6 @@ def _(patch):
 
 
 @fault(
-    "shares-a-turn-unmarked",
-    UnitTest(
-        "unit.core.quorum_loss.test_turns", "test_a_recovery_is_marked_if_an_earlier_peer_may_send_it_too"
-    ),
-)
-def _(patch):
-    """The previous sender repeats a recovery of the new one without a mark."""
-    patch(turns.SenderTurns, "may_share_turn", lambda *_: False)
-
-
-@fault(
     "leaves-the-end-to-the-idle",
     UnitTest(
         "unit.core.quorum_loss.test_turns",
@@ -1787,49 +1740,6 @@ def _(patch):
 def _(patch):
     """A peer that could not report without a majority counts as dead when it is back."""
     patch(views, "STILL_S", float("inf"))
-
-
-@fault(
-    "second-recovery-unmarked",
-    UnitTest(
-        "unit.core.quorum_loss.test_handover", "test_a_second_recovery_is_marked_by_a_peer_that_sent_no_first"
-    ),
-)
-def _(patch):
-    """A second recovery is not marked as a repeat if a search does not find its new id."""
-    patch(retraction, "is_second_recovery", lambda _alert: False)
-
-
-@fault(
-    "claimed-recovery-unmarked",
-    UnitTest("simulation.test_marked_repeats", "test_after_a_recovery_that_the_ledger_could_not_record"),
-)
-def _(patch):
-    """A recovery is not marked as a repeat, although the ledger may have sent it."""
-    patch(LedgerAlerts, "may_have_ended", lambda *_: False)
-
-
-@fault("last-resort-unmarked", PlanFile("last-resort-has-the-alert"))
-def _(patch):
-    """A channel gets an alert by its route and as a last resort, both times as new."""
-    patch(Sending, "for_channel", lambda _self, message, _channel: message)
-
-
-@fault("all-send-early-recoveries", PlanFile("restart-with-an-unconfirmed-alert"))
-def _(patch):
-    """Until a peer says that it can notify, every peer that knows of an alert sends its recovery."""
-    patch(turns.SenderTurns, "_leaves_to_first", lambda *_: False)
-
-
-@fault(
-    "summary-ends-nothing",
-    UnitTest(
-        "unit.core.quorum_loss.test_ledger_alerts", "test_a_later_summary_ends_an_alert_in_alertmanagers_json"
-    ),
-)
-def _(patch):
-    """An unconfirmed alert stands for the confirmed one, although a summary has resolved it since."""
-    patch(LedgerAlerts, "_note_summary", lambda *_: None)
 
 
 # ---- the guard around pysyncobj
@@ -2181,12 +2091,6 @@ def _(patch):
 def _(patch):
     """A summary in Alertmanager's JSON lists as firing what has no alert, and so gets no recovery."""
     patch(pending, "for_summary", lambda _step, _channel, missed, _alerts: list(missed))
-
-
-@fault("both-end-the-alert", PlanFile("able-at-the-same-time"))
-def _(patch):
-    """Two peers that become able to send within one round both send a recovery."""
-    patch(turns.SenderTurns, "_may_tie", lambda *_: False)
 
 
 @fault("recovery-takes-every-retry", PlanFile("recovery-before-a-refused-alert"))

@@ -214,14 +214,8 @@ def unconfirmed(content: Content, *subjects: str, **fields: Any) -> Outgoing:
         "incidents", tuple(outage(name, has_ended=content is Content.RESOLVED) for name in services)
     )
     fields.setdefault("obstacles", Obstacles(missing=("b", "c")))
-    return Outgoing(
-        id=ALERT.id,
-        content=content,
-        channels=("chat",),
-        alerts=(ALERT,),
-        subjects=subjects,
-        **fields,
-    )
+    fields.setdefault("alerts", (ALERT,))
+    return Outgoing(id=ALERT.id, content=content, channels=("chat",), subjects=subjects, **fields)
 
 
 MANY = tuple(f"s{number:02}" for number in range(1, 41))
@@ -233,7 +227,9 @@ UNCONFIRMED: dict[str, Outgoing] = {
         "cluster",
         obstacles=Obstacles(missing=("b", "c"), disk_errors={"a": "no space left on device"}),
     ),
-    "unconfirmed_down": unconfirmed(Content.DOWN, "shop", may_repeat=True),
+    "unconfirmed_down": unconfirmed(
+        Content.DOWN, "shop", alerts=(replace(ALERT, maybe_delivered=("chat",)),)
+    ),
     "unconfirmed_down_many": unconfirmed(Content.DOWN, "shop", *MANY),
     "unconfirmed_nothing_answers": unconfirmed(Content.DOWN, "shop", *MANY, is_cut_off=True),
     "unconfirmed_recovered": unconfirmed(Content.RESOLVED, "shop"),
@@ -244,7 +240,7 @@ UNCONFIRMED: dict[str, Outgoing] = {
 
 def _of_outgoing(outgoing: Outgoing) -> Message:
     return quorum_loss.describe(
-        outgoing, made.settings(), made.BEGAN_WALL + 252, may_repeat=outgoing.may_repeat
+        outgoing, made.settings(), made.BEGAN_WALL + 252, may_repeat=outgoing.is_retry("chat")
     )
 
 
