@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: b9c9d930c4cf693b
+# Checksum: ca5655c059149a31
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
