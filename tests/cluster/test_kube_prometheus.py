@@ -95,7 +95,7 @@ def _told(hook: HttpSink) -> list[str]:
 
 
 def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(tmp_path: Path) -> None:
-    """Groups, inhibitions and the dead man's switch work the same throughout."""
+    """Groups, inhibitions and the switch work the same throughout. The majority confirms what it missed."""
     with HttpSink() as hook, running(_imported(tmp_path, hook), timeout_s=90) as cluster:
         expected: list[str] = []
 
@@ -145,6 +145,7 @@ def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(t
 
             cluster.start("a", "b")
             wait_for(lambda: _bodies(hook, "WatchtowerNotice")[-1]["status"] == "resolved", 90, "a majority")
+            expect("critical bank firing: +db", "default lab firing: +gpu")  # now confirmed
             _crash(cluster, *lasting)
             expect("default lab resolved: -gpu")
     pods = _bodies(hook, "PodCrashes")

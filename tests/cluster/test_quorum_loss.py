@@ -1,4 +1,4 @@
-"""Real peers that lose their majority: users learn of it, of what fails meanwhile, and of every end, once."""
+"""Real peers that lose their majority: users learn of it, of what fails meanwhile, and of every end."""
 
 from __future__ import annotations
 
@@ -7,14 +7,15 @@ import time
 import urllib.request
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import permutations
 from pathlib import Path
 from typing import Any
 
 import pytest
+import requests
 from support.cluster.networks import Networks
-from support.cluster.processes import PEERS, Cluster, Target, running, wait_for
+from support.cluster.processes import ADMIN_TOKEN, PEERS, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
 from watchtower.cluster.storage.quorum_loss import FILE
@@ -23,6 +24,8 @@ from watchtower.peer.quorum_loss import parse_alert_file
 pytestmark = pytest.mark.timeout(300)
 
 SOON = "without_quorum: {after: 5s}"
+OTHER_PEERS = "Other peers may report the same."
+CONFIRMS = "This confirms the unconfirmed alert of "
 
 
 class Recipients:
@@ -46,6 +49,16 @@ class Recipients:
             elif body["incident"]["service"] == service:
                 kinds.append(body["kind"])
         return kinds
+
+    def assert_confirmed(self, service: str) -> None:
+        """The latest alert of the service's incident names the unconfirmed one. No message is a repeat."""
+        bodies = [item.json for item in self._sink.received]
+        *_, alert = (body for body in bodies if (body["incident"] or {}).get("service") == service)
+        assert (alert["kind"], "unconfirmed" in alert["title"]) == ("firing", False)
+        assert [note.startswith(CONFIRMS) for note in alert["notes"]] == [True]
+        for body in bodies:
+            assert (OTHER_PEERS in body["notes"]) is (body["kind"] == "notice"), body["title"]
+            assert not body["delivery"]["may_repeat"], body["title"]
 
     @property
     def alarmed(self) -> list[str]:
@@ -92,6 +105,17 @@ def leave_alone(cluster: Cluster, peer: str) -> None:
     cluster.kill(*(one for one in cluster.names if one != peer))
 
 
+def wait_until_saved(cluster: Cluster, peer: str, service: str) -> None:
+    """A peer that dies before this cannot know that its alert has arrived, and repeats it."""
+    file = cluster.disk(peer) / peer / FILE
+
+    def is_saved() -> bool:
+        alerts = parse_alert_file(file.read_bytes(), "test").alerts
+        return any(alert.taken_by and service in alert.subjects for alert in alerts)
+
+    wait_for(is_saved, 10, "what it has sent is on disk")
+
+
 @contextmanager
 def watched(host: str = "127.0.0.1") -> Iterator[tuple[Target, Target, str]]:
     """Two services, and their lines in the file."""
@@ -128,16 +152,7 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
             recipients.wait_for_linked_page("up again, unconfirmed")
             db.close()
             recipients.wait_for("db", "firing")
-            # A peer that dies before that is on its disk cannot know that the message arrived: it repeats it.
-            file = cluster.disk("a") / "a" / FILE
-            wait_for(
-                lambda: any(
-                    one.taken_by and "db" in one.subjects
-                    for one in parse_alert_file(file.read_bytes(), "test").alerts
-                ),
-                10,
-                "what it has sent is on disk",
-            )
+            wait_until_saved(cluster, "a", "db")
             cluster.kill("a")  # what it has notified outlives it
             # It must answer when the others ask. Even after a slow start it repeats nothing for 30 s.
             cluster.start("a")
@@ -146,10 +161,10 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
             cluster.wait_ready(timeout_s=60)
             wait_for(lambda: recipients.count("has a majority again"), 40, "the all-clear")
             cluster.wait_verdict("db", "down")
-            pause(5.0)
-            assert recipients.kinds_of("db") == ["firing"], "users know it already"
+            recipients.wait_for("db", "firing", "firing")
+            recipients.assert_confirmed("db")
             db.open()
-            recipients.wait_for("db", "firing", "resolved")
+            recipients.wait_for("db", "firing", "firing", "resolved")
             assert recipients.kinds_of("web") == ["firing", "resolved"]
             assert recipients.alarmed == []
             assert (recipients.count("BLIND"), recipients.count("has a majority again")) == (1, 1)
@@ -180,7 +195,7 @@ def test_with_hold_users_learn_only_that_there_is_no_majority(tmp_path: Path) ->
     ids=["with a reference", "without a reference"],
 )
 def test_peers_that_cannot_reach_each_other_report_it_once_each(tmp_path: Path, *, reference: bool) -> None:
-    """Packets are dropped: three partitions, and once all are back nothing is repeated."""
+    """Packets are dropped: three partitions, and once all are back one more alert confirms the outage."""
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, db, services):
         recipients = Recipients(sink)
         extra = f"reference: ['tcp://{networks.gateway}:{db.port}']\n  " if reference else ""
@@ -203,11 +218,80 @@ def test_peers_that_cannot_reach_each_other_report_it_once_each(tmp_path: Path, 
             cluster.wait_verdict("web", "down", timeout_s=40)
             wait_for(lambda: recipients.count("has a majority again"), 40, "the all-clear")
             pause(8.0)
-            assert recipients.kinds_of("web") == ["firing"] * 3
+            assert recipients.kinds_of("web") == ["firing"] * 4
+            recipients.assert_confirmed("web")
             assert recipients.alarmed == [], "all are back"
             assert (recipients.count("BLIND"), recipients.count("has a majority again")) == (3, 1)
             web.open()
-            recipients.wait_for("web", *["firing"] * 3, "resolved")
+            recipients.wait_for("web", *["firing"] * 4, "resolved")
+
+
+def test_a_silence_holds_back_the_alert_that_confirms_an_outage(tmp_path: Path) -> None:
+    """Only peer a sees the outage at first, so there is time to silence it before the others confirm it."""
+    with HttpSink() as sink, watched() as (web, _, lines), closing(Target()) as other_path:
+        recipients = Recipients(sink)
+        services = lines.replace(web.url, "'${WEB}'")
+        notify = f"hook: json://127.0.0.1:{sink.port}/"
+        cluster = Cluster(tmp_path, services=services, notify=notify, cluster_extra=SOON)
+        cluster.environ = {peer: {"WEB": web.url if peer == "a" else other_path.url} for peer in PEERS}
+        with running(cluster):
+            cluster.wait_verdict("web", "up")
+            leave_alone(cluster, "a")
+            web.status = 500
+            recipients.wait_for("web", "firing")
+            cluster.start("b", "c")
+            cluster.wait_ready(timeout_s=60)
+            silence = {"matchers": ["web"], "for": "1h", "reason": "repair"}
+            silence_id = cluster.act("a", "/api/v1/silences", silence)["silence"]["id"]
+            other_path.status = 500
+            cluster.wait_verdict("web", "down")
+            wait_for(lambda: recipients.count("has a majority again"), 40, "the all-clear")
+            pause(3.0)
+            assert recipients.kinds_of("web") == ["firing"]
+            url = f"http://127.0.0.1:{cluster.http['a']}/api/v1/silences/{silence_id}"
+            requests.delete(
+                url, headers={"Authorization": f"Bearer {ADMIN_TOKEN}"}, timeout=30
+            ).raise_for_status()
+            recipients.wait_for("web", "firing", "firing")
+            recipients.assert_confirmed("web")
+
+
+@pytest.mark.full
+def test_an_alert_of_an_earlier_outage_does_not_hide_a_new_one(tmp_path: Path) -> None:
+    """Peer c misses the recovery. It returns with its alert when all peers start, during a new outage."""
+    with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, _, services):
+        recipients = Recipients(sink)
+        cluster = Cluster(
+            tmp_path,
+            services=services,
+            notify=f"hook: json://{networks.gateway}:{networks.forward(sink.port)}/",
+            cluster_extra=SOON,
+            hosts=networks.address,
+            prefix=networks.prefix(),
+        )
+        with running(cluster):
+            cluster.wait_verdict("web", "up")
+            for one, other in permutations(PEERS, 2):
+                networks.cut(one, other)
+            wait_for(lambda: recipients.count("BLIND") == 3, 40, "a notice of each peer")
+            web.status = 500
+            recipients.wait_for("web", *["firing"] * 3)
+            wait_until_saved(cluster, "c", "web")
+            cluster.kill("c")
+            web.status = 200
+            earlier = [*["firing"] * 3, *["resolved"] * 2]
+            recipients.wait_for("web", *earlier)
+            networks.repair()
+            wait_for(lambda: recipients.count("has a majority again"), 60, "the all-clear")
+            pause(3.0)
+            cluster.kill("a", "b")
+            web.status = 500
+            cluster.start("c", "a", "b")
+            cluster.wait_verdict("web", "down", timeout_s=60)
+            recipients.wait_for("web", *earlier, "firing")
+            bodies = (item.json for item in sink.received)
+            (alert,) = (body for body in bodies if (body["incident"] or {}).get("service") == "web")
+            assert not alert["delivery"]["may_repeat"]
 
 
 @pytest.mark.full

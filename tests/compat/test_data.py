@@ -37,7 +37,7 @@ def at_each_age() -> Iterator[object]:
 
 @pytest.mark.parametrize(("release", "age_s"), list(at_each_age()))
 def test_three_peers_go_on(release: Release, tmp_path: Path, age_s: float) -> None:
-    """Nothing is sent twice; what became due is sent once, and earlier alerts are resolved."""
+    """What became due is sent once, unconfirmed alerts are confirmed, and earlier alerts are resolved."""
     known = release.unpack_data(tmp_path)
     with Shop(tmp_path, release, ahead_s=known["at_wall"] + age_s - time.time()) as shop:
         go_on(shop, known, known["answers"], is_restored=False)
@@ -81,7 +81,7 @@ def go_on(shop: Shop, known: dict[str, Any], answers: dict[str, Any], *, is_rest
         # The ledger knows nothing of these alerts. Only the file of peer a does.
         # Both services still fail: before the first election, several peers may each send a recovery.
         failing += ["login", "wiki"]
-        due.append("ops: notice RECOVERED")
+        due += ["ops: notice RECOVERED", "ops: login DOWN", "ops: wiki DOWN", "ops: alert/LinkDown FIRING"]
         ends += ["ops: login RECOVERED", "ops: wiki RECOVERED", "ops: alert/LinkDown RESOLVED"]
     shop.fails(*failing)
     shop.start(*(["a"] if is_restored else shop.names))

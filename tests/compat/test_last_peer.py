@@ -1,6 +1,7 @@
 """The last of three peers reports a database outage, and the returning majority its end. No timer is set.
 
-Chat and mail get one alert and one recovery, and no page stays open, also in the middle of an upgrade.
+Chat and mail get the alert, its confirmation and one recovery, and no page stays open, also in the middle
+of an upgrade. Releases before 0.12.0 send no confirmation.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from compat.release import RECORDED, Release
@@ -23,7 +25,7 @@ from watchtower.core.commands import COMMAND_VERSION
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-RELEASE = Release(RECORDED / "ca969ae")
+OLDER = (Release(RECORDED / "ca969ae"), Release(RECORDED / "80a10fd"))
 WITHIN_S = 60.0
 QUIET_S = 65.0
 """Longer than a rate limit or a retry delays a message without a majority."""
@@ -65,12 +67,22 @@ def stack() -> Iterator[contextlib.ExitStack]:
 
 
 @pytest.mark.parametrize(
-    ("old", "has_witness"),
-    [("", True), ("", False), ("bc", True), ("a", True)],
-    ids=["all new", "only loopback responds", "the last is new", "the last is old"],
+    ("old", "release", "has_witness"),
+    [
+        pytest.param("", OLDER[-1], True, id="all new"),
+        pytest.param("", OLDER[-1], False, id="only loopback responds"),
+        *(pytest.param("bc", release, True, id=f"the last is new-{release}") for release in OLDER),
+        *(pytest.param("a", release, True, id=f"the last is old-{release}") for release in OLDER),
+    ],
 )
-def test_one_alert_and_one_recovery(
-    old: str, has_witness: bool, tmp_path: Path, stack: contextlib.ExitStack, measured: Callable[[str], None]
+def test_an_alert_its_confirmation_and_one_recovery(
+    old: str,
+    release: Release,
+    has_witness: bool,
+    *,
+    tmp_path: Path,
+    stack: contextlib.ExitStack,
+    measured: Callable[[str], None],
 ) -> None:
     """A witness is a healthy service outside loopback. It shows the last peer that its network works."""
     channels, database = Channels(stack), Database(stack)
@@ -80,12 +92,12 @@ def test_one_alert_and_one_recovery(
     services |= {"database": f"url: '{database.url}'", "blog": f"url: '{blog.url}'"}
     lines = (f"{name}: {{{keys}, alert: [chat, mail, pager]}}" for name, keys in services.items())
     cluster = Cluster(tmp_path, services="\n".join(lines), notify=channels.section)
-    start(cluster, old, stack)
+    start(cluster, old, release, stack)
     for name in services:
         cluster.wait_verdict(name, "up")
 
     cluster.kill("b", "c")
-    # The old release does not wait for a cause that is being confirmed, so it must know all before it sends.
+    # ca969ae does not wait for a cause that is being confirmed, so it must know all before it sends.
     if "a" not in old:
         channels.wait_for("[test] MONITORING", "chat")
     with database.killed():
@@ -99,10 +111,13 @@ def test_one_alert_and_one_recovery(
     wait_incidents(cluster, set())
     keep_running(cluster)
 
-    assert channels.subjects() == {
-        "chat": ["[test] MONITORING", "[DOWN] database", "[RECOVERED] Monitoring", "[RECOVERED] database"],
-        "mail": ["[DOWN] database", "[RECOVERED] database"],
-    }
+    subjects = channels.subjects()
+    assert subjects["chat"].pop(0) == "[test] MONITORING"
+    subjects["chat"].remove("[RECOVERED] Monitoring")  # before or after the confirmation
+    for channel, attempt in ledger_attempts(cluster).items():
+        is_confirmed = attempt["peer"] not in old
+        assert (attempt["detail"] == "already sent while there was no majority") is not is_confirmed
+        assert subjects[channel] == ["[DOWN] database"] * (1 + is_confirmed) + ["[RECOVERED] database"]
     events = channels.page_events()
     first, second = (key for _, key in events[:2])
     assert events == [("open", first), ("open", second), ("close", first), ("close", second)]
@@ -116,11 +131,11 @@ def test_one_alert_and_one_recovery(
             assert named_in(text, set(dependents)) == set(dependents), text
 
 
-def start(cluster: Cluster, old: str, stack: contextlib.ExitStack) -> None:
+def start(cluster: Cluster, old: str, release: Release, stack: contextlib.ExitStack) -> None:
     """Start all peers, the `old` ones with the code of the release."""
-    code = RELEASE.unpack_code(cluster.folder / "release")
+    code = release.unpack_code(cluster.folder / "release")
     cluster.environ = {peer: {"PYTHONPATH": f"{code}:{TESTS}", "PYTHONSAFEPATH": "1"} for peer in old}
-    versions = [RELEASE.command_version if peer in old else COMMAND_VERSION for peer in cluster.names]
+    versions = [release.command_version if peer in old else COMMAND_VERSION for peer in cluster.names]
     cluster.command_version = min(versions)
     stack.enter_context(running(cluster, timeout_s=WITHIN_S))
     assert [row["command_version"] for row in cluster.get("a", "/api/v1/peers")["peers"]] == versions
@@ -133,6 +148,15 @@ def wait_incidents(cluster: Cluster, names: set[str]) -> None:
         return {one["service"] for one in cluster.status("a")["incidents"]} == names and not owed(cluster)
 
     wait_for(is_settled, WITHIN_S, f"incidents of {sorted(names)}", POLL_S)
+
+
+def ledger_attempts(cluster: Cluster) -> dict[str, Any]:
+    """The attempt with which the ledger has settled its alert, for chat and mail."""
+    items = cluster.get("a", "/api/v1/notifications")["notifications"]
+    alerts = {
+        item["channel"]: item for item in items if (item["service"], item["kind"]) == ("database", "firing")
+    }
+    return {channel: alerts[channel]["attempts"][-1] for channel in ("chat", "mail")}
 
 
 def keep_running(cluster: Cluster) -> None:

@@ -6,13 +6,15 @@ histories and peers of those releases still have these words.
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 from msgspec.structs import asdict
+from support.core.builders import Book
 
 from watchtower.breaker import Position
 from watchtower.core import phrases
 from watchtower.core.formatting import with_more
-from watchtower.core.model import Level, Opinion
+from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
 from watchtower.core.phrases import CloseCause, PeerTrouble, SocketTrouble, StepKind, SummaryCause
 from watchtower.core.verdicts import quorum
 from watchtower.outbound import failures, names
@@ -30,7 +32,6 @@ WRITTEN = {
     "UNANSWERED": "no answer",
     "UNSEEN": "; no other copy is seen",
     "OWN_FAULT": "watchtower itself failed",
-    "ALREADY_SENT": "already sent while there was no majority",
     "FOREIGN_DATA": "its volume holds another peer's data: ",
     "SLOW_DISK": "the disk is slow: ",
     "HALF_OPEN": "half-open",
@@ -215,11 +216,22 @@ def test_every_reader_is_pinned():
         ("sent, then HTTP 502", {"is_bad_gateway"}),
         ("sent, then HTTP 504", set()),
         ("watchtower itself failed (KeyError)", {"is_own_fault"}),
-        ("already sent while there was no majority", {"is_already_sent"}),
     ],
 )
 def test_the_cause_of_an_attempt(detail, expected):
     assert {name for name, holds in asdict(phrases.attempt_cause(detail)).items() if holds} == expected
+
+
+def test_an_alert_that_an_unconfirmed_one_stood_for_stays_delivered_and_gets_its_recovery():
+    """Until 0.11.0 (80a10fd), the ledger settled such an alert without a request."""
+    book, detail = Book(), "already sent while there was no majority"
+    (alert,) = book.opened()
+    book.claim(alert)
+    book.settle(alert, Outcome.ACCEPTED, detail=detail)
+    book.state = msgspec.json.decode(msgspec.json.encode(book.state), type=State)
+    assert (book.item(alert).stage, book.item(alert).attempts[-1].detail) == (Stage.DELIVERED, detail)
+    assert not any(asdict(book.item(alert).attempts[-1].cause).values())
+    assert [item.kind for item in book.closed() if item.id != alert.id] == [NoticeKind.RESOLVED]
 
 
 def test_an_earlier_message_is_found_by_its_footer():

@@ -46,7 +46,7 @@ class Steps:
             context=context,
             status=status,
             own=own,
-            ledger=LedgerAlerts(self._state, frozenset(), frozenset()),
+            ledger=LedgerAlerts(self._state, frozenset()),
             incidents=self._incidents,
             turns=self._turns,
             primary="chat",

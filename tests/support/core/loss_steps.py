@@ -123,7 +123,7 @@ class Scene:
             context=context,
             status=self.status,
             own=votes,
-            ledger=LedgerAlerts(state, set(), {"hook"}),
+            ledger=LedgerAlerts(state, set()),
             incidents=self.incidents,
             turns=self.turns,
             primary=self.settings.cluster.without_quorum.notify,

@@ -106,7 +106,6 @@ class Message:
     alerts: tuple[str, ...]
     channel: str
     may_repeat: bool
-    is_again: bool
 
 
 @dataclass
@@ -280,18 +279,8 @@ class Partitions:
         self._files[name] = machine.alerts
         if taken_by:
             alerts = tuple(alert.id for alert in what.alerts)
-            self.told.append(
-                Message(
-                    self.now,
-                    name,
-                    what.content,
-                    what.subjects,
-                    alerts,
-                    taken_by,
-                    what.may_repeat,
-                    what.is_again,
-                )
-            )
+            is_retry = what.is_retry(taken_by)
+            self.told.append(Message(self.now, name, what.content, what.subjects, alerts, taken_by, is_retry))
 
     # ---- with a majority, the ledger sends alerts and recoveries
 
@@ -364,9 +353,7 @@ def check_sent_once_and_resolved(world: Partitions) -> None:
         if is_new_outage(world, subject, first, second):
             continue
         # A peer that was away cannot know whether the others have reported an end meanwhile.
-        if second.is_again and any(
-            who == second.by and first.at - SENT_S <= at <= second.at for who, at in world.absences
-        ):
+        if any(who == second.by and first.at - SENT_S <= at <= second.at for who, at in world.absences):
             continue
         assert first.by != second.by, (first, second)  # also after a quick restart
         assert not could_know(world, first, second), (first, second)

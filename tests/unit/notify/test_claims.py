@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import ABSENT, ACCEPTED, BUSY, LOST, NOT_SENT, PRESENT, WRONG, Bench
 
-from watchtower.core.commands import Answer, Assign, Claim, Coalesce, Settle
+from watchtower.core.commands import Answer, Assign, Claim, Settle
 from watchtower.core.model import Arrival, ChannelRow, NoticeKind, Outcome, Stage
 from watchtower.core.phrases import TOO_LATE
 from watchtower.core.quorum_loss import retraction
@@ -627,100 +627,20 @@ def _turn(bench: Bench, dice: random.Random, sent: list[Arrival], *, is_idle: bo
             bench.sender.end_attempt(order, NOT_SENT, instant(bench.boot))
 
 
-def test_a_claim_waits_while_it_is_unknown_what_was_notified_without_quorum() -> None:
-    """Another peer's answer can put that in doubt between the claim and its grant."""
+def test_nothing_is_claimed_or_sent_during_a_pause() -> None:
+    """Another peer's answer can begin one between the claim and its grant."""
     bench = Bench()
     bench.book.opened()
 
-    def step(notified):
+    def step(*, is_paused: bool) -> Orders:
         now = instant(bench.boot)
-        return bench.sender.step(bench.book.state, bench.session, bench.settings, now, notified=notified)
+        return bench.sender.step(bench.book.state, bench.session, bench.settings, now, is_paused=is_paused)
 
-    assert step(None).claims == ()
-    (claim,) = step({}).claims
+    assert step(is_paused=True).claims == ()
+    (claim,) = step(is_paused=False).claims
     bench.apply(claim)
-    assert step(None).sends == ()
-    assert [one.item.id for one in step({}).sends] == [claim.id]
-
-
-def test_what_was_notified_without_quorum_is_not_sent_again() -> None:
-    """The ledger records the delivery, and later sends the resolution itself."""
-    bench = Bench()
-    (item,) = bench.book.opened()
-    (claim,) = bench.step().claims
-    bench.apply(claim)
-    known = {("web", "chat"): instant(bench.boot).wall - 40}
-    orders = bench.sender.step(
-        bench.book.state, bench.session, bench.settings, instant(bench.boot), notified=known
-    )
-    assert orders.sends == ()
-    (settle,) = orders.settles
-    assert (settle.outcome, settle.took_s) == (Outcome.ACCEPTED, 40)
-    bench.apply(settle)
-    assert bench.book.item(item).stage is Stage.DELIVERED
-    assert [one.kind for one in bench.book.closed() if one.id != item.id] == [NoticeKind.RESOLVED]
-
-
-@pytest.mark.parametrize(
-    ("known", "expected"), [(("web",), ["db"]), (("web", "db"), []), ((), ["web", "db"])]
-)
-def test_a_digest_leaves_out_what_was_notified_without_quorum(
-    known: tuple[str, ...], expected: list[str]
-) -> None:
-    book = Book()
-    items = [*book.opened("web"), *book.opened("db")]
-    draft = replace(book.draft("chat", "*", "1", NoticeKind.DIGEST), sender="a")
-    book.must("a", Coalesce(epoch=1, draft=draft, members=tuple(item.id for item in items), at_wall=1.0))
-    bench = Bench(book, wanted=settings(service("web"), service("db")))
-    (claim,) = bench.step().claims
-    bench.apply(claim)
-    notified = {(name, "chat"): instant(60.0).wall for name in known}
-    orders = bench.sender.step(book.state, bench.session, bench.settings, instant(100.0), notified=notified)
-    sent = [book.state.notifications[id_].service for order in orders.sends for id_ in order.item.members]
-    assert sent == expected
-    for order in orders.sends:
-        bench.sender.end_attempt(order, Ending(outcome=Outcome.ACCEPTED, detail=""), instant(100.0))
-    # It is dated by its earliest part, so that a cut-off peer's recovery since then is corrected.
-    (settle,) = orders.settles or bench.step().settles
-    assert settle.took_s == (40 if known else 0)
-
-
-@pytest.mark.parametrize(("known", "expected"), [(("web",), [("db",)]), (("web", "db"), [])])
-def test_a_summary_leaves_out_only_what_was_notified_without_quorum(known, expected) -> None:
-    book = Book()
-    alerts = [replace(one, stage=Stage.CANCELLED) for name in ("web", "db") for one in book.opened(name)]
-    book.closed("web")
-    book.closed("db")
-    summary = replace(alerts[0], id="summary", kind=NoticeKind.MISSED, incident=0, stage=Stage.PENDING)
-    summary = replace(summary, members=tuple(one.id for one in alerts))
-    book.state = replace(book.state, notifications={one.id: one for one in (*alerts, summary)})
-    bench = Bench(book, wanted=settings(service("web"), service("db")))
-    (claim,) = bench.step().claims
-    bench.apply(claim)
-    notified = {(name, "chat"): instant(60.0).wall for name in known}
-    orders = bench.sender.step(book.state, bench.session, bench.settings, instant(100.0), notified=notified)
-    names = {one.id: one.service for one in alerts}
-    assert [tuple(names[id_] for id_ in order.item.members) for order in orders.sends] == expected
-
-
-def test_a_digest_is_not_sent_if_its_only_new_alert_ends_during_the_claim() -> None:
-    book = Book()
-    web, db = *book.opened("web"), *book.opened("db")
-    draft = replace(book.draft("chat", "*", "1", NoticeKind.DIGEST), sender="a")
-    book.must("a", Coalesce(epoch=1, draft=draft, members=(web.id, db.id), at_wall=1.0))
-    bench = Bench(book, wanted=settings(service("web"), service("db")))
-    (claim,) = bench.step().claims
-    bench.apply(claim)
-    book.closed("db")
-    notified = {("web", "chat"): instant(60.0).wall}
-    for bench.boot in range(100, 130):
-        now = instant(bench.boot)
-        orders = bench.sender.step(book.state, bench.session, bench.settings, now, notified=notified)
-        assert orders.sends == ()
-        for command in (*orders.settles, *orders.claims):
-            bench.apply(command)
-    assert book.state.notifications[draft.id].stage is Stage.DELIVERED
-    assert book.item(db).stage is Stage.CANCELLED
+    assert step(is_paused=True).sends == ()
+    assert [one.item.id for one in step(is_paused=False).sends] == [claim.id]
 
 
 @pytest.mark.parametrize(

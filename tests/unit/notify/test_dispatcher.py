@@ -142,6 +142,52 @@ def test_nothing_is_settled_before_the_send_has_ended() -> None:
     asyncio.run(scenario())
 
 
+def test_an_alert_waits_for_the_other_peers_and_is_sent_after_an_unconfirmed_one() -> None:
+    async def scenario() -> None:
+        table = Table()
+        table.dispatcher.on_notified(None)
+        async with working(table):
+            assert table.proposed == []
+            table.dispatcher.on_notified({("web", "chat"): table.now().wall - 40})
+            await table.turns()
+            ((message, _, _),) = table.hands.posts
+            (note,) = message.notes
+            assert note.startswith("This confirms the unconfirmed alert of ")
+            assert not message.is_repeat
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("perhaps", "trace", "is_repeat"),
+    [
+        ((), None, False),
+        (("mail",), None, False),
+        (("chat",), Trace.ABSENT, False),
+        (("chat",), Trace.UNKNOWN, True),
+    ],
+    ids=["first attempt", "another channel may have it", "not found", "retry"],
+)
+def test_an_unconfirmed_alert_is_a_repeat_only_where_it_may_have_arrived(
+    perhaps: tuple[str, ...], trace: Trace | None, is_repeat: bool
+) -> None:
+    async def scenario() -> None:
+        table, first = Table(), unconfirmed(Content.DOWN, "web")
+        alert = replace(first.alerts[0], channel="mail", maybe_delivered=perhaps)
+        outgoing = replace(first, channels=("mail", "chat"), alerts=(alert,))
+        sending = asyncio.create_task(table.dispatcher.notify("chat", outgoing))
+        await table.turns()
+        assert [search[0] for search in table.hands.searches] == [outgoing.id] * bool(trace)
+        if trace:
+            table.hands.searches[0][2].set_result(Found(trace=trace))
+            await table.turns()
+        ((message, _, future),) = table.hands.posts
+        future.set_result(ACCEPTED)
+        assert (await sending, message.is_repeat) == (Outcome.ACCEPTED, is_repeat)
+
+    asyncio.run(scenario())
+
+
 def test_transport_checks_the_claim_before_sending() -> None:
     """The check fails once the claim has expired or was taken over, or this peer's lease has expired."""
 

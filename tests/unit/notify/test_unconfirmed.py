@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL
 from support.notify import builders as made
 from support.notify.last_peer import CHANNELS, FILE, Cluster, sent_lines
-from support.notify.samples import unconfirmed
+from support.notify.samples import UNCONFIRMED, unconfirmed
 
 from watchtower.core.model import Instant, Opinion
 from watchtower.core.quorum_loss.sender import QuorumLossSender
@@ -22,6 +22,7 @@ from watchtower.notify.text_formats import plain
 
 RECEIPT = "C0123ABCDEF/1700000000.000100"
 NOW = Instant(wall=WALL + 100, boot=100.0)
+OTHER_PEERS = "Other peers may report the same."
 STEADY = FILE.replace("window: 6", "window: 60")
 
 
@@ -87,6 +88,38 @@ def test_every_channel_shows_the_mark_and_the_caveat_of_an_escalation(tmp_path: 
             assert "/a/" not in sent
 
 
+OUTSIDE_THE_LEDGER = UNCONFIRMED | {
+    "summary": unconfirmed(Content.MISSED, "shop", periods={"shop": (WALL, WALL + 5)}),
+    "feed": unconfirmed(Content.FEED, "shop"),
+    "removed": unconfirmed(Content.RESOLVED, "shop", goes_on=("shop",), is_removed=True),
+}
+
+
+@pytest.mark.parametrize("name", OUTSIDE_THE_LEDGER)
+def test_every_form_of_every_message_says_that_others_may_report_the_same(name: str, alone: Cluster) -> None:
+    """That alone makes it no repeat, because programs drop repeats."""
+    outgoing, settings = OUTSIDE_THE_LEDGER[name], made.settings()
+    full = describe(outgoing, settings, WALL, may_repeat=False)
+    bare = plain_form.of_outgoing(outgoing, settings, WALL, may_repeat=False)
+    for message in (full, plain_form.of_message(full), bare):
+        assert (message.notes.count(OTHER_PEERS), message.is_repeat) == (1, False)
+        for channel in ("mail", "slack", "webhook", "template"):
+            assert OTHER_PEERS in "\n".join(sent_lines(alone.settings.channels[channel], message)), channel
+
+
+def test_alertmanagers_json_says_it_in_an_annotation_except_for_posted_alerts(alone: Cluster) -> None:
+    alone.fail("db").wait(2).fire("p1").wait(3)
+    service, posted = (body["alerts"][0]["annotations"] for body in alone.bodies("alertmanager")[-2:])
+    assert service["unconfirmed"] == f"Sent by peer a alone. {OTHER_PEERS}"
+    assert posted == alone.annotations
+
+
+def test_no_message_of_the_ledger_says_it(cluster: Cluster) -> None:
+    messages = cluster.fail("db").wait(3).fail().wait(3).messages("mail")
+    forms = [*messages, *map(plain_form.of_message, messages)]
+    assert [OTHER_PEERS in plain(message) for message in forms] == [False] * 4
+
+
 @pytest.mark.parametrize("before_s", [0, 3])
 def test_an_escalation_keeps_the_mail_thread_and_opens_a_page(cluster: Cluster, before_s: int) -> None:
     cluster.fail("db").wait(before_s).lose_majority().wait(50).fail().wait(3)
@@ -138,7 +171,7 @@ def test_a_fallback_says_whose_alert_it_is() -> None:
     message = describe(
         unconfirmed(Content.DOWN, "shop"), made.settings(), WALL, may_repeat=False, channel="mail"
     )
-    assert message.notes == ("Sent here instead of chat.",)
+    assert message.notes == ("Sent here instead of chat.", OTHER_PEERS)
 
 
 def test_a_storm_is_counted_beyond_the_limit() -> None:

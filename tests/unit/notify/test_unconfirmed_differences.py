@@ -145,6 +145,9 @@ DIFFERENCES = (
         ALL - POSTED | ESCALATIONS,
         unconfirmed=r".*nnotations\.unconfirmed> .*",
     ),
+    Difference(
+        "It says that others may report the same.", ALL, unconfirmed=r" Other peers may report the same\."
+    ),
     Difference("It says who sends it alone.", ALL, unconfirmed=r" (Seen|Sent) by peer a alone[^.]*\."),
     Difference(
         "One peer has voted.",
@@ -234,12 +237,6 @@ DIFFERENCES = (
         "It is dated when it is sent, not when it is queued.",
         {"joins-group", "escalated-list", "summary"},
         r"(header.Date>|> at:|> duration:) .*",
-    ),
-    Difference(
-        "A summary after a failed attempt is marked as a possible repeat.",
-        {"summary"},
-        r"^delivery.may_repeat> False",
-        r"^delivery.may_repeat> True| This may be a repeat: .*",
     ),
     Difference(
         "No later incident joins its page.", {"escalated-list"}, r" Other incidents of the same digest .*"

@@ -18,7 +18,7 @@ from support.core.builders import WALL, down, instant, service, settings, view
 from watchtower.cluster.storage import disk, quorum_loss
 from watchtower.cluster.storage.quorum_loss import FILE, AlertFile
 from watchtower.core.model import Outcome, Severity, State
-from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, PeerState, UnconfirmedAlert
+from watchtower.core.status import ClusterStatus, OwnVotes, PeerState, UnconfirmedAlert
 from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, parse_alert_file
 
 ALERT = UnconfirmedAlert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
@@ -133,38 +133,6 @@ def test_a_long_step_is_an_absence_only_if_the_loop_stood_still(seen_at, maybe_o
 
     asyncio.run(main())
     assert notices._loss.maybe_outdated == maybe_outdated
-
-
-def test_the_ledger_waits_for_the_record_of_an_alert_that_arrives_during_a_step() -> None:
-    """Otherwise it would send the alert again."""
-    notices = notices_of_b(Mock(now=lambda: instant(100.0)), AsyncMock(), leader="c")
-    alert = replace(ALERT, by="b", taken_by="")
-    message = Outgoing(id="m1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("web",))
-    on_notified, channel = notices._dispatcher.on_notified, asyncio.Barrier(2)
-    has_arrived = asyncio.Event()
-
-    async def notify(*_) -> Outcome:
-        await channel.wait()
-        await channel.wait()
-        on_notified.assert_called_with({})
-        on_notified.reset_mock()
-        has_arrived.set()
-        return Outcome.ACCEPTED
-
-    async def main() -> None:
-        await step(notices)
-        notices._dispatcher.notify = notify
-        notices._loss._records.begin(message)
-        async with asyncio.timeout(30), asyncio.TaskGroup() as group:
-            group.create_task(notices._send(message, 100.0, group))
-            await channel.wait()
-            async with during_a_step(notices):
-                await channel.wait()
-                await has_arrived.wait()
-
-    asyncio.run(main())
-    told = [call.args[0] for call in on_notified.call_args_list]
-    assert told == [None, None, {("web", "chat"): WALL + 100}]
 
 
 async def about_to_alert(clock, file) -> QuorumLossNotices:

@@ -264,7 +264,7 @@ def test_a_peer_without_a_majority_knows_every_page() -> None:
     """If the outage goes on after it has closed them, none of their keys is used again."""
     it = OnCall("notify: [again, platform]")
     it.woken(8, down=ONE)
-    unended = list(LedgerAlerts(it.book.state, set(), set()).unended())
+    unended = list(LedgerAlerts(it.book.state, set()).unended())
     assert {("jira", key): channel for channel, key, _ in unended} == it.pages
     closed, it.pages = it.pages, {}
     it.book.must("b", Retract(ids=tuple(one.id for *_, some in unended for one in some), at_wall=WALL + 8))

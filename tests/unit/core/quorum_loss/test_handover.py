@@ -41,6 +41,7 @@ def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() ->
     assert peer.loss.notified.keys() == {("web", "chat")}
     assert [*peer.live(1, WELL), *peer.live(1, WELL, "web")] == []
     assert peer.loss.notified == {}
+    assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web")]
 
 
 def test_a_record_that_comes_long_after_the_recovery_stands_for_no_new_outage() -> None:
@@ -247,13 +248,14 @@ def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_
     assert ends_after_closing(peer, book) == {"web", "db"}
 
 
-def test_a_second_recovery_is_marked_by_a_peer_that_sent_no_first() -> None:
+def test_a_second_recovery_is_no_retry() -> None:
+    """A program that drops repeats would keep the alert that it corrects."""
     peer, book, (web, _) = crossing_two_alerts()
     book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
     peer.loss = QuorumLossSender("a", peer._new_id, [crossed_record((web,))])
     returns(peer, book)
     assert ends_after_closing(peer, book) == {"web"}
-    assert peer.sent[-1][1].is_again
+    assert not peer.sent[-1][1].is_retry("chat")
 
 
 def test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again() -> None:
@@ -381,7 +383,7 @@ def test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage
         ]
         peer.broken = set()
         assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web")]
-        assert peer.sent[-1][1].is_again
+        assert not peer.sent[-1][1].is_retry("chat")
 
 
 @pytest.mark.parametrize(("after_s", "expected"), [(5, set()), (-5, {("web", "chat")})])
@@ -449,7 +451,7 @@ def test_an_incident_that_a_pager_keeps_is_closed_once_the_confirmed_one_is_open
     peer = Peer(replace(wanted, channels={"chat": pager}))
     peer.live(60, ALONE, "web")
     peer.live(5, WELL, "web")
-    assert peer.loss.notified == {}, "the confirmed alert is sent"
+    assert peer.loss.notified.keys() == {("web", "chat")}
     book = Book()
     (item,) = book.opened("web")
     peer.state = book.state

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from support.core.builders import view
 from support.core.lone_peer import ALONE, WELL
 from support.core.loss_steps import DISK, POSTED_ONLY, RETURNING, SECOND, STABLE, Scene, agreed, routed
 from support.core.records import attempted, facts, in_digest, incident, item, ledger, record
@@ -12,6 +13,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.ledger.outbox import digest_page
 from watchtower.core.model import Evidence, NoticeKind, Opinion, PeerRow, Stage
 from watchtower.core.quorum_loss import retraction
+from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.handover import Handover
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.scope import Scope
@@ -32,28 +34,15 @@ def notified(scene: Scene, wall: float = 100):
     return handover.notified(context.state, frozenset())
 
 
+def without_statuses(step: StepContext) -> StepContext:
+    """A later step, in which nothing is up any more."""
+    context = step.context
+    return replace(step, context=Context(context.state, context.settings, view(), context.now))
+
+
 def test_the_ledger_learns_the_time_of_the_latest_open_alert() -> None:
     alerts = record(id="late", at_wall=90), record(at_wall=80, subjects=("web", CLUSTER_SUBJECT))
     assert notified(Scene(*alerts, **STABLE)) == {("web", "chat"): 90}
-
-
-@pytest.mark.parametrize(("recovered_wall", "is_counted"), [(80, True), (81, False)])
-def test_an_alert_that_an_unconfirmed_recovery_follows_is_not_counted(recovered_wall, is_counted) -> None:
-    scene = Scene(record(at_wall=80), **STABLE)
-    scene.step()
-    handover = handover_of(scene, Recovery("web", "chat", recovered_wall))
-    assert handover.notified(scene.state, frozenset()) == ({("web", "chat"): 80} if is_counted else {})
-
-
-@pytest.mark.parametrize(("channel", "kind"), [("chat", NoticeKind.RESOLVED), ("hook", NoticeKind.MISSED)])
-def test_an_alert_that_a_recovery_of_the_ledger_follows_is_not_counted(channel, kind) -> None:
-    end = item("end", channel=channel, kind=kind, members=("n",), settled_wall=101)
-    scene = Scene(
-        record(taken_by=channel), **STABLE, state=ledger(item(channel=channel), end, closed_wall=50)
-    )
-    handover = handover_of(scene)
-    handover.follow_retractions(scene.step().context)
-    assert handover.notified(scene.state, frozenset()) == {}
 
 
 @pytest.mark.parametrize(
@@ -196,6 +185,7 @@ def test_a_late_record_stands_for_no_outage_after_the_service_was_up(sent_at, is
     corrected = replace(step.context.now, wall=step.context.now.wall - set_back_s)
     handover.observe(Context(state, scene.settings, step.context.view, corrected))
     scene.records.learn([record(id="late", by="c", at_wall=at_wall)])
+    handover.mark_possible_recoveries(without_statuses(step))
     assert handover.notified(state, frozenset()) == ({("web", "chat"): at_wall} if is_counted else {})
 
 
@@ -213,11 +203,12 @@ def test_only_the_latest_times_at_which_subjects_were_up_are_kept(count, is_coun
     handover.observe(step.context)
     handover.mark_possible_recoveries(step)
     scene.records.learn([record(id="late", by="c", at_wall=79, subjects=("oldest", "web"))])
+    handover.mark_possible_recoveries(without_statuses(step))
     assert handover.notified(state, frozenset()) == ({("oldest", "chat"): 79} if is_counted else {})
 
 
 def test_a_status_from_before_the_loss_ends_no_newer_alert() -> None:
-    """The alert would no longer stand for its outage, which the ledger would then alert again."""
+    """The ledger's alert would not say that it confirms this one, and the next loss would repeat it."""
     state = replace(ledger(), peers={"a": PeerRow(default=Opinion.UP)})
     scene = Scene(record(at_wall=95), **RETURNING, **SECOND, state=state, held={"web": agreed()})
     handover_of(scene).mark_possible_recoveries(scene.step())

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.alerter import Alerter
 from support.core.builders import WALL, down, instant, view
-from support.core.records import attempted, facts, in_digest, incident, item, ledger, record
+from support.core.records import facts, in_digest, incident, item, ledger, record
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import (
@@ -26,7 +26,6 @@ from watchtower.core.model import (
     State,
     Vote,
 )
-from watchtower.core.phrases import ALREADY_SENT
 from watchtower.core.quorum_loss.incidents import DueStep, LedgerAlerts, LocalIncidents, is_outage
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -313,8 +312,8 @@ def test_its_own_probes_and_posted_alerts_need_no_evidence(subject: str, *, has_
 
 
 def index(*items: Notification, closed_wall: float = 0.0) -> LedgerAlerts:
-    """Chat takes Alertmanager's JSON, and a peer has resolved the alert with the id "replaced"."""
-    return LedgerAlerts(ledger(*items, closed_wall=closed_wall), {"replaced"}, {"chat"})
+    """A peer has resolved the alert with the id "replaced"."""
+    return LedgerAlerts(ledger(*items, closed_wall=closed_wall), {"replaced"})
 
 
 def end(**fields: Any) -> Notification:
@@ -331,6 +330,7 @@ COVERED = {
     "degraded": ([item(notice=facts(Level.DEGRADED))], []),
     "flapping": ([item(kind=NoticeKind.FLAPPING)], []),
     "in flight": ([item(stage=Stage.CLAIMED)], []),
+    "perhaps delivered": ([item(stage=Stage.PENDING, arrival=Arrival.MAYBE)], []),
     "replaced": ([item("replaced")], []),
     "about the cluster": ([item(service=CLUSTER_SUBJECT)], []),
 }
@@ -342,21 +342,6 @@ def test_which_steps_the_ledger_has_delivered(items: list[Notification], steps: 
     assert [step for step in range(3) if sent.covers(DueStep(incident(), "chat", step))] == steps
     assert sent.incidents == ({1} if steps else set())
     assert not index(*items, closed_wall=50).incidents
-
-
-@pytest.mark.parametrize(
-    ("fields", "is_unknown"),
-    [
-        ({"stage": Stage.CLAIMED}, True),
-        ({"stage": Stage.PENDING, "arrival": Arrival.MAYBE}, True),
-        ({"stage": Stage.PENDING}, False),
-        ({"stage": Stage.DELIVERED}, False),
-        ({"stage": Stage.CLAIMED, "channel": "mail"}, False),
-    ],
-)
-def test_a_claimed_message_may_have_arrived(fields: dict[str, Any], *, is_unknown: bool) -> None:
-    assert index(*in_digest(item(**fields))).may_cover(DueStep(incident(), "chat", 0)) is is_unknown
-    assert index(*in_digest(end(**fields))).may_have_ended("web", "chat") is is_unknown
 
 
 def test_the_time_of_the_last_alert_that_has_arrived() -> None:
@@ -383,40 +368,6 @@ def test_the_ledger_takes_over_with_an_alert_or_a_later_recovery(
     message: Notification, *, has_taken_over: bool
 ) -> None:
     assert index(*in_digest(message)).has_taken_over("web", record()) is has_taken_over
-
-
-def summary(**fields: Any) -> list[Notification]:
-    return [
-        item(stage=Stage.CANCELLED),
-        item("summary", kind=NoticeKind.MISSED, incident=0, members=("n", "pruned"), **fields),
-    ]
-
-
-@pytest.mark.parametrize(
-    ("items", "contradicts"),
-    [
-        (in_digest(end(settled_wall=101)), True),
-        ([end(settled_wall=100)], False),
-        ([end(stage=Stage.PENDING)], True),
-        ([end(stage=Stage.CANCELLED, settled_wall=101)], False),
-        (summary(settled_wall=101), True),
-        (summary(settled_wall=101, attempts=attempted(101).attempts), True),
-        (
-            summary(settled_wall=101, attempts=(replace(attempted(101).attempts[0], detail=ALREADY_SENT),)),
-            False,
-        ),
-        (summary(stage=Stage.CLAIMED), True),
-        (summary(stage=Stage.PENDING), False),
-    ],
-)
-def test_a_recovery_that_arrives_later_contradicts_an_alert(
-    items: list[Notification], *, contradicts: bool
-) -> None:
-    assert index(*items).contradicts("web", record()) is contradicts
-
-
-def test_a_summary_for_people_contradicts_nothing() -> None:
-    assert not index(*summary(settled_wall=101, channel="mail")).contradicts("web", record(taken_by="mail"))
 
 
 PAGE, EXTRA = item(notice=facts(page="page")), item("extra", notice=facts(page="page--2"))

@@ -10,10 +10,10 @@ from watchtower.core.status import (
 )
 
 
-def miss(outages: MissedOutages, name: str, period: Period, *, may_be_reported: bool = False) -> None:
+def miss(outages: MissedOutages, name: str, period: Period) -> None:
     """An outage waits for pager, and ends in the summary for chat."""
     outages.wait(name, "pager", period)
-    outages.end(name, "pager", "chat", may_be_reported=may_be_reported)
+    outages.end(name, "pager", "chat")
 
 
 def test_a_waiting_outage_keeps_its_start_until_it_is_forgotten() -> None:
@@ -23,7 +23,7 @@ def test_a_waiting_outage_keeps_its_start_until_it_is_forgotten() -> None:
     outages.prolong("web", "chat", 5)
     assert outages
     assert outages.saved == (Unsent("web", "chat", 1, 5, has_ended=False),)
-    assert (outages.waiting, outages.channels) == ((("web", "chat", 1),), ())
+    assert (outages.waiting, outages.channels) == ((("web", "chat"),), ())
     outages.forget("web", "chat")
     assert not outages
 
@@ -34,15 +34,15 @@ def test_a_summary_spans_all_outages_of_a_service(periods: list[Period]) -> None
     for period in periods:
         miss(outages, "web", period)
     assert (outages.waiting, outages.channels) == ((), ("chat",))
-    assert list(outages.summaries(0, 60)) == [("chat", {"web": (1, 9)}, False)]
+    assert list(outages.summaries(0, 60)) == [("chat", {"web": (1, 9)})]
 
 
-def test_a_restart_keeps_all_outages_and_marks_their_summary() -> None:
+def test_a_restart_keeps_all_outages_and_delays_their_summary() -> None:
     saved = Unsent("db", "mail", 1, 2, has_ended=False), Unsent("web", "chat", 3, 4, has_ended=True)
     outages = MissedOutages(saved)
     assert outages.saved == saved
     assert not list(outages.summaries(100, 60))
-    assert list(outages.summaries(160, 60)) == [("chat", {"web": (3, 4)}, True)]
+    assert list(outages.summaries(160, 60)) == [("chat", {"web": (3, 4)})]
 
 
 @pytest.mark.parametrize(
@@ -59,11 +59,11 @@ def test_what_ends_while_a_summary_is_sent_goes_into_the_next_one() -> None:
     outages = MissedOutages()
     miss(outages, "web", (1, 2))
     miss(outages, "db", (1, 2))
-    ((_, listed, _),) = outages.summaries(100, 60)
+    ((_, listed),) = outages.summaries(100, 60)
     miss(outages, "web", (3, 4))
     outages.forget_summarized("chat", listed, 100)
     assert not list(outages.summaries(159, 60))
-    assert list(outages.summaries(160, 60)) == [("chat", {"web": (1, 4)}, False)]
+    assert list(outages.summaries(160, 60)) == [("chat", {"web": (1, 4)})]
 
 
 def test_a_summary_that_was_moved_while_it_was_sent_stays_due() -> None:
@@ -74,12 +74,9 @@ def test_a_summary_that_was_moved_while_it_was_sent_stays_due() -> None:
     assert outages.channels == ("mail",)
 
 
-def test_an_outage_that_may_have_been_reported_marks_only_its_own_summary() -> None:
-    outages = MissedOutages()
-    miss(outages, "web", (1, 2), may_be_reported=True)
-    miss(outages, "db", (1, 2))
-    ((_, listed, is_marked),) = outages.summaries(100, 0)
-    assert is_marked
-    outages.forget_summarized("chat", listed, 100)
-    miss(outages, "web", (3, 4))
-    assert list(outages.summaries(100, 0)) == [("chat", {"web": (3, 4)}, False)]
+def test_a_restored_outage_delays_only_its_own_summary() -> None:
+    outages = MissedOutages([Unsent("web", "chat", 1, 2, has_ended=True)])
+    outages.forget_summarized("chat", {"web": (1, 2)}, 100)
+    outages.wait("web", "mail", (3, 4))
+    outages.end("web", "mail", "mail")
+    assert list(outages.summaries(100, 60)) == [("mail", {"web": (3, 4)})]

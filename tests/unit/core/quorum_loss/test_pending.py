@@ -60,15 +60,14 @@ def test_what_the_ledger_had_notified_is_not_notified_again() -> None:
     assert peer.live(60, ALONE, "web", "db") == [LOSS, ("chat", Content.DOWN, "db")]
 
 
-def test_an_alert_that_another_peer_has_claimed_is_marked_as_a_possible_repeat() -> None:
-    """On slow disks it can leave seconds before its result is written."""
+def test_an_alert_that_another_peer_has_only_claimed_is_sent() -> None:
+    """That peer may have stopped before it sent anything."""
     book = Book()
     claimed, _ = book.opened("web"), book.opened("db")
     book.claim(claimed[0])
     peer = Peer(config(), book.state)
     peer.live(5, WELL, "web", "db")
-    peer.live(60, ALONE, "web", "db")
-    assert {one.subjects: one.is_again for _, one in peer.sent[1:]} == {("web",): True, ("db",): False}
+    assert peer.live(60, ALONE, "web", "db") == [LOSS, ("chat", Content.DOWN, "web", "db")]
 
 
 def test_each_step_of_an_escalation_is_sent_once_and_no_reminder() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from support.core.lone_peer import ALONE, WELL
-from support.core.loss_steps import BESIDE, DISK, POSTED_ONLY, STRANDED, Scene, at, posted, routed
+from support.core.loss_steps import BESIDE, DISK, POSTED_ONLY, Scene, posted, routed
 from support.core.records import incident, item, ledger, record
 
 from watchtower.core.quorum_loss.groups import LocalGroups
@@ -46,7 +46,7 @@ def due(scene: Scene, *fails: str, wall=100, **own) -> tuple[list[PendingMessage
         ([], POSTED_ONLY, []),
         ([NOTICED], {}, []),
         ([replace(NOTICED, taken_by="mail")], {}, []),
-        ([NOTICED], {"outdated": ("m",)}, [replace(NOTICE, is_again=True)]),
+        ([NOTICED], {"outdated": ("m",)}, [NOTICE]),
     ],
 )
 def test_when_the_notice_is_due(alerts, position, messages) -> None:
@@ -60,10 +60,10 @@ def test_when_the_notice_is_due(alerts, position, messages) -> None:
     [
         ([], {}, [alert()], True),
         ([record()], {}, [], False),
-        ([record(ending=("web",))], {}, [alert(is_again=True)], False),
-        ([record(taken_by="mail")], {}, [alert(is_again=True, is_forwarded=True)], False),
-        ([], {"state": ledger(item()), "outdated": ()}, [alert(is_again=True)], False),
-        ([], {"status": replace(ALONE, had_quorum=False)}, [alert(is_again=True)], True),
+        ([record(ending=("web",))], {}, [alert()], True),
+        ([record(taken_by="mail")], {}, [alert(is_forwarded=True)], True),
+        ([], {"state": ledger(item()), "outdated": ()}, [alert()], False),
+        ([], {"status": replace(ALONE, had_quorum=False)}, [alert()], True),
     ],
 )
 def test_an_alert_is_due_until_its_channel_certainly_has_it(alerts, position, messages, is_missed) -> None:
@@ -80,21 +80,14 @@ def test_a_notice_is_renewed_when_the_majority_elsewhere_or_the_network_is_gone(
     step, notice = Scene().step(is_cut_off=True), replace(NOTICED, is_notice=True, is_partial=True)
     step.turns.elsewhere_boot = step.boot - ago_s
     step.turns.note_refusal(is_refused=is_offline)
-    assert (
-        list(pending_messages(step, [notice], MissedOutages(), LocalGroups()))
-        == [replace(NOTICE, is_again=True)] * is_due
-    )
-
-
-def test_an_alert_is_marked_if_a_peer_of_the_majority_may_probe_the_service() -> None:
-    assert due(Scene(**STRANDED), "web")[0] == [alert(is_again=True)]
+    assert list(pending_messages(step, [notice], MissedOutages(), LocalGroups())) == [NOTICE] * is_due
 
 
 def test_an_escalation_does_not_run_while_the_outage_is_left_to_a_majority() -> None:
     scene = Scene(settings=routed("notify: steps"), **BESIDE)
     assert due(scene, "web") == ([], ())
     scene.scope = Scope()
-    assert due(scene, "web", wall=120)[0] == [alert(is_again=True), alert(channel="mail", is_again=True)]
+    assert due(scene, "web", wall=120)[0] == [alert(), alert(channel="mail")]
 
 
 def test_a_peer_reports_only_its_kind_of_subject() -> None:
@@ -214,15 +207,6 @@ def test_a_recovery_in_alertmanagers_json_carries_the_first_alerts_of_its_group(
 
 
 @pytest.mark.parametrize(
-    ("lost", "gone", "is_marked"), [(10, 30, False), (10, 31, True), (50, 62, False), (50, 63, True)]
-)
-def test_an_outage_is_marked_if_it_was_found_soon_after_the_majority_elsewhere_ended(lost, gone, is_marked):
-    scene = Scene(since=lost)
-    scene.turns.elsewhere_boot = scene.step(gone).boot
-    assert due(scene, "web")[0] == [alert(is_again=is_marked)]
-
-
-@pytest.mark.parametrize(
     ("alerts", "position", "fails", "is_listed"),
     [
         ([], {}, [], True),
@@ -236,22 +220,3 @@ def test_an_outage_is_marked_if_it_was_found_soon_after_the_majority_elsewhere_e
 )
 def test_a_summary_lists_as_firing_only_what_will_get_a_recovery(alerts, position, fails, is_listed) -> None:
     assert for_summary(Scene(**position).step(100, fails), "hook", ["web"], alerts) == ["web"] * is_listed
-
-
-@pytest.mark.parametrize(
-    ("lost", "elsewhere", "is_again"), [(18, 31, True), (10, 30, False), (19, 31, False)]
-)
-def test_an_outage_that_is_found_within_a_minute_of_a_majority_elsewhere_is_marked(
-    lost, elsewhere, is_again
-) -> None:
-    scene = Scene(since=lost)
-    scene.turns.elsewhere_boot = at(elsewhere).boot
-    assert due(scene, "web")[0] == [alert(is_again=is_again)]
-
-
-@pytest.mark.parametrize(("lost", "wall", "is_again"), [(85, 150, False), (86, 130, True), (85, 151, True)])
-def test_a_stranded_outage_is_marked_if_it_began_with_the_loss_or_long_ago(lost, wall, is_again) -> None:
-    usual = routed("notify: chat")
-    pinned = replace(usual.services["web"], voters=("b",), is_pinned=True)
-    scene = Scene(**STRANDED, since=lost, settings=replace(usual, services={"web": pinned}))
-    assert due(scene, "web", wall=wall)[0] == [alert(is_again=is_again)]

@@ -80,7 +80,7 @@ def received(wall: float) -> State:
     ("position", "subjects"),
     [
         ({"state": ledger(item(service=DISK))}, [LOAD]),
-        ({"state": ledger(item(service=DISK, stage=Stage.CLAIMED))}, [LOAD]),
+        ({"state": ledger(item(service=DISK, stage=Stage.CLAIMED))}, [DISK, LOAD]),
         ({"state": ledger(item(service=DISK, stage=Stage.PENDING))}, [DISK, LOAD]),
         ({"state": received(0)}, [DISK, LOAD]),
         ({"state": received(89), "outdated": ()}, [LOAD]),
@@ -89,7 +89,7 @@ def received(wall: float) -> State:
         (BESIDE, []),
     ],
 )
-def test_only_a_first_alert_that_is_due_and_that_nobody_may_have_sent_is_missed(position, subjects) -> None:
+def test_only_a_first_alert_that_is_due_and_not_known_to_be_sent_is_missed(position, subjects) -> None:
     outages = Peer(**position).follow(100, DISK, LOAD).follow(125).unsent.saved
     assert [outage.service for outage in outages] == subjects
 

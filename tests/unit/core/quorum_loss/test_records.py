@@ -94,7 +94,7 @@ def test_a_recovery_that_another_peer_has_begun_may_have_arrived() -> None:
     sending = replace(peer.loss.alerts[-1], ending=("web",), maybe_delivered=("chat",))
     peer.loss.on_answers({"b": PeerState(has_quorum=False, alerts=(sending,))}, instant(peer.now))
     assert peer.live(3, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
-    assert peer.sent[-1][1].may_repeat
+    assert peer.sent[-1][1].is_retry("chat")
 
 
 def test_an_unanswered_alert_gets_each_recovery_once_the_majority_is_back() -> None:

@@ -48,18 +48,10 @@ def test_a_recovery_in_flight_is_saved_until_it_has_failed(
     assert recoveries.saved == ()
 
 
-def test_a_recovery_in_flight_may_be_repeated_only_by_another_message() -> None:
-    recoveries, first = running(), message(Content.RESOLVED, "web")
-    recoveries.record_attempt(first, ["chat"])
-    assert not recoveries.may_repeat(first, "chat")
-    assert recoveries.may_repeat(message(Content.RESOLVED, "web", channel="mail"), "chat")
-
-
 def test_a_recovery_counts_wherever_it_may_have_arrived() -> None:
     recoveries, end = running(WEB), message(Content.RESOLVED, "db")
     recoveries.record_outcome(end, ["mail"], ["pager"], NOW)
     assert recoveries.saved == (WEB, Recovery("db", "mail", 100), Recovery("db", "pager", 100))
-    assert [recoveries.may_repeat(end, name) for name in ("chat", "mail", "pager")] == [False, True, True]
 
 
 def test_the_closing_message_of_a_removed_peer_is_no_recovery() -> None:
@@ -84,7 +76,6 @@ def test_only_an_accepted_alert_outdates_a_recovery(
     recoveries = running(WEB)
     recoveries.record_outcome(message(content, "web"), taken_by, perhaps, NOW)
     assert (WEB in recoveries.saved) is is_kept
-    assert recoveries.may_repeat(message(Content.RESOLVED, "web"), "chat") is is_kept
 
 
 @pytest.mark.parametrize(
@@ -117,8 +108,8 @@ def crosses(recoveries: SentRecoveries, created_wall: float, left_wall: float) -
     [
         pytest.param("chat", 90, 91, False, id="the clock of the recovery was ahead"),
         pytest.param("mail", 90, 91, True, id="the retraction was on another channel"),
-        pytest.param("chat", 105, 80, True, id="an unconfirmed alert from before the recovery stands for it"),
-        pytest.param("chat", 105, 101, False, id="one from after the recovery does"),
+        pytest.param("chat", 105, 80, True, id="an older peer took an earlier unconfirmed alert for it"),
+        pytest.param("chat", 105, 101, False, id="it took one from after the recovery"),
     ],
 )
 def test_the_alert_after_a_retraction(channel, created_wall, left_wall, is_crossed) -> None:

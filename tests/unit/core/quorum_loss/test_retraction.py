@@ -97,10 +97,8 @@ def test_a_recovery_is_repeated_if_a_retracted_alert_may_have_followed_it(
 def test_a_second_recovery_names_all_subjects_in_the_same_thread() -> None:
     """Its id is fixed, because peers of different releases must agree on it."""
     state, both = ledger(item(), item("o", incident=2, service="db", stage=Stage.PENDING)), ("web", "db")
-    again = retraction.second_recovery(state, replace(ENDED, replaces=("n", "o")))
-    assert again == record(
-        id="m-again-a298439d", key=ENDED.thread, subjects=both, ending=both, maybe_delivered=("chat",)
-    )
+    again = retraction.second_recovery(state, replace(ENDED, replaces=("n", "o"), maybe_delivered=("chat",)))
+    assert again == record(id="m-again-a298439d", key=ENDED.thread, subjects=both, ending=both)
     assert retraction.is_second_recovery(again)
     assert not retraction.is_second_recovery(ENDED)
 

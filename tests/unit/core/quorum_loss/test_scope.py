@@ -58,28 +58,15 @@ def test_a_service_is_left_to_a_majority_that_has_one_of_its_peers(peers, voters
 )
 def test_its_only_peer_reports_a_service_whatever_keeps_it_out_of_the_log(status) -> None:
     peer = beside_a_majority(WIKI, WEB)
-    peer.failed_wall = instant(peer.now + 6).wall
     assert peer.live(30, status, "wiki", "web") == [LOSS] * status.had_quorum + [DOWN]
-    assert peer.sent[-1][1].is_again is not status.had_quorum
     assert peer.live(30, status, up=("wiki", "web")) == [RECOVERED]
 
 
-def test_an_outage_from_the_time_of_the_loss_may_have_been_confirmed_by_the_last_vote() -> None:
-    peer = beside_a_majority(WIKI, WEB)
-    peer.failed_wall = instant(peer.now + 5).wall
-    assert peer.live(30, ALONE, "wiki") == [LOSS, DOWN]
-    assert peer.sent[-1][1].is_again
-
-
-@pytest.mark.parametrize(("later_s", "is_marked"), [(0, True), (55, True), (80, False)])
-def test_a_majority_that_is_gone_may_have_reported_the_outages_of_its_time(later_s, is_marked) -> None:
+def test_the_outages_that_were_left_to_a_majority_are_reported_when_it_is_gone() -> None:
     peer = beside_a_majority(WEB)
-    peer.live(30)
+    assert peer.live(30, ALONE, "web") == [LOSS]
     peer.answers = {}
-    peer.live(later_s)
-    peer.failed_wall = instant(peer.now).wall
-    peer.live(30, ALONE, "web")
-    assert [sent.is_again for _, sent in peer.sent if sent.content is Content.DOWN] == [is_marked]
+    assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web"), LOSS]
 
 
 def test_the_notice_says_what_the_peer_still_reports() -> None:
@@ -160,7 +147,6 @@ def test_a_service_is_not_left_to_an_unhealthy_peer() -> None:
     assert peer.live(30, ALONE, "wiki") == [LOSS]
     peer.answers = MAJORITY | {"b": replace(MAJORITY["b"], can_notify=False)}
     assert peer.live(10, ALONE, "wiki") == [DOWN]
-    assert peer.sent[-1][1].is_again
 
 
 def test_the_alert_of_a_deleted_service_is_closed() -> None:

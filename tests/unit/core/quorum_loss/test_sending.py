@@ -4,28 +4,13 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import Book, instant, service
+from support.core.builders import instant, service
 from support.core.lone_peer import ALONE, LOSS, WEB, WELL, Peer, config, restart
 
 from watchtower.core.model import Severity
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import ClusterStatus, Content
-
-
-@pytest.mark.parametrize("has_arrived", [False, True])
-def test_a_recovery_is_marked_where_it_falls_back_to_a_channel_with_its_own(has_arrived: bool) -> None:
-    peer = Peer(config())
-    peer.live(30, ALONE, "web")
-    peer.live(5, ALONE, up=("web",))
-    recovery = peer.sent[-1][1]
-    peer.loss.sending.record_attempt(recovery, "mail")
-    assert not peer.loss.sending.for_channel(recovery, "mail").is_again
-    of_mail = replace(recovery, channels=("mail",))
-    peer.loss.sending.record_attempt(of_mail, "mail")
-    if has_arrived:
-        peer.loss.sending.record_outcome(of_mail, "mail", instant(peer.now))
-    assert peer.loss.sending.for_channel(recovery, "mail").is_again
 
 
 @pytest.mark.parametrize(
@@ -141,19 +126,7 @@ def test_outages_that_wait_for_a_message_outlast_a_restart(status: ClusterStatus
     said = [one for _, one in peer.sent if one.content in (Content.DOWN, Content.MISSED)]
     assert sorted(name for one in said for name in one.subjects) == list(names)
     assert said[-1].periods["s5"][1] == stopped_wall
-    assert [one.is_again for one in said if "s4" in one.subjects] == [True]
     assert peer.loss.unsent == ()
-
-
-def test_what_the_majority_may_have_reported_is_marked_in_the_summary() -> None:
-    """The outage that waits comes and goes as an incident before the majority counts as stable."""
-    peer, names = behind_the_rate_limit()
-    book = Book()
-    book.opened("s5")
-    book.must("a", book.closing("s5"))
-    peer.state = book.state
-    peer.live(130, WELL, up=names)
-    assert [one.is_again for _, one in peer.sent if "s5" in one.subjects] == [True]
 
 
 def test_an_outage_that_ends_while_its_alert_is_sent_is_not_called_missed() -> None:

@@ -21,7 +21,7 @@ from support.core.loss_steps import (
 )
 from support.core.records import item, ledger, record
 
-from watchtower.core.model import Level, NoticeKind, ServiceRow, Stage
+from watchtower.core.model import Level, Stage
 from watchtower.core.quorum_loss.missed import MissedOutages
 from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.sending import Sending
@@ -60,12 +60,17 @@ class Peer(Scene):
     def miss(self, channel: str, *subjects: str) -> Peer:
         for subject in subjects:
             self.unsent.wait(subject, channel, (80, 90))
-            self.unsent.end(subject, channel, channel, may_be_reported=False)
+            self.unsent.end(subject, channel, channel)
         return self
 
 
 def named(messages) -> list[tuple[str, ...]]:
     return [(message.channels[0], *message.subjects) for message in messages]
+
+
+def retried(message: Outgoing) -> tuple[str, ...]:
+    """The channels on which the message has `may_repeat`."""
+    return tuple(filter(message.is_retry, ("chat", "mail", "pager")))
 
 
 # Attempts
@@ -104,40 +109,33 @@ def test_which_failures_show_that_the_peer_reaches_no_channel(alerts, arguments,
 
 
 @pytest.mark.parametrize(
-    ("other", "channel", "step", "is_again"),
-    [
-        (record(taken_by="mail"), "mail", 0, True),
-        (record(taken_by="", maybe_delivered=("mail",)), "mail", 0, True),
-        (record(taken_by="mail"), "mail", 1, False),
-        (record(taken_by="mail", subjects=("db",)), "mail", 0, False),
-        (record(taken_by="mail", id="new"), "mail", 0, False),
-        (record(), "chat", 0, False),
-        (PAGED, "pager", 0, False),
-    ],
+    ("alerts", "own"),
+    [([], {"fails": ["web"]}), ([record()], {"up": ["web"]})],
+    ids=["alert", "recovery"],
 )
-def test_an_alert_is_marked_where_it_falls_back_to_a_channel_that_has_it(
-    other, channel, step, is_again
-) -> None:
-    peer = Peer(other)
-    peer.begin()
-    about = (record(id="new", step=step),)
-    message = Outgoing(id="new", content=Content.DOWN, channels=("chat",), alerts=about, subjects=("web",))
-    assert peer.sending.for_channel(message, channel) == replace(message, is_again=is_again)
+@pytest.mark.parametrize("perhaps", [(), ("chat",), ("mail",)])
+def test_a_message_is_a_retry_only_where_an_attempt_may_have_arrived(alerts, own, perhaps) -> None:
+    peer = Peer(*alerts)
+    (first,) = peer.begin(**own)
+    assert retried(first) == ()
+    peer.sending.record_outcome(first, "", at(100), perhaps)
+    (second,) = peer.begin(105, **own)
+    assert (second.id, retried(second)) == (first.id, perhaps)
 
 
-@pytest.mark.parametrize(
-    ("changes", "is_again"),
-    [
-        ({}, True),
-        ({"step": 1}, True),
-        ({"maybe_delivered": ("pager",)}, False),
-        ({"subjects": ("db",)}, False),
-    ],
-)
-def test_an_alert_is_marked_while_another_falls_back_to_its_channel(changes, is_again) -> None:
-    peer = Peer(replace(IN_DOUBT, channel="mail", **changes))
+def test_an_alert_is_no_retry_where_another_alert_of_its_outage_may_be() -> None:
+    peer = Peer(replace(IN_DOUBT, channel="mail"))
     (message,) = (one for one in peer.begin(fails=["web"]) if one.channels[0] == "chat")
-    assert message.is_again is is_again
+    assert retried(message) == ()
+
+
+def test_a_recovery_that_has_gained_an_alert_is_no_retry() -> None:
+    """A program that drops repeats would never learn that db has recovered."""
+    peer = Peer(record(), record(id="d", subjects=("db",)))
+    (first,) = peer.begin(up=["web"])
+    peer.sending.record_outcome(first, "", at(100), ("chat",))
+    (second,) = peer.begin(105, up=["web", "db"])
+    assert (second.subjects, retried(second)) == (("web", "db"), ())
 
 
 @pytest.mark.parametrize(("alert", "saved"), [(record(), (Recovery("web", "chat", 100),)), (PAGED, ())])
@@ -147,7 +145,7 @@ def test_a_recovery_in_doubt_is_remembered_unless_it_closes_a_page(alert, saved)
     assert peer.recoveries.saved == saved
     peer.sending.record_outcome(message, "", at(100), (alert.channel,))
     assert peer.recoveries.saved == saved
-    assert peer.begin(105, up=["web"])[0].may_repeat
+    assert peer.begin(105, up=["web"])[0].is_retry(alert.channel)
 
 
 def test_a_success_resets_the_pauses() -> None:
@@ -206,7 +204,7 @@ def test_an_isolated_peer_does_not_hold_back_prometheus_alerts() -> None:
 
 def test_an_alert_that_a_last_resort_has_is_retried_only_on_its_own_channel() -> None:
     (message,) = Peer(record(taken_by="mail")).begin(fails=["web"])
-    assert (message.channels, message.is_again) == (("chat",), True)
+    assert (message.channels, retried(message)) == (("chat",), ())
 
 
 def test_that_retry_does_not_count_as_another_of_the_first_three_messages() -> None:
@@ -262,7 +260,7 @@ def test_a_recovery_is_confirmed_by_a_majority_and_first_tries_only_its_channel(
     peer = Peer(alert, notices=[NOTICED] * (status is ALONE), status=status, **UP)
     (end,) = peer.begin(up=["web"])
     assert (end.content, end.channels, end.subjects) == (Content.RESOLVED, (alert.channel,), ("web",))
-    assert (end.is_confirmed, end.is_again, end.is_apart) == (status.has_quorum, False, False)
+    assert (end.is_confirmed, retried(end), end.is_apart) == (status.has_quorum, (), False)
 
 
 @pytest.mark.parametrize(("up", "closed"), [([], []), (["db"], [(("pager",), ("web",))])])
@@ -306,25 +304,7 @@ def test_with_a_majority_a_recovery_does_not_cross_an_alert_again(state, status,
 def test_a_recovery_is_left_only_to_a_peer_that_knows_the_alert() -> None:
     answers = {"a": PeerState(has_quorum=False, can_notify=True, alerts=(record(),))}
     (end,) = Peer(record(), record(id="d", subjects=("db",)), answers=answers).begin(up=["web", "db"])
-    assert (end.subjects, end.is_again) == (("db",), True)
-
-
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        {"recoveries": [Recovery("web", "chat", 90)]},
-        {"state": ledger(item(kind=NoticeKind.RESOLVED, stage=Stage.CLAIMED), closed_wall=60)},
-    ],
-)
-def test_a_recovery_that_the_channel_may_have_is_marked(arguments) -> None:
-    assert Peer(record(), **arguments).begin(up=["web"])[0].is_again
-
-
-@pytest.mark.parametrize(("by", "is_again"), [("c", True), ("b", False)])
-def test_the_recovery_of_an_alert_that_was_just_learned_is_marked(by, is_again) -> None:
-    answers = {"c": PeerState(has_quorum=False, alerts=(record(by=by),))}
-    (end,) = Peer(record(by=by), answers=answers, since=95).begin(up=["web"])
-    assert end.is_again is is_again
+    assert end.subjects == ("db",)
 
 
 def test_services_and_prometheus_alerts_have_separate_recoveries() -> None:
@@ -407,16 +387,6 @@ def test_an_outage_waits_until_it_is_alerted_or_left_to_the_ledger(channel, aler
     assert peer.unsent.saved == (replace(outage, until_wall=100),) * waits
 
 
-@pytest.mark.parametrize(
-    ("turns", "since_wall", "is_again"), [((), 0.5, False), ((79,), 80, False), ((80,), 80, True)]
-)
-def test_a_summary_is_marked_if_the_ledger_has_seen_a_change_since(turns, since_wall, is_again) -> None:
-    peer = Peer(state=replace(ledger(), services={"web": ServiceRow(turns=turns)}))
-    peer.unsent.wait("web", "chat", (since_wall, 90))
-    peer.sending.follow_unsent(peer.step(up=["web"]))
-    assert [summary.is_again for summary in (*peer.send(100), *peer.send(160))] == [is_again]
-
-
 def test_an_outage_that_has_ended_is_summarized_on_its_own_channel() -> None:
     outage = Unsent("web", "mail", 80, 90, has_ended=False)
     peer = Peer(unsent=[outage])
@@ -432,13 +402,32 @@ def test_a_summary_moves_if_its_channel_can_no_longer_take_it(channel, target) -
     assert named(peer.miss(channel, "web").send()) == [(target, "web")]
 
 
-def test_a_summary_avoids_pagers_and_its_retry_is_marked_and_holds_back_no_other() -> None:
+def test_a_summary_avoids_pagers_and_its_failure_holds_back_no_other() -> None:
     peer = Peer().miss("chat", "web")
     (summary,) = peer.send(taken_by="")
     assert "pager" not in summary.channels
-    assert (summary.alerts[0].at_wall, summary.is_again) == (100, False)
+    assert (summary.alerts[0].at_wall, retried(summary)) == (100, ())
     assert named(peer.miss("mail", "db").send(101)) == [("mail", "db")]
-    assert peer.send(105)[0].is_again
+    assert [(one.id, retried(one)) for one in peer.send(105)] == [(summary.id, ())]
+
+
+def test_the_retries_of_a_summary_keep_its_id_and_who_may_have_it() -> None:
+    peer, attempts = Peer().miss("chat", "web"), []
+    for wall, perhaps in ((100, ("chat",)), (105, ("mail",)), (115, ())):
+        (summary,) = peer.begin(wall)
+        peer.sending.record_outcome(summary, "", at(wall), perhaps)
+        attempts.append(summary)
+    assert [retried(summary) for summary in attempts] == [(), ("chat",), ("chat", "mail")]
+    assert len({summary.id for summary in attempts}) == 1
+
+
+def test_a_summary_that_has_grown_is_no_retry() -> None:
+    peer = Peer().miss("chat", "web")
+    (first,) = peer.begin()
+    peer.sending.record_outcome(first, "", at(100), ("chat",))
+    (second,) = peer.miss("chat", "db").begin(105)
+    assert (second.subjects, retried(second)) == (("web", "db"), ())
+    assert second.id != first.id
 
 
 @pytest.mark.parametrize(

@@ -207,26 +207,14 @@ def test_a_peer_knows_that_its_notice_is_undelivered() -> None:
     assert not peer.loss.is_notice_undelivered
 
 
-def test_a_recovery_is_marked_if_an_earlier_peer_may_send_it_too() -> None:
-    """That peer may have learned of the alert since its latest answer."""
-    for other, is_marked in (("a", True), ("c", False)):
-        peer = Peer(config())
-        peer.loss = QuorumLossSender("b", peer._new_id)
-        peer.live(40, ALONE, "web")
-        peer.answers = {other: PeerState(has_quorum=False, can_notify=True)}
-        peer.live(5, ALONE, "web")
-        assert peer.live(3, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
-        assert peer.sent[-1][1].is_again is is_marked
-
-
 @pytest.mark.parametrize(("away_s", "again"), [(2, []), (60, [LOSS, ("chat", Content.DOWN, "web")])])
-def test_a_peer_that_was_away_reports_again_and_says_so(away_s: int, again: list[tuple[str, ...]]) -> None:
+def test_a_peer_that_was_away_reports_again(away_s: int, again: list[tuple[str, ...]]) -> None:
     """The others may have had a majority meanwhile, and reported the recovery."""
     peer = Peer(config())
     peer.live(30, ALONE, "web")
     peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, WALL + peer.now - away_s)
     assert peer.live(90, ALONE, "web") == again
-    assert [one.is_again for _, one in peer.sent] == [False, False] + [True] * len(again)
+    assert not any(one.is_retry("chat") for _, one in peer.sent)
 
 
 def test_a_peer_that_was_suspended_asks_the_others_before_it_sends() -> None:

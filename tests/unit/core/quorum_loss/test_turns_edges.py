@@ -145,8 +145,7 @@ def test_a_removed_peer_closes_only_what_it_has_opened(alert, is_mine) -> None:
         (30, {"a": replace(MAJORITY, can_notify=True)}, True),
         (15, {"a": RESERVE}, True),
         (15, {"a": UNFIT}, True),
-        (14, {"a": UNFIT}, False),
-        (14, {"c": UNFIT}, True),
+        (14, {"a": UNFIT}, True),
     ],
 )
 def test_the_first_peer_that_has_been_able_for_long_enough_sends(seconds, answers, is_mine) -> None:
@@ -164,32 +163,6 @@ def test_prometheus_alerts_are_not_left_to_a_release_that_does_not_send_them(kep
 @pytest.mark.parametrize(("status", "is_mine"), [(WELL, False), (ALONE, True)])
 def test_a_majority_leaves_the_recovery_to_a_sender_that_is_still_cut_off(status, is_mine) -> None:
     assert Peer().live(30, status).poll(c=UNFIT).has_turn(record(by="c")) is is_mine
-
-
-@pytest.mark.parametrize(
-    ("status", "others", "waits"), [(WELL, "a", True), (WELL, "", False), (ALONE, "a", False)]
-)
-def test_a_recovery_waits_two_rounds_while_an_earlier_peer_may_learn_its_alert(status, others, waits) -> None:
-    alert, answer = record(by="c"), PeerState(has_quorum=status.has_quorum)
-    answers = dict.fromkeys(others, answer) | {"c": replace(answer, alerts=(alert,))}
-    peer = Peer().live(30, status).poll(**answers)
-    assert peer.has_turn(alert) is not waits
-    assert peer.live(5, status).poll(**answers).has_turn(alert) is not waits
-    assert peer.live(5, status).poll(**answers).has_turn(alert)
-
-
-@pytest.mark.parametrize(
-    ("status", "answer", "is_shared"),
-    [
-        (ALONE, ABLE, True),
-        (WELL, ABLE, True),
-        (WELL, replace(ABLE, has_quorum=True), False),
-        (ALONE, UNFIT, False),
-        (ALONE, replace(ABLE, has_quorum=True), False),
-    ],
-)
-def test_a_turn_is_shared_with_a_peer_that_may_send_without_a_majority(status, answer, is_shared) -> None:
-    assert Peer(status).poll(a=answer).turns.may_share_turn(0) is is_shared
 
 
 @pytest.mark.parametrize(("held_s", "waits"), [(9, False), (10, True)])
@@ -347,75 +320,3 @@ def test_only_a_peer_with_a_majority_counts_as_unfit_to_alert_for_it() -> None:
 @pytest.mark.parametrize(("status", "boot"), [(ALONE, 12), (WELL, 0)])
 def test_a_peer_without_a_majority_remembers_when_it_last_knew_of_one(status, boot) -> None:
     assert Peer(status).poll(a=MAJORITY).live(20, status).turns.elsewhere_boot == boot
-
-
-@pytest.mark.parametrize(
-    ("able_s", "rival", "has_turn"), [(11, "a", False), (12, "a", True), (11, "c", True)]
-)
-def test_a_peer_that_has_just_become_able_leaves_recoveries_to_an_earlier_one(able_s, rival, has_turn):
-    peer = Peer().live(15 + able_s).poll(**{rival: replace(UNFIT, alerts=(record(),))})
-    assert (peer.has_turn(record()), peer.has_turn()) == (has_turn, True)
-
-
-@pytest.mark.parametrize(
-    ("seconds", "own", "is_shared"), [(11, HEALTHY, True), (12, HEALTHY, False), (20, UNHEALTHY, True)]
-)
-def test_an_unfit_peer_of_the_majority_sends_too_until_it_knows_of_an_able_one(seconds, own, is_shared):
-    peer = Peer().live(5, WELL, UNHEALTHY).live(1 + seconds, WELL, own).poll(c=MAJORITY)
-    assert peer.turns.may_share_turn(peer.boot) is is_shared
-
-
-@pytest.mark.parametrize(
-    ("other", "seconds", "is_mine"), [("a", 11, False), ("a", 12, True), ("c", 11, True)]
-)
-@pytest.mark.parametrize("witness", ["", "b"])
-def test_a_recovery_waits_until_an_earlier_peer_can_know_this_ones_role(
-    witness, other, seconds, is_mine
-) -> None:
-    peer = (
-        Peer(ALONE, after_s=10, witness=witness)
-        .live(seconds)
-        .poll(**{other: replace(UNFIT, alerts=(record(),))})
-    )
-    assert (peer.has_turn(record()), peer.has_turn()) == (is_mine, True)
-
-
-@pytest.mark.parametrize(
-    ("seconds", "own", "is_shared"), [(11, HEALTHY, True), (12, HEALTHY, False), (12, UNHEALTHY, True)]
-)
-def test_with_a_majority_unfit_peers_send_too_until_they_know_an_able_one(seconds, own, is_shared) -> None:
-    peer = Peer(ALONE).step(1, WELL, own).live(seconds, WELL, own).poll(c=MAJORITY)
-    assert peer.turns.may_share_turn(peer.boot) is is_shared
-
-
-@pytest.mark.parametrize("other", ["a", "c"])
-def test_just_after_a_loss_any_peer_that_answers_may_have_sent_the_recovery(other) -> None:
-    peer = Peer().poll(**{other: MAJORITY}).live(5)
-    assert peer.turns.may_share_turn(peer.boot)
-    assert not peer.poll(**{other: MAJORITY}).turns.may_share_turn(peer.boot)
-
-
-@pytest.mark.parametrize(
-    ("status", "by", "rounds", "is_new"),
-    [(ALONE, "c", 1, True), (ALONE, "c", 2, True), (ALONE, "c", 3, False), (ALONE, "b", 1, False),
-     (WELL, "c", 1, False)],
-)  # fmt: skip
-def test_later_peers_need_two_rounds_to_know_that_this_one_has_their_alert(status, by, rounds, is_new):
-    peer, alert = Peer(status), record(by=by)
-    for _ in range(rounds):
-        peer.live(5, status).poll(c=replace(ABLE, alerts=(alert,)))
-    assert peer.turns.has_just_learned(alert, peer.boot) is is_new
-    assert not peer.turns.has_just_learned(record(by=by, id="other"), peer.boot)
-
-
-@pytest.mark.parametrize("is_shared", [True, False])
-def test_another_peer_may_be_making_the_same_copy_of_a_lost_senders_alert(is_shared) -> None:
-    peer, copy = Peer(ALONE), record(by="a", copy_of="first")
-    for _ in range(3):
-        peer.live(5, ALONE).poll(c=replace(ABLE, alerts=(copy,) * is_shared))
-    assert peer.turns.has_just_learned(copy, peer.boot) is not is_shared
-
-
-def test_just_after_a_loss_a_peer_that_nobody_answers_marks_no_recovery() -> None:
-    peer = Peer().poll().live(5)
-    assert not peer.turns.may_share_turn(peer.boot)

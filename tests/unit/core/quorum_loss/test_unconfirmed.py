@@ -67,29 +67,29 @@ def test_at_most_five_other_channels_are_tried() -> None:
 
 
 RECEIVED = {
-    "accepted": (record(), {CHAT: 0}, {CHAT}, set()),
-    "by its fallback": (record(taken_by="mail"), {CHAT: 0, MAIL: 0}, {CHAT, MAIL}, set()),
-    "an escalation": (record(taken_by="mail", step=2), {CHAT: 2, MAIL: 0}, {CHAT, MAIL}, set()),
-    "as a last resort": (record(channel="pager"), {CHAT: 0}, {CHAT, PAGER}, {PAGER}),
-    "not accepted": (record(taken_by=""), {}, set(), set()),
-    "resolved": (record(subjects=()), {}, set(), set()),
-    "perhaps resolved": (record(ending=("web",)), {}, {CHAT}, set()),
-    "a copy": (record(copy_of="other"), {}, {CHAT}, set()),
-    "from before an absence": (record(id="old"), {}, {CHAT}, set()),
+    "accepted": (record(), {CHAT: 0}, set()),
+    "by its fallback": (record(taken_by="mail"), {CHAT: 0, MAIL: 0}, set()),
+    "an escalation": (record(taken_by="mail", step=2), {CHAT: 2, MAIL: 0}, set()),
+    "as a last resort": (record(channel="pager"), {CHAT: 0}, {PAGER}),
+    "not accepted": (record(taken_by=""), {}, set()),
+    "resolved": (record(subjects=()), {}, set()),
+    "perhaps resolved": (record(ending=("web",)), {}, set()),
+    "a copy": (record(copy_of="other"), {}, set()),
+    "from before an absence": (record(id="old"), {}, set()),
 }
 
 
 @pytest.mark.parametrize("case", RECEIVED)
 def test_what_a_channel_has_received(case: str) -> None:
-    alert, steps, perhaps, forwarded = RECEIVED[case]
+    alert, steps, forwarded = RECEIVED[case]
     sent = SentAlerts(context(), [alert], frozenset({"old"}))
-    assert (sent.steps, sent.perhaps, sent.forwarded) == (steps, perhaps, forwarded)
+    assert (sent.steps, sent.forwarded) == (steps, forwarded)
 
 
 def test_the_first_time_and_the_highest_step_count() -> None:
     alerts = [record(copy_of="other", taken_by="pager"), record(step=2, at_wall=90), record(step=1)]
     sent = SentAlerts(context(), [record(id="old", step=3), *alerts], frozenset({"old"}))
-    assert (sent.steps, sent.first_wall, sent.perhaps) == ({CHAT: 2}, {"web": 90}, {CHAT, PAGER})
+    assert (sent.steps, sent.first_wall) == ({CHAT: 2}, {"web": 90})
 
 
 def test_only_subjects_of_the_alert_are_ending() -> None:
@@ -115,7 +115,7 @@ def test_a_recovery_goes_where_its_alerts_were_accepted() -> None:
     """Its id is fixed, because peers of different releases must agree on it."""
     alerts = record(taken_by="ann"), record(id="o", taken_by="ann", maybe_delivered=("ann",))
     end = unconfirmed.message_about(context(), Content.RESOLVED, alerts, ("web",))
-    assert (end.id, end.channels, end.may_repeat) == ("da06cc9136c0ebb0", ("ann",), True)
+    assert (end.id, end.channels) == ("da06cc9136c0ebb0", ("ann",))
 
 
 @pytest.mark.parametrize(
