@@ -256,7 +256,6 @@ def test_a_silence_holds_back_the_alert_that_confirms_an_outage(tmp_path: Path) 
             recipients.assert_confirmed("web")
 
 
-@pytest.mark.full
 def test_an_alert_of_an_earlier_outage_does_not_hide_a_new_one(tmp_path: Path) -> None:
     """Peer c misses the recovery. It returns with its alert when all peers start, during a new outage."""
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, _, services):
@@ -338,6 +337,7 @@ def test_the_pages_that_a_replaced_host_leaves_open_are_those_of_the_runbook(tmp
         with running(Cluster(tmp_path, services=services, notify=notify)) as cluster:
             db.status = 500
             wait_for_page("[DOWN] db")
+            pause(5.0)  # a peer that has only just got a majority distrusts its ledger, and pages again
             leave_alone(cluster, "c")
             web.status = 500
             wait_for_page("[DOWN] web")

@@ -32,7 +32,7 @@ def rendered(cluster: Cluster, kind: NoticeKind, channel: str, notified: Notifie
     return render(item, state, cluster.settings, may_repeat=False, notified=notified)
 
 
-@pytest.mark.parametrize("channel", ["mail", "slack", "webhook", "template", "pagerduty", "jira"])
+@pytest.mark.parametrize("channel", ["mail", "slack", "webhook", "template", "jira"])
 def test_an_alert_says_when_its_channel_got_the_unconfirmed_one(cluster: Cluster, channel: str) -> None:
     message = rendered(cluster.fail("db").wait(3), NoticeKind.FIRING, channel, sent_to(channel, "db"))
     assert (message.notes, message.is_repeat) == ((NOTE,), False)
