@@ -76,7 +76,9 @@ def test_a_summary_that_was_moved_while_it_was_sent_stays_due() -> None:
 
 def test_a_restored_outage_delays_only_its_own_summary() -> None:
     outages = MissedOutages([Unsent("web", "chat", 1, 2, has_ended=True)])
+    outages.wait("db", "mail", (3, 4))
     outages.forget_summarized("chat", {"web": (1, 2)}, 100)
     outages.wait("web", "mail", (3, 4))
-    outages.end("web", "mail", "mail")
-    assert list(outages.summaries(100, 60)) == [("mail", {"web": (3, 4)})]
+    for service in ("db", "web"):
+        outages.end(service, "mail", "mail")
+    assert list(outages.summaries(100, 60)) == [("mail", {"db": (3, 4), "web": (3, 4)})]

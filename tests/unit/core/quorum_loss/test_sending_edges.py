@@ -148,6 +148,12 @@ def test_a_recovery_in_doubt_is_remembered_unless_it_closes_a_page(alert, saved)
     assert peer.begin(105, up=["web"])[0].is_retry(alert.channel)
 
 
+def test_an_accepted_recovery_is_remembered() -> None:
+    peer = Peer(record())
+    peer.send(up=["web"])
+    assert peer.recoveries.saved == (Recovery("web", "chat", 100),)
+
+
 def test_a_success_resets_the_pauses() -> None:
     peer = Peer(notices=())
     peer.send(100, taken_by="")
