@@ -328,7 +328,7 @@ class Sending:
                 is_apart=len(subjects) < len(periods),
             )
             failed = self._failed_summaries.pop(channel, None)
-            if failed and failed.periods == message.periods:
+            if failed and failed.alerts[0].maybe_delivered and failed.periods == message.periods:
                 message = replace(message, id=failed.id, alerts=failed.alerts)
             yield self._begin(step, message)
 

@@ -414,7 +414,7 @@ def test_a_summary_avoids_pagers_and_its_failure_holds_back_no_other() -> None:
     assert "pager" not in summary.channels
     assert (summary.alerts[0].at_wall, retried(summary)) == (100, ())
     assert named(peer.miss("mail", "db").send(101)) == [("mail", "db")]
-    assert [(one.id, retried(one)) for one in peer.send(105)] == [(summary.id, ())]
+    assert [(one.id == summary.id, retried(one)) for one in peer.send(105)] == [(False, ())]
 
 
 def test_the_retries_of_a_summary_keep_its_id_and_who_may_have_it() -> None:
