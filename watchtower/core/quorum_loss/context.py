@@ -20,7 +20,7 @@ from watchtower.core.model import (
     Verdict,
     Vote,
 )
-from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
+from watchtower.core.quorum_loss.incidents import DueStep, LedgerAlerts, LocalIncidents
 from watchtower.core.quorum_loss.scope import Scope
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
@@ -167,9 +167,16 @@ class StepContext(Struct, frozen=True, kw_only=True):
         The other peers must have been polled first, because one of them may have resolved the ledger's alert.
         """
         is_informed = self.status.has_quorum and not self.turns.must_ask
-        return (
-            is_informed and subject not in self.scope.stranded and self.ledger.has_taken_over(subject, alert)
-        )
+        if not is_informed or subject in self.scope.stranded:
+            return False
+        return self.ledger.has_taken_over(subject, alert) and not self._may_get_worse(subject, alert)
+
+    def _may_get_worse(self, subject: str, alert: UnconfirmedAlert) -> bool:
+        """True if the channel has only a warning from the ledger, which may yet confirm the outage."""
+        incident = self.context.state.open_incident(subject)
+        if incident is None or self.ledger.covers(DueStep(incident, alert.taken_by, 0)):
+            return False
+        return self._awaits_confirmation(subject)
 
     def wants_recovery(self, subject: str, channel: str, instead_of: str = "") -> bool:
         """True if the channel is to be notified when the subject recovers. It may be another's fallback."""

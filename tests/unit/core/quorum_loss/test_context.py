@@ -168,6 +168,22 @@ def test_the_ledger_takes_over_once_a_majority_has_been_polled(status, must_ask,
 
 
 @pytest.mark.parametrize(
+    ("level", "fails", "is_taken"),
+    [
+        (Level.DEGRADED, ["web"], False),
+        (Level.DEGRADED, [], True),
+        (Level.DOWN, ["web"], True),
+    ],
+)
+def test_a_warning_takes_over_no_outage_that_may_yet_be_confirmed(level, fails, is_taken) -> None:
+    warned = ledger(item(notice=replace(item().notice, level=level)))
+    state = replace(warned, peers=Book().state.peers)
+    step = Scene(status=WELL, state=state).step(fails=fails)
+    step.turns.must_ask = False
+    assert step.is_taken_over("web", record()) is is_taken
+
+
+@pytest.mark.parametrize(
     ("subject", "channel", "taken_by", "is_owed"),
     [
         ("web", "mail", "mail", False),
