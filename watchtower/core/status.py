@@ -432,6 +432,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `is_unstable`: the majority is flapping, so this notice stands for further losses too.
     - `is_confirmed`: a majority agrees with the recovery.
     - `goes_on`: the subjects that still fail and pass to the ledger.
+    - `may_have_news`: an earlier attempt at this recovery may have named other subjects.
     - `is_forwarded`: a last resort has this first alert already, and it now goes only to its own channel.
     - `periods`: the times of the missed outages.
     - `incidents`: its subjects as this peer sees them. `state`: the other incidents, such as dependents.
@@ -458,6 +459,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     is_unstable: bool = False
     is_confirmed: bool = False
     goes_on: tuple[str, ...] = ()
+    may_have_news: bool = False
     is_forwarded: bool = False
     periods: Mapping[str, tuple[float, float]] = {}
     incidents: tuple[Incident, ...] = ()
@@ -468,9 +470,13 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     news: tuple[str, ...] = ()
     is_apart: bool = False
 
-    def is_retry(self, channel: str) -> bool:
-        """True if the channel may have received an earlier attempt at this message."""
+    def may_have_arrived(self, channel: str) -> bool:
+        """True if the channel may have an earlier attempt at this message, and is to be searched for it."""
         return all(channel in alert.maybe_delivered for alert in self.alerts)
+
+    def is_retry(self, channel: str) -> bool:
+        """True if that attempt said all that this one does. Programs may drop such a message."""
+        return self.may_have_arrived(channel) and not self.may_have_news
 
     @property
     def is_escalation(self) -> bool:

@@ -379,13 +379,13 @@ class Dispatcher:
     async def _notify(self, name: str, outgoing: Outgoing, fence: Callable[[], bool]) -> Outcome:
         channel = self._settings.channels.get(name)
         may_repeat = outgoing.is_retry(name)
-        if may_repeat and channel is not None:
+        if outgoing.may_have_arrived(name) and channel is not None:
             since_wall = outgoing.alerts[0].at_wall
             found = await self._search_channel(channel, outgoing.id, since_wall, within_s=SEARCH_S)
             if found.trace is Trace.PRESENT:
                 self._note_accepted(name, outgoing, found.receipt)
                 return Outcome.ACCEPTED
-            may_repeat = found.trace is Trace.UNKNOWN
+            may_repeat &= found.trace is Trace.UNKNOWN
         message = self._renderer(name, outgoing, may_repeat=may_repeat)
         ending = await self._send_unclaimed(name, message, fence)
         if ending.outcome is Outcome.ACCEPTED:

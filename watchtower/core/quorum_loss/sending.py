@@ -62,6 +62,8 @@ class Sending:
         """The recoveries, by alert and subject, that went to another channel because their own failed."""
         self._failed_summaries: dict[str, Outgoing] = {}
         """By channel. A summary has no record, so this keeps its id and who may have it for the retry."""
+        self._failed_recoveries: dict[str, str] = {}
+        """The id of the latest, by channel. A record does not say which of its subjects that one named."""
 
     def messages(self, step: StepContext) -> tuple[Outgoing, ...]:
         """The messages to send now. Each is in flight until `record_outcome`."""
@@ -136,6 +138,8 @@ class Sending:
             draft = message.alerts[0]
             draft = replace(draft, maybe_delivered=tuple(sorted({*draft.maybe_delivered, *maybe_delivered})))
             self._failed_summaries[first] = replace(message, alerts=(draft,))
+        elif message.content is Content.RESOLVED:
+            self._failed_recoveries[first] = message.id
         failures, _ = self._retries.get(first, (0, boot))
         self._retries[first] = failures + 1, boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
         # A notice that is open already proves nothing about this peer's way to the channels now.
@@ -276,8 +280,13 @@ class Sending:
         subjects = tuple(dict.fromkeys(subject for _, subject in pairs))
         message = unconfirmed.message_about(step.context, Content.RESOLVED, about, subjects)
         others = (name for name in message.channels[1:] if falls_back and step.takes_recoveries(name))
+        has_choice = any(len(alert.subjects) > 1 for alert in about)
         return replace(
-            message, is_confirmed=step.status.has_quorum, channels=(channel, *others), is_apart=bool(group)
+            message,
+            is_confirmed=step.status.has_quorum,
+            channels=(channel, *others),
+            is_apart=bool(group),
+            may_have_news=has_choice and message.id != self._failed_recoveries.get(channel),
         )
 
     # Messages that no recovery follows

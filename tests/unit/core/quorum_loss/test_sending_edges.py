@@ -129,6 +129,15 @@ def test_an_alert_is_no_retry_where_another_alert_of_its_outage_may_be() -> None
     assert retried(message) == ()
 
 
+@pytest.mark.parametrize(("up", "channels"), [(["web"], ("chat",)), (["web", "db"], ()), (["db"], ())])
+def test_a_recovery_is_a_retry_only_with_the_same_subjects(up, channels) -> None:
+    peer = Peer(record(subjects=("web", "db")))
+    (first,) = peer.begin(up=["web"])
+    peer.sending.record_outcome(first, "", at(100), ("chat",))
+    (second,) = peer.begin(105, up=up)
+    assert (retried(second), second.may_have_arrived("chat")) == (channels, True)
+
+
 def test_a_recovery_that_has_gained_an_alert_is_no_retry() -> None:
     """A program that drops repeats would never learn that db has recovered."""
     peer = Peer(record(), record(id="d", subjects=("db",)))
