@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from simulation.outcome import CHECKERS, RULES
 from support.repo.source import ROOT, refuse, text_files, text_of, where
 
 LINK = re.compile(r"(?<!!)\[[^\]\n]*\]\((?P<goal>[^)\s]+)\)|!\[[^\]\n]*\]\((?P<image>[^)\s]+)\)")
@@ -82,7 +83,7 @@ def missing_names(path: Path) -> Iterator[str]:
         if not file.exists() or not re.search(rf"(def|class) {match['name']}\b", text_of(file)):
             yield f"{where(path)}: {match['file']}::{match['name']}"
     for match in CHECKER.finditer(prose):
-        if not (ROOT / "tests" / "simulation" / "checkers" / f"{match['name']}.py").exists():
+        if match["name"] not in CHECKERS | RULES:
             yield f"{where(path)}: sim: {match['name']}"
 
 

@@ -234,7 +234,7 @@ def _(patch):
     patch(Lease, "observe", observe)
 
 
-@fault("old-timers", Seed("ideal", 0))
+@fault("old-timers", Seed("ideal", 2))
 def _(patch):
     """After a restart, the lease and all claims of other peers count as expired."""
     observe, look = Lease.observe, Timers.observe
@@ -269,7 +269,7 @@ def _(patch):
     patch(Lease, "step", step)
 
 
-@fault("release-and-go-on", Seed("ideal", 10))
+@fault("release-and-go-on", Seed("ideal", 4))
 def _(patch):
     """A peer forgets in every step that it has given up the lease."""
     step = Lease.step
@@ -305,7 +305,7 @@ def _(patch):
     patch(Dispatcher, "_may_send", lambda *_: True)
 
 
-@fault("claim-is-no-fence", Seed("ideal", 34))
+@fault("claim-is-no-fence", Seed("ideal", 64))
 def _(patch):
     """The claim is not checked before the first byte."""
     patch(Claims, "may_send", lambda *_: True)
@@ -417,7 +417,7 @@ def _(patch):
     patch(outbox, "lane_heads", lambda _state: {})
 
 
-@fault("no-lanes", Seed("ideal", 4))
+@fault("no-lanes", Seed("ideal", 13))
 def _(patch):
     """Both the ledger and the sender ignore the order of a lane."""
 
@@ -463,7 +463,7 @@ def _(patch):
     patch(outbox, "has_left", has_left)
 
 
-@fault("resolved-forgotten", Seed("ideal", 3))
+@fault("resolved-forgotten", Seed("ideal", 8))
 def _(patch):
     """A resolution goes only to channels where the alert is known to be delivered."""
 
@@ -575,7 +575,7 @@ def _(patch):
     patch(state_machine, "proposer_refusal", lambda _state, _entry: "")
 
 
-@fault("stale-reports", Seed("ideal", 6))
+@fault("stale-reports", Seed("ideal", 20))
 def _(patch):
     """A report of an earlier process is accepted."""
     refusal, report = peers.proposer_refusal, peers.report
@@ -2067,7 +2067,7 @@ def _(patch):
 
 @fault(
     "takes-over-the-stranded",
-    UnitTest("simulation.test_marked_repeats", "test_a_stranded_alert_is_repeated_once"),
+    UnitTest("simulation.test_unconfirmed", "test_a_stranded_alert_is_repeated_once"),
 )
 def _(patch):
     """The majority takes over the alert of a stranded service, whose peer then sends it again and again."""

@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from simulation import configuration
 from simulation.grouping import SOURCE_OF
+from simulation.ordinary import file
 from simulation.plans import NODES, PODS, Shape, names
 from simulation.prometheus import SEND_EVERY_S
 
@@ -30,6 +31,7 @@ class Promise(Struct, frozen=True, kw_only=True):
     channels: tuple[str, ...]
     found_s: float
     is_step: bool = False
+    is_warning: bool = False
     cause: str = ""
     is_probed: bool = False
     wait_s: float = 0.0
@@ -41,8 +43,8 @@ class Promise(Struct, frozen=True, kw_only=True):
 @cache
 def settings_of(shape: Shape, peers: int = 3) -> Settings:
     """The settings of a run, with the service that only its second version has."""
-    probed = replace(shape, heartbeat="")
-    return configuration.settings("a", names(peers), configuration.VERSIONS[-1], probed)
+    version = file.EVERY_NAME if shape.is_ordinary else configuration.VERSIONS[-1]
+    return configuration.settings("a", names(peers), version, replace(shape, heartbeat=""))
 
 
 def found_s(shape: Shape, name: str) -> float:
@@ -53,6 +55,29 @@ def found_s(shape: Shape, name: str) -> float:
     if isinstance(service.target, HeartbeatTarget):
         return service.target.period_s + service.target.grace_s
     return max(detection_s(service, service.voters), _recovery_s(service))
+
+
+def refused_s(shape: Shape, name: str) -> float:
+    """Like `found_s`, for a failure that takes no timeout."""
+    service = settings_of(shape).services.get(name)
+    return refusal_s(service, service.voters) if service else SEND_EVERY_S
+
+
+def is_job(shape: Shape, name: str) -> bool:
+    """Whether it is a heartbeat, or becomes one."""
+    service = settings_of(shape).services.get(name)
+    return name == shape.heartbeat or (service is not None and isinstance(service.target, HeartbeatTarget))
+
+
+def held_s(shape: Shape, name: str) -> float:
+    """The longest time for which a group holds a change of the service."""
+    return max((promise.held_s for promise in promises(shape) if promise.service == name), default=0.0)
+
+
+def cause_of(shape: Shape, name: str) -> str:
+    """What the service needs, if an alert of that goes anywhere."""
+    causes = (promise.cause for promise in promises(shape) if promise.service == name)
+    return next((cause for cause in causes if cause and listeners(shape, cause)), "")
 
 
 def _recovery_s(service: Service) -> float:
@@ -85,7 +110,9 @@ def promises(shape: Shape) -> tuple[Promise, ...]:
         if service.name == shape.heartbeat:
             continue
         hold_s = settings.alerting.usual_hold_s * len(service.needs)
-        for after_s, name in _steps(service.alert or (), settings):
+        for after_s, name in _steps(
+            settings.routes[0].notify if shape.is_ordinary else service.alert or (), settings
+        ):
             found.append(
                 Promise(
                     service=service.name,
@@ -96,7 +123,7 @@ def promises(shape: Shape) -> tuple[Promise, ...]:
                     is_probed=not isinstance(service.target, HeartbeatTarget),
                 )
             )
-    for route in settings.routes:
+    for route in () if shape.is_ordinary else settings.routes:
         for name in (name for name in (*PODS, *NODES) if _is_routed(name, route)):
             service = settings.services.get(name)
             found += [
@@ -116,10 +143,26 @@ def promises(shape: Shape) -> tuple[Promise, ...]:
 
 
 @cache
+def warning_promises(shape: Shape) -> tuple[Promise, ...]:
+    """The same for warnings, which only probes find. On an ordinary day they have the last route."""
+    settings = settings_of(shape)
+    services = settings.services
+    firsts = (one for one in promises(shape) if one.is_probed and one.service in services and not one.is_step)
+    routed = (one for one in firsts if not shape.is_ordinary or one.channels == settings.routes[-1].notify)
+    return tuple(replace(promise, is_warning=True) for promise in routed)
+
+
+def first_listeners(shape: Shape, name: str) -> set[str]:
+    """The channels that get the first alert of an outage."""
+    firsts = (promise for promise in promises(shape) if promise.service == name and not promise.is_step)
+    return {channel for promise in firsts for channel in promise.channels}
+
+
+@cache
 def listeners(shape: Shape, subject: str) -> frozenset[str]:
     """The channels of a service, a pod, a peer or the cluster, and their fallbacks."""
     if subject == CLUSTER_SUBJECT:
-        return frozenset(configuration.channels(Shape()))
+        return frozenset(configuration.channels(shape if shape.is_ordinary else Shape()))
     if subject.startswith(PEER_PREFIX):
         return frozenset((configuration.FIRST_CHANNEL,))
     own = (promise for promise in promises(replace(shape, heartbeat="")) if promise.service == subject)

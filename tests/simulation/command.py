@@ -27,9 +27,11 @@ from simulation import (
 )
 from simulation.campaign import Campaign
 from simulation.coverage import Coverage
+from simulation.ordinary import drawing
 from simulation.plans import Plan
 
 FULL = {"three": 1_000, "five": 200, "ideal": 10_000}
+ORDINARY_DAYS = 4
 FRESH_BELOW = 10**9
 
 
@@ -41,6 +43,11 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--together", action="store_true", help="plans in which all features meet")
     parser.add_argument("--placed", action="store_true", help="five peers, of which three probe a service")
     parser.add_argument("--lost", action="store_true", help="plans of all kinds that lose the majority")
+    parser.add_argument(
+        "--ordinary",
+        action="store_true",
+        help=f"ordinary days and their twins; {ORDINARY_DAYS} without a number",
+    )
     parser.add_argument("--base", type=int, default=0, help="the first seed")
     parser.add_argument("--fresh", action="store_true", help="begin at a seed that nobody has chosen")
     parser.add_argument("--full", action="store_true", help="all of it, with the coverage floors")
@@ -61,10 +68,7 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--messages", type=Path, metavar="FOLDER", help="write down those of the saved plans")
     parser.add_argument("--jobs", type=int, default=campaign.cores())
     arguments = parser.parse_args()
-    if arguments.lost and (arguments.together or arguments.placed):
-        parser.error("--lost chooses by itself which plans have all features or placement")
-    if arguments.placed:
-        arguments.peers = placement.PEERS
+    _choose_plans(parser, arguments)
     if arguments.fresh:
         arguments.base = secrets.randbelow(FRESH_BELOW)
         _say([f"the first seed is {arguments.base}; the same again: --base {arguments.base}"])
@@ -84,6 +88,20 @@ def main(parser: argparse.ArgumentParser) -> int:
     return _many(arguments)
 
 
+def _choose_plans(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
+    """Refuse kinds of plan that do not go together, and set what each implies."""
+    if arguments.lost and (arguments.together or arguments.placed):
+        parser.error("--lost chooses by itself which plans have all features or placement")
+    if arguments.placed:
+        arguments.peers = placement.PEERS
+    if arguments.ordinary:
+        if arguments.lost or arguments.together or arguments.full or arguments.peers != 3:
+            parser.error("--ordinary has plans of its own, for three peers")
+        # A day always runs on the ideal log.
+        arguments.ideal = arguments.seeds + arguments.ideal or ORDINARY_DAYS
+        arguments.seeds = 0
+
+
 def _plan(arguments: argparse.Namespace) -> Plan:
     if arguments.plan is not None:
         plan = plans.load(arguments.plan)
@@ -93,6 +111,8 @@ def _plan(arguments: argparse.Namespace) -> Plan:
 
 
 def _drawn(arguments: argparse.Namespace, seed: int, peers: int, level: str) -> Plan:
+    if arguments.ordinary:
+        return drawing.draw_plan(seed)
     if arguments.lost:
         return losses.draw_plan(seed, peers, level)
     plan = (together if arguments.together else plans).draw_plan(seed, peers, level)
@@ -104,6 +124,7 @@ def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:
     _say(result.trace)
     _say([plan.text()])
     _say(exemptions.report([result.exemptions]))
+    _say(f"known fault {one.known}: {one.checker}: {one.text}" for one in result.expected)
     _say(f"{one.checker}: {one.text}" for one in result.violations)
     _say([f"trace {result.trace_hash}, {len(result.violations)} violations, CPU {result.cpu_s:.2f} s"])
     return 0 if result.is_good else 1
@@ -140,7 +161,9 @@ def _many(arguments: argparse.Namespace) -> int:
         problems += coverage.shortfalls() if arguments.full else ()
     _say(f"FLOOR MISSED: {problem}" for problem in problems)
     is_good = not problems and not any(one.bad for one in campaigns)
-    _say(["0 violations" if is_good else "NOT GOOD"])
+    known = {violation.known for one in campaigns for result in one.outcomes for violation in result.expected}
+    beside = f" beside those of {len(known)} known faults" if known else ""
+    _say([f"0 violations{beside}" if is_good else "NOT GOOD"])
     return 0 if is_good else 1
 
 
@@ -159,6 +182,7 @@ def _campaign(arguments: argparse.Namespace, level: str, peers: int, count: int)
     name = "ideal log" if level == "ideal" else "real Raft"
     name += ", lost majorities" if arguments.lost else f", {peers} peers"
     name += ", all features" * arguments.together + ", placed" * arguments.placed
+    name += ", ordinary days" * arguments.ordinary
     drawn = [_drawn(arguments, arguments.base + number, peers, level) for number in range(count)]
     result = campaign.run(name, drawn, arguments.jobs)
     _say(result.lines())

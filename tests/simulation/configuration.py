@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 from simulation import grouping, placement, timers
+from simulation.ordinary import file
 from simulation.plans import LONG_OUTAGES, NODES, Shape
 from support.core.builders import NEVER_FLAPS
 
@@ -101,11 +102,15 @@ def shared(version: str) -> str:
 
 def channels(shape: Shape) -> tuple[str, ...]:
     """The channels of the file."""
+    if shape.is_ordinary:
+        return file.CHANNELS
     return tuple(CHANNEL_KINDS)[: {"": 4, "all": 6, "groups": None}[shape.features]]
 
 
 def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:
     """What `me` reads from its file."""
+    if shape.is_ordinary:
+        return file.settings(me, peers, version)
     found = _plain(me, peers, version, shape)
     found = _with_all_features(found) if shape.features else found
     found = _with_paging_steps(found) if shape.steps else found

@@ -5,63 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from simulation import audience, configuration, placement
-from simulation.audience import Promise
+from simulation import audience, configuration
 from simulation.exemptions import Delay, Exemption, Span, longer
-from simulation.history import History, Second
+from simulation.history import History
 from simulation.plans import FIRST_S, Shape
-from simulation.targets import NAMED
 
 from watchtower.core.alerting.flapping import flap_window_s
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, HANDOVER_S
 from watchtower.core.settings import Rate
 from watchtower.core.verdicts.evaluate import is_by_votes
-from watchtower.notify.claims import BEGIN_S
 
-PROMISED_S: Final = 60
-"""docs/guarantees.md: critical alerts are delivered within a minute, despite faults."""
-UNHINDERED_S: Final = 15
-"""The limit while no peer or channel has had a recent fault, even with a slow pager and many recoveries."""
-SYNCS_PER_PAGE: Final = 4
-"""The claim and the outcome are each synced by the leader, and then by a follower."""
-MILD_S: Final = 300
-"""What is not critical is delivered within five minutes."""
-
-
-def of_delivery(history: History, channels: Sequence[str], *, is_mild: bool = False) -> Iterator[Delay]:
-    """The delays of any message to these channels."""
-    yield Delay(Exemption.CHANNEL_FAILS, history.when(lambda second: not second.accepting >= set(channels)))
-    yield Delay(Exemption.HANDOVER, without_majority(history), handover_s(history.shape))
-    yield Delay(Exemption.FAULT, history.hindrances(*channels), PROMISED_S - UNHINDERED_S)
-    yield Delay(Exemption.HOURLY_LIMIT, at_limit(history, *channels), MILD_S if is_mild else history.pause_s)
-    yield Delay(Exemption.OTHER_PAGES, list(_spent_on_pages(history, channels)))
-
-
-def _spent_on_pages(history: History, channels: Sequence[str]) -> Iterator[Span]:
-    """The time that each request to a pager takes its sender, where that is a second or more."""
-    pagers = [name for name in channels if configuration.CHANNEL_KINDS[name] == "merging"]
-    for page in (one for one in history.deliveries if one.channel in pagers):
-        if not page.is_confirmed:
-            yield page.at - history.step_s, page.at
-        elif history.is_during("slow disks", "", page.at):
-            yield page.at - min(BEGIN_S, SYNCS_PER_PAGE * history.sync_s), page.at
-
-
-def of_probing(history: History, service: str, *, needed: int = 1) -> Iterator[Delay]:
-    """The delays before a change of the service is known, if that takes `needed` peers of a majority."""
-
-    def are_too_few(second: Second) -> bool:
-        is_probed = any(placement.may_probe(peer, service, history.shape) for peer in second.senders)
-        return not is_probed or second.watchers < min(needed, second.needed)
-
-    yield Delay(Exemption.TOO_FEW_PEERS, history.when(are_too_few))
-    yield from of_votes(history, service)
-
-
-def of_votes(history: History, service: str) -> Iterator[Delay]:
-    """The delays before the votes of running peers make a change of the service an alert."""
-    yield Delay(Exemption.FLAPPING, flapping(history, service, history.seen_failing(service)))
-    yield Delay(Exemption.SLOW_RESOLVER, history.spans("slow lookups") if service in NAMED else ())
+STABLE_S: Final = 300
+"""docs/reference/without-majority.md: after a second notice, the all-clear waits for this long."""
 
 
 def of_a_lost_site(history: History, service: str) -> Iterator[Delay]:
@@ -126,15 +81,6 @@ def forgotten(history: History, peer: str, sent_at: float) -> list[Span]:
 def silenced(history: History, service: str) -> list[Span]:
     """The times of the service's silences and maintenance."""
     return [(spell.since, spell.until) for spell in history.mutes(service)]
-
-
-def muted(history: History, promise: Promise) -> list[Span]:
-    """The times in which people have muted the service, or its cause while that fails."""
-    own = silenced(history, promise.service)
-    if promise.is_step:
-        own += history.spans("acknowledged", promise.service)
-    of_cause = silenced(history, promise.cause) + history.spans("acknowledged", promise.cause)
-    return own + list(overlaps(of_cause, believed_failing(history, promise.cause)))
 
 
 def believed_failing(history: History, service: str) -> list[Span]:

@@ -138,6 +138,13 @@ class LifeSpan(Struct, kw_only=True):
     how: str = ""
 
 
+class Published(Struct, frozen=True, kw_only=True):
+    """What customers read of one service at the end of a run: its outages, and its downtime."""
+
+    outages: tuple[Span, ...]
+    down_s: int
+
+
 class History:
     """The facts of one run."""
 
@@ -190,6 +197,7 @@ class History:
         self.calm_service = ""
         self.calm_at = 0.0
         """The service that fails after the healing, and when it fails."""
+        self.published: dict[str, Published] = {}
         self.problems: list[str] = []
         self.finals: dict[str, State] = {}
         self.final_conditions: dict[str, str] = {}

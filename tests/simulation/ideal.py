@@ -273,11 +273,6 @@ class IdealWorld(World):
         """Use the ideal log in place of Raft."""
         return IdealRaft(process, self)
 
-    @property
-    def is_troubled(self) -> bool:
-        """True until the faults are healed."""
-        return not self.history.healed_at
-
     def is_linked(self, me: str, other: str) -> bool:
         """Whether they reach one another, both ways."""
         raft = self.log.rafts.get(other)

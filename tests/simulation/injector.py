@@ -53,7 +53,7 @@ REBOOTS: Final = 0.3
 """The share of crashes that reboot the machine and reset its boot clock."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
-    "withdraw", "acknowledge-all", "post", "edit-post", "outage",
+    "withdraw", "acknowledge-all", "post", "edit-post", "outage", "trouble", "edit",
 )  # fmt: skip
 """The faults that do not justify a late notification."""
 LASTING: Final = ("cut", "paused", "slow disk", "full disk", "spared")
@@ -431,6 +431,8 @@ class Injector:
         if ack:
             self._world.history.begin("acknowledged", who[0])
             self._end_acknowledgement(meant[0].number, who[0])
+        else:
+            self._spell("withdrawn", who[0], 0.0)
         return ""
 
     withdraw = acknowledge

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 from simulation import audience, configuration, delays, placement, plans, together
 from simulation.plans import FAILURES, FIRST_S, SERVICES, Fault, Plan
+from simulation.rules import clock
 
 TOGETHER: Final = 0.15
 PLACED: Final = 0.12
@@ -74,7 +75,7 @@ def _outages(random: Random, plan: Plan, lost_at: float, back_at: float) -> Iter
 
 def _overdue_s(plan: Plan) -> float:
     """After this long, the checkers demand a message about `api`, whatever the fault."""
-    return audience.found_s(plan.shape, "api") + delays.PROMISED_S + 15
+    return audience.found_s(plan.shape, "api") + clock.TROUBLED_S + 15
 
 
 def _loss(random: Random, plan: Plan, at: float, for_s: float) -> list[Fault]:

@@ -1,6 +1,7 @@
 """Runs a plan: plants its faults, drives the world, replays the log and calls every checker.
 
-A checker is a function under checkers/ that yields one sentence for each violation in the history of a run.
+The rules (rules/) judge what people get. A checker is a function under checkers/ that judges the protocol or
+one feature, and yields one sentence for each violation in the history of a run.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 from planted.faults import FAULTS
 from simulation import together
 from simulation.checkers import (
@@ -28,10 +30,8 @@ from simulation.checkers import (
     episodes,
     groups,
     lease,
-    mentions,
     order,
     outages,
-    pages,
     quiet,
     receipts,
     recipients,
@@ -44,7 +44,6 @@ from simulation.checkers import (
     rights,
     runs,
     sessions,
-    silence,
     terms,
     unprobed,
     wakes,
@@ -53,8 +52,15 @@ from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemptions
 from simulation.history import History, Tenure
 from simulation.ideal import IdealWorld, paced
+from simulation.known_faults import known_fault
+from simulation.ordinary import drawing, twins
+from simulation.ordinary.world import OrdinaryWorld
 from simulation.plans import Plan
 from simulation.replay import Replay
+from simulation.rules import safety
+from simulation.rules.facts import Facts
+from simulation.rules.noise import Noise
+from simulation.rules.safety import Breach
 from simulation.world import World
 
 Checker = Callable[[History, Replay], Iterator[str]]
@@ -69,15 +75,12 @@ CHECKERS: Final[dict[str, Checker]] = {
     "recipients": recipients.check,
     "repeats": repeats.check,
     "order": order.check,
-    "pages": pages.check,
     "episodes": episodes.check,
     "removal": removal.check,
     "wakes": wakes.check,
-    "mentions": mentions.check,
     "quiet": quiet.check,
     "causes": causes.check,
     "groups": groups.check,
-    "silence": silence.check,
     "outages": outages.check,
     "alarms": alarms.check,
     "unprobed": unprobed.check,
@@ -94,26 +97,54 @@ CHECKERS: Final[dict[str, Checker]] = {
 }
 """In this order: the first violation is usually the cause of those after it."""
 
+FOR_FAULT_PLANS: Final = ("outages", "alarms", "detection", "convergence", "quiet")
+"""These know the services and the healing of fault plans, so they do not judge an ordinary day."""
+
+RULES: Final[dict[str, Callable[[Facts], Iterable[Breach]]]] = {
+    "alerted": safety.alerted,
+    "closed": safety.closed,
+    "truthful": safety.truthful,
+    "mentioned": safety.mentioned,
+    "noise": lambda facts: Noise(facts).beyond_budget,
+}
+
 VIOLATIONS_MAX: Final = 5
 
 
 class Violation(Struct, frozen=True):
-    """What one checker found wrong."""
+    """What one rule or checker found wrong. `known` names the fault of known_faults.py that explains it."""
 
     checker: str
     text: str
+    known: str = ""
 
 
 def violations(history: History, replay: Replay, denied: Iterable[str] = ()) -> list[Violation]:
-    """What is wrong with a run without the `denied` exemptions, at most a few sentences of each checker."""
+    """What fails a run without the `denied` exemptions, at most a few sentences of each checker."""
+    return [violation for violation in findings(history, replay, denied) if not violation.known]
+
+
+def findings(history: History, replay: Replay, denied: Iterable[str] = ()) -> list[Violation]:
+    """The same, and what the known faults explain."""
     history.exemptions = Exemptions(denied)
-    found = []
+    facts = Facts(history)
+    found = [_judged(name, breach, facts) for name, rule in RULES.items() for breach in rule(facts)]
     for name, check in CHECKERS.items():
-        for number, text in enumerate(check(history, replay)):
-            if number == VIOLATIONS_MAX:
-                break
-            found.append(Violation(name, text))
-    return found
+        if not (history.shape.is_ordinary and name in FOR_FAULT_PLANS):
+            found += (Violation(name, text) for text in islice(check(history, replay), VIOLATIONS_MAX))
+    return _first_few(found)
+
+
+def _judged(rule: str, breach: Breach, *facts: Facts) -> Violation:
+    known = (known_fault(rule, breach, one) for one in facts)
+    return Violation(rule, breach.text, next(filter(None, known), ""))
+
+
+def _first_few(found: list[Violation]) -> list[Violation]:
+    by_kind: dict[tuple[str, str], list[Violation]] = {}
+    for violation in found:
+        by_kind.setdefault((violation.checker, violation.known), []).append(violation)
+    return [violation for some in by_kind.values() for violation in some[:VIOLATIONS_MAX]]
 
 
 class Outcome(Struct, kw_only=True):
@@ -122,6 +153,8 @@ class Outcome(Struct, kw_only=True):
     plan: Plan
     level: str
     violations: list[Violation]
+    expected: list[Violation] = []
+    """The violations that a known fault explains."""
     trace_hash: str
     cpu_s: float
     faults: dict[str, int] = {}
@@ -136,6 +169,9 @@ class Outcome(Struct, kw_only=True):
     unconfirmed: int = 0
     """How many of the messages were sent outside the ledger."""
     repeats: int = 0
+    read: int = 0
+    """How many messages about services have reached people."""
+    superfluous: int = 0
     gaps_s: list[float] = []
     """For each change of the alerter, how long there was none."""
     pairs: list[str] = []
@@ -154,12 +190,25 @@ class Outcome(Struct, kw_only=True):
 
 
 def run(plan: Plan, *, keeps_trace: bool = False, denied: Iterable[str] = ()) -> Outcome:
-    """Run a plan and check it, without the `denied` exemptions."""
+    """Run a plan and its twin, if it has one, and check them without the `denied` exemptions."""
     began = time.process_time()
     with simulated(plan, keeps_trace=keeps_trace) as (history, replay):
         outcome = _outcome(plan, history, replay, denied)
+    twin = drawing.without_warnings(plan)
+    if twin != plan:
+        found = _of_twin(history, twin)
+        outcome.violations += (violation for violation in found if not violation.known)
+        outcome.expected += (violation for violation in found if violation.known)
     outcome.cpu_s = time.process_time() - began
     return outcome
+
+
+def _of_twin(warned: History, twin: Plan) -> list[Violation]:
+    """What is wrong with the twin itself, and how it differs."""
+    with simulated(twin) as (plain, replay):
+        found = [replace(one, text=f"without the warnings: {one.text}") for one in findings(plain, replay)]
+    facts = Facts(warned), Facts(plain)
+    return found + _first_few([_judged("twins", breach, *facts) for breach in twins.compare(*facts)])
 
 
 @contextmanager
@@ -174,7 +223,8 @@ def simulated(plan: Plan, *, keeps_trace: bool = False) -> Iterator[tuple[Histor
             stack.enter_context(paced())
         for name in plan.without:
             stack.enter_context(FAULTS[name].planted())
-        history = (IdealWorld if is_ideal else World)(plan, keeps_trace=keeps_trace).run()
+        world = OrdinaryWorld if plan.shape.is_ordinary else IdealWorld if is_ideal else World
+        history = world(plan, keeps_trace=keeps_trace).run()
         # The replay uses the same planted faults, so a broken ledger must be detected by its effects.
         yield history, Replay(history)
     gc.collect()
@@ -194,10 +244,12 @@ def _outcome(plan: Plan, history: History, replay: Replay, denied: Iterable[str]
         for one in history.receipts
         if one.delivery_id in replay.items and CHANNEL_KINDS[one.channel] != "merging"
     )
+    found, noise = findings(history, replay, denied), Noise(Facts(history))
     return Outcome(
         plan=plan,
         level=plan.level,
-        violations=violations(history, replay, denied),
+        violations=[violation for violation in found if not violation.known],
+        expected=[violation for violation in found if violation.known],
         trace_hash=history.trace_hash,
         cpu_s=0.0,
         faults=dict(history.faults),
@@ -211,7 +263,9 @@ def _outcome(plan: Plan, history: History, replay: Replay, denied: Iterable[str]
         messages=len(history.receipts),
         unconfirmed=sum(not receipt.is_confirmed for receipt in history.receipts),
         repeats=sum(count - 1 for count in heard.values()),
+        read=noise.count,
+        superfluous=len(noise.superfluous),
         gaps_s=_gaps(history.tenures),
-        pairs=together.pairs(history) if plan.shape.features else [],
+        pairs=together.pairs(history) if plan.shape.has_all_features else [],
         trace=history.trace or [],
     )

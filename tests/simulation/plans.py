@@ -65,7 +65,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `repeat`: the reminder interval, or 0 for the default.
     - `heartbeat`: the probed service that the fault `config` turns into a heartbeat.
     - `features`: `all` adds dependencies, pagers, an escalation, a rotation and Prometheus; `groups` also
-      adds the features of grouping.py.
+      adds the features of grouping.py; `ordinary` is the file of ordinary/file.py instead.
     - `placed`: how many peers probe each service (placement.py), or 0 for all.
     - `timers`: `short`, `default`, or the name of a mixture such as `mixed-17` (timers.py).
     - `outages`: `long` adds the services of LONG_OUTAGES, and the time to judge them.
@@ -97,6 +97,16 @@ class Shape(Struct, frozen=True, kw_only=True):
         """True with `features groups`."""
         return self.features == "groups"
 
+    @property
+    def is_ordinary(self) -> bool:
+        """True with `features ordinary`."""
+        return self.features == "ordinary"
+
+    @property
+    def has_all_features(self) -> bool:
+        """True with `features all` or `features groups`."""
+        return self.features in ("all", "groups")
+
 
 class Plan(Struct, frozen=True, kw_only=True):
     """A seed, the number of peers, the faults in order of time. `expects`: which checker it once failed."""
@@ -109,6 +119,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     """The faults of tests/planted/faults.py that are planted for this run."""
     needs: tuple[str, ...] = ()
     """The exemptions without which it fails."""
+    known: str = ""
+    """The fault of known_faults.py that it shows."""
     shape: Shape = Shape()
     level: str = "raft"
     """`raft`, or `ideal` for the ideal log."""
@@ -133,6 +145,7 @@ class Plan(Struct, frozen=True, kw_only=True):
         ]
         head += [f"without {' '.join(self.without)}"] if self.without else []
         head += [f"needs {' '.join(self.needs)}"] if self.needs else []
+        head += [f"known {self.known}"] if self.known else []
         head += [f"expects {self.expects}"] if self.expects else []
         return "\n".join([*head, *(fault.line() for fault in self.faults)]) + "\n"
 
@@ -157,6 +170,7 @@ def parse(text: str) -> Plan:
         expects=" ".join(head.get("expects", [])),
         without=tuple(head.get("without", [])),
         needs=tuple(head.get("needs", [])),
+        known=" ".join(head.get("known", [])),
         level=head.get("level", ["raft"])[0],
         lasts=float(head.get("lasts", ["0"])[0]),
         shape=msgspec.convert(shape, Shape, strict=False),

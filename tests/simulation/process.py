@@ -40,6 +40,7 @@ from watchtower.core.commands import Answer, Command, Join
 from watchtower.core.model import Level, Opinion, Result, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import HeldVerdict
 from watchtower.history.store import NoHistory
 from watchtower.notify.dispatcher import Dispatcher
@@ -103,6 +104,7 @@ class Surroundings(Protocol):
     hosts: dict[str, Host]
     plan: Plan
     seed: int
+    is_troubled: bool
 
     def ended(self, process: Process) -> None:
         """A process has ended by itself or on request."""
@@ -141,7 +143,7 @@ class Process:
             self._duties = self.loop.create_task(
                 ExperimentSupervisor(self.peer.snapshot, self._submit).run(lambda: True)
             )
-        if any(fault.kind == "revise" for fault in world.plan.faults):
+        if any(fault.kind in ("revise", "edit") for fault in world.plan.faults):
             self._following = self.loop.create_task(self.follower.run())
             self._following.add_done_callback(lambda task: self.is_dead or task.result())
 
@@ -220,7 +222,8 @@ class Process:
                 ),
                 alert_file=self.host.alert_file,
                 revision=lambda: self.follower.running.number,
-                observer=CheckedObserver(world.history.clash),
+                # Checking the statuses of so many services for hours would double the time.
+                observer=Observer() if world.plan.shape.is_ordinary else CheckedObserver(world.history.clash),
                 agenda=CheckedAgenda(world.history.clash),
             )
         )
@@ -353,8 +356,8 @@ class Process:
 
     @property
     def is_troubled(self) -> bool:
-        """True until the healing."""
-        return not self._world.history.healed_at
+        """As in World."""
+        return self._world.is_troubled
 
     def swallowed(self, receipt: Receipt) -> None:
         """A channel neither delivered nor answered a message."""

@@ -6,7 +6,7 @@ They know only the rendered subject and text, as a person does, and none of the 
 from __future__ import annotations
 
 import re
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from functools import lru_cache
 from typing import Final
 
@@ -34,6 +34,16 @@ class Word(StrEnum):
     PAST = "was down"
 
 
+class Claim(IntEnum):
+    """How bad a message says that it is. TROUBLE: it is partial, or the message does not say."""
+
+    WARNING = 1
+    TROUBLE = 2
+    OUTAGE = 3
+
+
+_WARNING: Final = re.compile(r"DEGRADED|FLAPPING.*(answers slowly|certificate)")
+_OUTAGE: Final = re.compile(r"DOWN|FIRING")
 _ENDS: Final = {"RECOVERED": Word.UP, "RESOLVED": Word.UP, "EXPIRED": Word.DROPPED, "CLOSED": Word.DROPPED}
 _NOTICES: Final = ("RATE LIMIT", "CONFIG", "TEST", "AUDIT")
 _HEADINGS: Final = {
@@ -72,6 +82,20 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
         """True if it can list an outage that has ended without an alert, with its cause."""
         return self.subject.startswith(("[DIGEST]", "[MISSED]"))
 
+    def names(self, service: str) -> bool:
+        """Whether the name is anywhere in it."""
+        return bool(_word(service).search(f"{self.subject}\n{self.text}"))
+
+    def about(self, service: str) -> str:
+        """The subject if that begins with the service, or else its line in a list."""
+        lines = (self.subject, *(line for line in self.text.splitlines() if line.startswith("- ")))
+        begins = re.compile(rf"(\] |^- |alerts?: |pod=){re.escape(service)}(?![\w-])")
+        return next(filter(begins.search, lines), self.subject if not self.is_summary else "")
+
+    def calls_flapping(self, service: str) -> bool:
+        """Whether it says that the service is flapping."""
+        return "FLAPPING" in self.about(service)
+
     @property
     def is_notice(self) -> bool:
         """True if it reports the loss of the majority."""
@@ -89,7 +113,23 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
         return re.split(", | and ", closed[1]) if closed else []
 
 
-@lru_cache(maxsize=1_000)
+def _word(name: str) -> re.Pattern[str]:
+    return re.compile(rf"(?<![\w-]){re.escape(name)}(?![\w-])")
+
+
+@lru_cache(maxsize=10_000)
+def claim_of(delivery: Delivery, service: str) -> Claim:
+    """What the message claims of a service that it reports as failing."""
+    for labels in (alert["labels"] for alert in delivery.body.get("alerts", ())):
+        if labels.get("service") == service:
+            return {"degraded": Claim.WARNING, "down": Claim.OUTAGE}.get(labels["level"], Claim.TROUBLE)
+    line = delivery.about(service)
+    if _WARNING.search(line):
+        return Claim.WARNING
+    return Claim.OUTAGE if _OUTAGE.search(line) else Claim.TROUBLE
+
+
+@lru_cache(maxsize=10_000)
 def read(delivery: Delivery) -> dict[str, Word]:
     """What the message says, by service. If it mentions a service twice, DOWN wins."""
     if delivery.body:
@@ -169,16 +209,17 @@ class Reader:
         """Whether its reader takes the service to be down."""
         return service in self.last and self.last[service][0] is Word.DOWN
 
-    def claims(self) -> list[tuple[frozenset[str], Delivery]]:
-        """Each statement that something is down, with the message that made it."""
-        return [(frozenset((name,)), by) for name, (word, by) in self.last.items() if word is Word.DOWN]
+    def claims(self) -> list[tuple[dict[str, Claim], Delivery]]:
+        """Each statement that something fails, with the message that made it."""
+        failing = ((name, by) for name, (word, by) in self.last.items() if word is Word.DOWN)
+        return [({name: claim_of(by, name)}, by) for name, by in failing]
 
 
 class Pager:
     """An on-call service. An event with the key of an open page joins that page, and notifies nobody."""
 
     def __init__(self) -> None:
-        self.pages: dict[str, tuple[frozenset[str], Delivery]] = {}
+        self.pages: dict[str, tuple[dict[str, Claim], Delivery]] = {}
 
     def joined_by(self, delivery: Delivery) -> Delivery | None:
         """The event that has opened the page which this one would join; None if it would notify somebody."""
@@ -189,14 +230,15 @@ class Pager:
         if delivery.closes:
             self.pages.pop(delivery.key, None)
             return
-        named = frozenset(name for name, word in read(delivery).items() if word is Word.DOWN)
-        before, opener = self.pages.get(delivery.key, (frozenset(), delivery))
-        self.pages[delivery.key] = before | named, opener
+        before, opener = self.pages.get(delivery.key, ({}, delivery))
+        failing = (name for name, word in read(delivery).items() if word is Word.DOWN)
+        claims = {name: max(claim_of(delivery, name), before.get(name, Claim.WARNING)) for name in failing}
+        self.pages[delivery.key] = before | claims, opener
+
+    def claims(self) -> list[tuple[dict[str, Claim], Delivery]]:
+        """Each open page, with the worst that it has said of each service."""
+        return list(self.pages.values())
 
     def shows_down(self, service: str) -> bool:
         """Whether an open page names the service."""
         return any(service in named for named, _ in self.pages.values())
-
-    def claims(self) -> list[tuple[frozenset[str], Delivery]]:
-        """Each open page: it is right while any service that it names is down."""
-        return list(self.pages.values())

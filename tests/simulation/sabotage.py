@@ -19,10 +19,11 @@ from simulation.channels import Receipt
 from simulation.history import History
 from simulation.plans import Fault, Plan
 from simulation.receivers import Delivery, Word, read
+from simulation.rules import clock
 
 Record = TypeVar("Record", Receipt, Delivery)
 
-NOTICED_SHARE: Final = {"lose": 1.0, "misroute": 1.0, "double": 0.95, "delay": 0.95, "send anew": 0.95}
+NOTICED_SHARE: Final = {"lose": 1.0, "misroute": 1.0, "double": 0.95, "delay": 0.95}
 """Each act, and the share of its trials that a checker must notice."""
 WORDS: Final = {"alert": Word.DOWN, "recovery": Word.UP}
 BOOKKEEPING: Final = "receipts"
@@ -49,9 +50,7 @@ class Sabotage(Struct, frozen=True):
 SABOTAGES: Final = tuple(
     Sabotage(act, message, is_confirmed)
     for act, message, is_confirmed in product(NOTICED_SHARE, WORDS, (True, False))
-    if not (act == "send anew" and is_confirmed)
 )
-"""To send anew is to double under another id. A confirmed message cannot have one that the ledger lacks."""
 
 
 class Trial(Struct, frozen=True, kw_only=True):
@@ -71,7 +70,7 @@ def draw_plan(seed: int) -> Plan:
     round_s = audience.round_s(plan.shape, "web")
     at = plan.faults_s
     outage_s = round(delays.handover_s(plan.shape) + round_s)
-    loss_s = round(outage_s + round_s + delays.UNHINDERED_S)
+    loss_s = round(outage_s + round_s + clock.CALM_S)
     added = (
         Fault(at=at, kind="switch-off", who=("b", "c"), for_s=loss_s),
         Fault(at=at + 1, kind="fail", who=("web", "refuses"), for_s=outage_s),
@@ -113,7 +112,7 @@ def _victims(history: History, sabotage: Sabotage) -> list[Delivery]:
         if delivery.is_confirmed is sabotage.is_confirmed
         and (delivery.channel, delivery.id) in answered
         and any(name in watched and word is WORDS[sabotage.message] for name, word in read(delivery).items())
-        and not (sabotage.act in ("double", "send anew") and delivery.key)
+        and not (sabotage.act == "double" and delivery.key)
     ]
 
 
@@ -126,7 +125,6 @@ def _sabotaged(honest: History, act: str, victim: Delivery, random: Random) -> H
     change: Callable[[Record], list[Record]] = {
         "lose": lambda _record: [],
         "double": lambda record: [record, replace(record, at=record.at + 0.001)],
-        "send anew": lambda record: [record, _renamed(replace(record, at=record.at + 0.001))],
         "delay": lambda record: [replace(record, at=record.at + late_s)],
         "misroute": lambda record: [replace(record, channel=elsewhere)],
     }[act]
@@ -144,18 +142,12 @@ def _sabotaged(honest: History, act: str, victim: Delivery, random: Random) -> H
     return history
 
 
-def _renamed(record: Record) -> Record:
-    if isinstance(record, Receipt):
-        return replace(record, delivery_id="another", is_marked=False)
-    return replace(record, id="another")
-
-
 def _promised_s(history: History, victim: Delivery) -> float:
     """The guaranteed time of the message, even under faults."""
     own = (promise for promise in audience.promises(history.shape) if promise.service in read(victim))
     found_s = max(promise.found_s + promise.held_s for promise in own) + history.slower_s
     handover_s = 0.0 if victim.is_confirmed else delays.handover_s(history.shape)
-    return found_s + delays.PROMISED_S + handover_s + history.pause_s
+    return found_s + clock.TROUBLED_S + handover_s + history.pause_s
 
 
 class Table:

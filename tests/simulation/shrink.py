@@ -19,6 +19,8 @@ from simulation.plans import Fault, Plan
 
 SEEDS: Final = Path(__file__).parent / "seeds"
 RUNS_MAX: Final = 120
+DAYS_MAX: Final = 4
+"""An ordinary day takes minutes, so it is shrunk only a little."""
 WRITTEN_MAX: Final = 3
 
 Fails = Callable[[Plan], bool]
@@ -26,7 +28,7 @@ Fails = Callable[[Plan], bool]
 
 def smallest(plan: Plan, checker: str, run: Callable[[Plan], Outcome] = outcome.run) -> Plan:
     """The plan with as few and as short faults as still fail the checker."""
-    budget = [RUNS_MAX]
+    budget = [DAYS_MAX if plan.shape.is_ordinary else RUNS_MAX]
 
     def fails(candidate: Plan) -> bool:
         if budget[0] <= 0:

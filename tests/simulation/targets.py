@@ -7,7 +7,9 @@ of one peer's scheduler: it takes its time on that peer's loop and answers by th
 from __future__ import annotations
 
 import asyncio
+from collections import Counter, defaultdict
 from collections.abc import Callable
+from random import Random
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,8 +32,16 @@ CONDITIONS: Final = {
     "refuses": (Opinion.DOWN, ResultKind.REFUSED, "connection refused"),
     "hangs": (Opinion.DOWN, ResultKind.TIMEOUT, "no answer in time"),
     "slow": (Opinion.DEGRADED, ResultKind.CONDITION, "answers slowly"),
+    "expires": (Opinion.DEGRADED, ResultKind.CONDITION, "the certificate expires in 12 days"),
+    "errs": (Opinion.DOWN, ResultKind.STATUS, "HTTP 503"),
     "unlinked": (Opinion.DEGRADED, ResultKind.UNREACHABLE, "the cluster link is down"),
 }
+OUTAGES: Final = ("hangs", "refuses", "errs")
+WARNINGS: Final = ("slow", "expires")
+PARTLY: Final = {"alternates": 0.5, "half": 0.5, "third": 1 / 3}
+"""The conditions in which this share of the requests fails: in turn for the first, or else at random."""
+TROUBLES: Final = (*OUTAGES, *PARTLY, *WARNINGS)
+"""The conditions that a service can have at the same time, the worst first."""
 
 LookAtPeer = Callable[[str, str], str]
 """(who probes, whom) -> a condition, or `unready`."""
@@ -52,12 +62,22 @@ class Targets:
         self.offline: set[str] = set()
         """The peers that reach neither the services nor the reference."""
         self.misled: list[tuple[str, str, float, float]] = []
+        self._troubles = defaultdict[str, Counter[str]](Counter)
+        self._requests = Counter[str]()
 
     def become(self, service: str, condition: str) -> None:
         """The service itself changes."""
         if self._true[service] != condition:
             self._true[service] = condition
             self.history.append((self._time.now, service, condition))
+
+    def add(self, service: str, condition: str, count: int) -> None:
+        """One more trouble begins, or with -1 ends. The service has the worst of those that remain."""
+        self._troubles[service][condition] += count
+        self.become(service, self._worst(service, TROUBLES))
+
+    def _worst(self, service: str, conditions: tuple[str, ...]) -> str:
+        return next((condition for condition in conditions if self._troubles[service][condition]), "well")
 
     def mislead(self, peer: str, service: str, condition: str) -> None:
         """Set what only `peer` sees of the service. An empty string ends that."""
@@ -73,7 +93,7 @@ class Targets:
 
     def is_down(self, service: str) -> bool:
         """Whether every probe of it fails now. Heartbeats are not probed, so they do not count."""
-        return service != "nightly" and CONDITIONS[self._true[service]][0] is Opinion.DOWN
+        return service != "nightly" and self._true[service] in OUTAGES
 
     @property
     def doubted(self) -> set[str]:
@@ -134,4 +154,11 @@ class Targets:
     def _condition(self, me: str, service: Service) -> str:
         if isinstance(service.target, PeerTarget):
             return self._probe_peer(me, service.target.peer)
-        return self._seen.get((me, service.name)) or self._true[service.name]
+        condition = self._seen.get((me, service.name)) or self._true[service.name]
+        return self._of_one_request(service.name, condition) if condition in PARTLY else condition
+
+    def _of_one_request(self, service: str, condition: str) -> str:
+        self._requests[service] += 1
+        number = self._requests[service]
+        chance = number % 2 if condition == "alternates" else Random(f"{service} {number}").random()  # noqa: S311 - a run is repeated
+        return "errs" if chance < PARTLY[condition] else self._worst(service, WARNINGS)

@@ -65,12 +65,6 @@ lasts 90
 30.00 acknowledge login
 55.00 withdraw login
 """
-MISSED = """
-seed 1
-peers 3
-8.00 no-way-out mail for 30.00
-10.00 fail db refuses for 22.00
-"""
 
 
 @pytest.fixture(scope="module")
@@ -178,20 +172,6 @@ def test_order_sees_a_recovery_without_its_alert(honest: History) -> None:
     assert who_objects(doctored(honest, deliveries=kept)) == {"order"}
 
 
-def test_silence_sees_what_was_never_notified(honest: History) -> None:
-    """An alert arrives and its resolution does not."""
-    receipts = [one for one in honest.receipts if one.kind != "resolved"]
-    assert "silence" in who_objects(doctored(honest, receipts=receipts))
-
-
-def test_silence_sees_what_a_channel_missed() -> None:
-    """An outage is over before its channel can be reached, which gets a summary afterwards, or does not."""
-    history = World(parse(MISSED)).run()
-    assert who_objects(history) == set()
-    others = [one for one in history.receipts if one.kind != "missed"]
-    assert who_objects(doctored(history, receipts=others)) == {"silence", "receipts"}
-
-
 def test_outages_sees_an_outage_without_a_notification(honest: History) -> None:
     """A service is down for two minutes without a notification; that is allowed during a silence."""
     seconds = [Outage(at=float(at), service="web", notifiers=("a",)) for at in range(200, 320)]
@@ -222,15 +202,6 @@ def test_receipts_sees_an_acceptance_without_an_arrival(honest: History) -> None
     assert who_objects(doctored(honest, accepted_unconfirmed=[(20.0, "chat", "a1-7")])) == {"receipts"}
 
 
-def test_receipts_sees_a_recovery_that_the_majority_had_a_round_to_learn_of() -> None:
-    with simulated(load(SEEDS / "recovery-just-before-a-cut.txt")) as (history, _):
-        assert who_objects(history) == set()
-    late = [
-        replace(one, since=67.0) if one.what == "cut" and one.since > 60 else one for one in history.spells
-    ]
-    assert "receipts" in who_objects(doctored(history, spells=late))
-
-
 def test_recipients_sees_an_alert_without_a_route(honest: History) -> None:
     """The alerts about web also go by mail, with their recoveries."""
     copies = [replace(one, channel="mail") for one in honest.deliveries if " web " in one.subject]
@@ -244,12 +215,29 @@ def test_causes_sees_a_dependent_with_an_alert_of_its_own(lasting: History) -> N
     assert "causes" in who_objects(doctored(lasting, deliveries=[*lasting.deliveries, own]))
 
 
-def test_repeats_sees_the_same_unconfirmed_alert_under_another_id(lasting: History) -> None:
+def test_repeats_sees_an_unmarked_retry_without_a_majority(lasting: History) -> None:
     first = replace(receipt_of(lasting, "firing", "mail"), attempt=0, delivery_id="a1-7", at=60.0)
-    for id_ in ("a1-7", "a1-8"):
-        receipts = [first, replace(first, delivery_id=id_, at=61.0)]
-        assert "repeats" in who_objects(doctored(lasting, receipts=receipts))
-    assert "repeats" not in who_objects(doctored(lasting, receipts=[first]))
+    for is_marked in (False, True):
+        receipts = [first, replace(first, at=61.0, is_marked=is_marked)]
+        assert ("repeats" in who_objects(doctored(lasting, receipts=receipts))) is not is_marked
+
+
+def test_repeats_sees_two_senders_that_reach_each_other(lasting: History) -> None:
+    first = replace(receipt_of(lasting, "firing", "mail"), attempt=0, peer="a", process="a1", at=60.0)
+    receipts = [first, replace(first, peer="b", process="b1", delivery_id="b1-7", at=61.0)]
+    assert "repeats" in who_objects(doctored(lasting, receipts=receipts))
+    cut = Spell(what="cut", who="a b", since=20.0, until=80.0)
+    assert "repeats" not in who_objects(doctored(lasting, receipts=receipts, spells=[*lasting.spells, cut]))
+
+
+def test_repeats_sees_an_alert_under_two_ids_while_every_peer_has_a_majority(lasting: History) -> None:
+    first = receipt_of(lasting, "firing", "mail")
+    receipts, replay = [first, replace(first, delivery_id="another", at=60.0)], Replay(lasting)
+    replay.items["another"] = replace(replay.items[first.delivery_id], id="another")
+    for lost_at, count in ((50.0, 0), (70.0, 1)):
+        loss = Spell(what="no quorum", who="c", since=lost_at, until=lost_at + 5)
+        history = doctored(lasting, receipts=receipts, spells=[loss])
+        assert len(list(CHECKERS["repeats"](history, replay))) == count
 
 
 def test_alarms_sees_a_false_alarm(honest: History) -> None:
@@ -333,25 +321,6 @@ def test_crashes_sees_an_exception_and_an_unexpected_exit(honest: History) -> No
     assert who_objects(doctored(honest, processes=processes)) == {"crashes"}
 
 
-@pytest.mark.parametrize("lost", ["[DOWN] search", "[RECOVERED] search"])
-@pytest.mark.parametrize("channel", ["hook", "mail"])
-def test_pages_sees_what_a_receiver_lacks_or_keeps(lasting: History, lost: str, channel: str) -> None:
-    """The alert of an outage never arrives on one of its channels, or its recovery does not."""
-    kept = [
-        one for one in lasting.deliveries if not (one.channel == channel and one.subject.startswith(lost))
-    ]
-    assert who_objects(doctored(lasting, deliveries=kept)) == (
-        {"pages", "order"} if "DOWN" in lost else {"pages"}
-    )
-
-
-def test_mentions_sees_a_channel_that_gets_only_the_recovery(honest: History) -> None:
-    """The other channel of the service gets both messages."""
-    kept = [one for one in honest.deliveries if not (one.channel == "hook" and "[DOWN] api" in one.subject)]
-    assert "mentions" in who_objects(doctored(honest, deliveries=kept, ended_at=1_000.0))
-    assert "mentions" not in who_objects(doctored(honest, ended_at=1_000.0))
-
-
 def test_quiet_sees_an_alert_of_what_is_silenced() -> None:
     """The alert that follows the silence is sent during it."""
     history = World(parse(SILENCED)).run()
@@ -397,7 +366,7 @@ def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
     mixed = replace(one, body={**one.body, "alerts": one.body["alerts"] + other.body["alerts"]})
     for wrong in (mixed, replace(end, channel="tickets"), replace(one, channel="switch")):
         assert "groups" in who_objects(doctored(history, deliveries=[*sent, wrong]))
-    for channel, checkers in (("switch", {"groups"}), ("program", {"pages", "mentions"})):
+    for channel, checkers in (("switch", {"groups"}), ("program", {"alerted", "mentioned"})):
         rest = [one for one in sent if one.channel != channel]
         assert who_objects(doctored(history, deliveries=rest)) == checkers
 
@@ -475,11 +444,3 @@ def test_repeats_sees_a_second_alert_unless_a_removed_peer_has_withdrawn_the_fir
         assert who_objects(history) == set()
         deliveries = [one for one in history.deliveries if not one.withdrawn]
         assert "repeats" in who_objects(doctored(history, deliveries=deliveries))
-
-
-@pytest.mark.full
-def test_repeats_sees_a_second_notice_unless_it_was_first_tried_while_the_peers_were_apart() -> None:
-    with simulated(load(SEEDS / "notices-held-up-by-a-silent-channel.txt")) as (history, _):
-        assert who_objects(history) == set()
-        retries = [replace(one, channel="hook") for one in history.swallowed]
-        assert "repeats" in who_objects(doctored(history, swallowed=retries))

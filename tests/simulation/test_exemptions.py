@@ -13,23 +13,28 @@ from simulation.shrink import SEEDS
 @pytest.mark.parametrize(("at", "is_granted"), [(9, False), (10, True), (80, True), (81, False)])
 def test_an_exemption_lasts_from_its_cause_until_its_end(at: float, is_granted: bool) -> None:
     exemptions = Exemptions()
-    assert exemptions.grant(Exemption.FAULT, at, [(10, 20)]) is is_granted
-    assert list(report([exemptions.counts])) == (["  exemption fault: 1"] if is_granted else [])
-    assert not Exemptions(denied=["fault"]).grant(Exemption.FAULT, at, [(10, 20)])
+    assert exemptions.grant(Exemption.OLD_CLAIM, at, [(10, 20)]) is is_granted
+    assert list(report([exemptions.counts])) == (["  exemption old-claim: 1"] if is_granted else [])
+    assert not Exemptions(denied=["old-claim"]).grant(Exemption.OLD_CLAIM, at, [(10, 20)])
 
 
 def test_a_cause_without_an_end_is_refused() -> None:
-    with pytest.raises(ValueError, match="a cause of fault never ends"):
-        Exemptions().grant(Exemption.FAULT, 15, [(10, math.inf)])
+    with pytest.raises(ValueError, match="a cause of old-claim never ends"):
+        Exemptions().grant(Exemption.OLD_CLAIM, 15, [(10, math.inf)])
 
 
 @pytest.mark.parametrize(
     ("lasts_s", "overdue_at", "used"),
-    [(15, None, []), (25, None, ["muted"]), (30, None, ["muted", "fault"]), (31, 31, ["muted", "fault"])],
+    [
+        (15, None, []),
+        (25, None, ["flapping"]),
+        (30, None, ["flapping", "old-claim"]),
+        (31, 31, ["flapping", "old-claim"]),
+    ],
 )
 def test_a_delay_moves_the_deadline_and_does_not_waive_it(lasts_s: int, overdue_at, used: list[str]) -> None:
     exemptions = Exemptions()
-    delays = Delay(Exemption.MUTED, [(1, 10)]), Delay(Exemption.FAULT, [(1, 100)], limit_s=5)
+    delays = Delay(Exemption.FLAPPING, [(1, 10)]), Delay(Exemption.OLD_CLAIM, [(1, 100)], limit_s=5)
     assert exemptions.overdue_at(range(1, lasts_s + 1), 15, delays) == overdue_at
     assert list(exemptions.counts) == used
 

@@ -7,8 +7,9 @@ import copy
 import pytest
 from msgspec.structs import replace
 from simulation import audience, outcome, plans, sabotage
-from simulation.checkers import pages
 from simulation.receivers import Word, read
+from simulation.rules import safety
+from simulation.rules.facts import Facts
 
 
 @pytest.mark.slow
@@ -24,7 +25,7 @@ def test_a_table_fails_without_trials_or_with_a_miss() -> None:
     assert not table.is_good
     lost, *others = sabotage.SABOTAGES
     common = {"seed": 7, "victim": "a message", "exemptions": ("fault",)}
-    table.add([sabotage.Trial(sabotage=other, checkers=frozenset({"pages"}), **common) for other in others])
+    table.add([sabotage.Trial(sabotage=other, checkers=frozenset({"alerted"}), **common) for other in others])
     table.add([sabotage.Trial(sabotage=lost, checkers=frozenset(), **common)])
     assert not table.is_good
     assert list(table.lines())[-1] == "missed in seed 7: lose a confirmed alert, a message: fault"
@@ -55,4 +56,4 @@ def test_the_long_outages_outlast_every_allowance(seed: int) -> None:
             or read(delivery).get(promise.service) is not Word.DOWN
         ]
         lacking = f"{promise.service} is down, and {promise.channels[0]}"
-        assert any(lacking in text for text in pages.check(history, replay))
+        assert any(lacking in breach.text for breach in safety.alerted(Facts(history)))

@@ -1,4 +1,4 @@
-"""Runs the plans in seeds/: those that once failed, need an exemption, or show a known fault."""
+"""Runs the plans in seeds/: those that once failed, or need an exemption."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from simulation.shrink import SEEDS
 
 pytestmark = pytest.mark.slow
 
-SAVED = {path.stem: plan for path in sorted(SEEDS.glob("*.txt")) if not (plan := plans.load(path)).without}
+PLANS = {path.stem: plans.load(path) for path in sorted(SEEDS.glob("*.txt"))}
+SAVED = {name: plan for name, plan in PLANS.items() if not (plan.without or plan.known)}
 IN_CI = (
     "cause-silenced", "leader-newer-than-our-snapshot", "open-before-the-loss", "page-of-a-digest",
     "worse-and-escalated", "missed-and-inhibited",
     "posted-without-a-majority", "recovery-overtakes-an-alert", "short-outages-alone",
-    "last-resort-has-the-alert", "alerted-before-the-majority-returns", "restart-with-an-unconfirmed-alert",
+    "alerted-before-the-majority-returns", "recovery-just-before-a-cut",
 )  # fmt: skip
 """The other saved plans are long tests."""
 
@@ -22,7 +23,7 @@ IN_CI = (
     "name", [*IN_CI, *(pytest.param(name, marks=pytest.mark.full) for name in SAVED if name not in IN_CI)]
 )
 def test_saved_plans(name: str) -> None:
-    """Each passes, but not without an exemption that it needs. tests/planted runs the other plans."""
+    """Each passes, but not without its exemptions. tests/planted and test_ordinary.py run the rest."""
     with outcome.simulated(SAVED[name]) as (history, replay):
         assert outcome.violations(history, replay) == []
         for label in SAVED[name].needs:

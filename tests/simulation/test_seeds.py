@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
-from simulation import losses, outcome, placement, plans, together
+from simulation import campaign, losses, outcome, placement, plans, together
 from simulation.plans import Plan
 
 pytestmark = pytest.mark.slow
+
+SUPERFLUOUS_SHARE_MAX = 0.25
 
 
 def first_in_ci(count: int, values: Iterable[int]) -> list:
@@ -58,6 +60,13 @@ def test_lost_majorities(seed: int) -> None:
     assert result.violations == [], plan.text()
     assert result.unconfirmed > 0
     assert bool(plan.shape.busy) is (seed >= losses.BUSY_FROM)
+
+
+@pytest.mark.full
+def test_the_share_of_superfluous_messages_does_not_rise() -> None:
+    """A budget for each service would not notice that every loss of the majority has become noisier."""
+    result = campaign.run("lost", [losses.draw_plan(seed, 3, "ideal") for seed in range(40)], jobs=1)
+    assert 0 < result.superfluous_share < SUPERFLUOUS_SHARE_MAX
 
 
 @pytest.mark.parametrize("place", first_in_ci(1, range(8)))

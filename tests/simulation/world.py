@@ -12,10 +12,9 @@ from itertools import chain
 from random import Random
 from typing import Final
 
-from simulation import audience, configuration, placement, signs
+from simulation import audience, configuration, delays, placement, signs
 from simulation.channels import SimChannel
 from simulation.clocks import WALL_S, HostClock
-from simulation.exemptions import Exemption
 from simulation.history import History, Outage, Second, cell
 from simulation.injector import Injector
 from simulation.loop import Timeline
@@ -24,7 +23,7 @@ from simulation.plans import FAILURES, FAULTS_S, HEALING_S, LONG_OUTAGES, PODS, 
 from simulation.process import Host, Process
 from simulation.prometheus import SEND_EVERY_S, Prometheus
 from simulation.raft import Running, SimRaft
-from simulation.targets import CONDITIONS, Targets
+from simulation.targets import OUTAGES, Targets
 from support.raft.sim_disk import SimCrash, SimDisk
 
 from watchtower.clock import AGREE_S
@@ -33,7 +32,7 @@ from watchtower.cluster.raft import adapter
 from watchtower.core.commands import Ping
 from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.model import Level, Opinion, Stage, State
+from watchtower.core.model import Level, Stage, State
 from watchtower.core.quorum_loss.sending import Sending
 from watchtower.core.settings import CLUSTER_SUBJECT, LAN, PEER_PREFIX
 from watchtower.core.status import Outgoing
@@ -76,7 +75,7 @@ class World:
     def __init__(self, plan: Plan, *, keeps_trace: bool = False) -> None:
         self.plan = plan
         self.faults_s = plan.lasts or self.faults_s
-        if plan.shape.features:
+        if plan.shape.has_all_features:
             self.healing_s = WATCHED_HEALING_S + configuration.SLOWED_S * bool(plan.shape.hourly)
         self.seed = plan.seed
         self.peers = names(plan.peers)
@@ -98,9 +97,9 @@ class World:
             name: SimChannel(name, configuration.CHANNEL_KINDS[name])
             for name in configuration.channels(plan.shape)
         }
-        services = configuration.settings("a", self.peers, configuration.VERSIONS[-1], plan.shape).services
+        services = audience.settings_of(plan.shape, plan.peers).services
         watched = tuple(name for name in services if "/" not in name)
-        self.targets = Targets(self.time, watched + PODS * bool(plan.shape.features), self._probe_peer)
+        self.targets = Targets(self.time, watched + PODS * plan.shape.has_all_features, self._probe_peer)
         self.prometheus = Prometheus(self)
         clocks = self._random("clocks")
         self.hosts = {name: self._host(name, clocks) for name in self.peers}
@@ -120,6 +119,11 @@ class World:
     def true_wall(self) -> float:
         """The correct wall-clock time."""
         return WALL_S + self.time.now
+
+    @property
+    def is_troubled(self) -> bool:
+        """True until the healing: connecting may take long, and the ideal log loses proposals."""
+        return not self.history.healed_at
 
     def run(self) -> History:
         adapter.use(now_s=Running.now_s, dice=SeededRandom(self._random("pysyncobj")))
@@ -151,7 +155,7 @@ class World:
     def _outlast_flapping(self) -> None:
         """Go on until the all-clear for a second notice is overdue."""
         if self.history.later_notices():
-            held_until = self.faults_s + Exemption.FLAPPING_MAJORITY.after_s
+            held_until = self.faults_s + delays.STABLE_S
             self.time.run(max(self.time.now, held_until + RECOVERY_S))
 
     def _counted(self, move: Callable[[Level | None, Level], Move | None]) -> Callable[..., Move | None]:
@@ -179,17 +183,25 @@ class World:
         for place, host in enumerate(self.hosts.values()):
             self.time.at(0.1 * place, self.start, host)
         self.time.at(self.faults_s, self._heal)
-        self.time.at(self.faults_s + self.calm_s, self._fail_in_calm)
+        self._schedule_final_outage()
         self.time.after(POLL_S, self._sample)
-        self.time.after(configuration.PING_EVERY_S, self._ping)
-        if self.plan.shape.features:
+        if "nightly" in self.targets.names:
+            self.time.after(configuration.PING_EVERY_S, self._ping)
+        if self.plan.shape.has_all_features:
             self.time.after(SEND_EVERY_S, self.prometheus.send)
 
+    def _schedule_final_outage(self) -> None:
+        self.time.at(self.faults_s + self.calm_s, self._fail_in_calm)
+
     def _heal(self) -> None:
-        """End all faults. The seed determines whether failing services recover."""
+        """End all faults."""
         self.history.note("HEAL")
         self.history.healed_at = self.time.now
         self.injector.heal()
+        self._repair_services()
+
+    def _repair_services(self) -> None:
+        """The seed determines whether failing services recover."""
         random = self._random("heal")
         for service in self.targets.names:
             if service in LONG_OUTAGES:
@@ -343,7 +355,7 @@ class World:
     def _second(self, *, has_majority: bool) -> Second:
         targets, now, watchers = self.targets, self.time.now, self._watchers()
         failing = {name for name in targets.names if targets.true(name) != "well"}
-        down = {name for name in failing if CONDITIONS[targets.true(name)][0] is Opinion.DOWN}
+        down = {name for name in failing if targets.true(name) in OUTAGES}
         down.update(() if self.prometheus.is_dead else self.prometheus.always_firing)
         voters = [process for process in self.living if process.name != self.plan.shape.witness]
         # A peer whose wall clock has jumped distrusts its probes for a while.
@@ -366,7 +378,7 @@ class World:
 
     def _sample_outages(self, *, has_majority: bool) -> None:
         history = self.history
-        # checkers/pages.py judges the services that can wait for a cause or a group.
+        # rules/safety.py judges the services that can wait for a cause or a group.
         routed = (name for name in (*SERVICES, "queue") if audience.listeners(self.plan.shape, name))
         down = filter(self.targets.is_down, routed)
         blind = () if has_majority or not history.log else (CLUSTER_SUBJECT,)

@@ -29,6 +29,8 @@ OLD_VOTE_S: Final = 22.0
 CALM_AFTER_S: Final = 20.0
 OF_RUNS: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
 """An experiment that was not restored is alerted after its deadline."""
+JOB: Final = "nightly"
+LOSS_S: Final = 10
 HOST_TROUBLES: Final = ("slow lookups", "slow disk", "size limit")
 
 
@@ -52,6 +54,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             yield from _too_soon(closed)
         yield from _dead_peer_recovers(history, replay.opened[closed.number], closed)
     yield from _late_reminders(history)
+    yield from _blamed(history, replay)
 
 
 def _is_expected(history: History, opened: Opened) -> bool:
@@ -93,6 +96,18 @@ def _late_reminders(history: History) -> Iterator[str]:
             history.shape, receipt.service
         ):
             yield f"{receipt.channel} is reminded at {receipt.at:.2f}: {receipt.service} is well"
+
+
+def _blamed(history: History, replay: Replay) -> Iterator[str]:
+    """Incidents of a punctual job, whose pings were refused for lack of a majority."""
+    for opened in replay.opened.values():
+        if opened.service != JOB or any(since < opened.at for since, _ in history.failures(JOB)):
+            continue
+        recent = [one for one in history.seconds if opened.at - LOSS_S - 4 < one.at < opened.at]
+        is_lost = sum(not one.has_majority for one in recent) >= LOSS_S
+        born = max(one.born for one in history.processes.values() if one.born < opened.at)
+        if is_lost and born < recent[0].at - LOSS_S:
+            yield f"#{opened.number} blames {JOB} at {opened.at:.2f} for pings that no peer could record"
 
 
 def _distrusts_itself(history: History, opened: Opened) -> bool:

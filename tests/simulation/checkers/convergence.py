@@ -11,6 +11,7 @@ from simulation.grouping import INTERVAL_S
 from simulation.history import History
 from simulation.plans import PODS
 from simulation.replay import Replay
+from simulation.rules import clock
 
 from watchtower.core.model import Incident, Level, Notification, Severity, State
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
@@ -66,7 +67,7 @@ def _unfinished(state: State, history: History) -> Iterator[str]:
 
 def _may_wait(history: History, item: Notification, late_s: float) -> bool:
     grant, at = history.exemptions.grant, history.ended_at
-    slowed_s = history.pause_s if item.notice.severity is Severity.CRITICAL else delays.MILD_S
+    slowed_s = history.pause_s if item.notice.severity is Severity.CRITICAL else clock.MILD_S
     if late_s <= slowed_s and grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, item.channel)):
         return True
     errors = delays.left_to_fallback(history, item.channel)

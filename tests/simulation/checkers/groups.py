@@ -1,25 +1,27 @@
 """Groups wait and stay separate, inhibited or disabled messages are not sent, and switches are fed.
 
-A switch is a dead man's switch. pages.py and mentions.py check for lost and late messages.
+A switch is a dead man's switch. The rules check for lost and late messages.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 from simulation import audience, delays
 from simulation.checkers.quiet import CAUSE_KNOWN_S
 from simulation.configuration import FALLBACKS
-from simulation.exemptions import Exemption, Span
+from simulation.exemptions import Exemption, Span, longer
 from simulation.grouping import FED_EVERY_S, GROUP_OF, NO_ENDS, PROGRAM, SOURCE_OF, SWITCH, WAIT_S, WATCHDOG
 from simulation.history import History
-from simulation.prometheus import SEND_EVERY_S
 from simulation.receivers import Delivery, Word, read
 from simulation.replay import Replay
+from simulation.rules import clock
+from simulation.rules.facts import Facts
 
+RELEASED_S: Final = 25.0
+"""An inhibition outlasts its source by no more than this."""
 COMMIT_S: Final = 2.0
 """A wait begins when the alerter decides, which is up to this long before the entry is applied."""
 
@@ -79,19 +81,18 @@ def _mixed(history: History, delivery: Delivery, words: dict[str, Word]) -> Iter
 
 
 def _is_behind(history: History, delivery: Delivery) -> bool:
-    grant, at = history.exemptions.grant, delivery.at
     replaced = (name for name, fallback in FALLBACKS.items() if fallback == delivery.channel)
-    return grant(Exemption.HOURLY_LIMIT, at, delays.at_limit(history, delivery.channel)) or grant(
-        Exemption.FAULT, at, history.hindrances(delivery.channel, *replaced)
+    faults = longer(history.hindrances(delivery.channel, *replaced), clock.TROUBLED_S)
+    if any(delays.overlaps(faults, [(delivery.at, delivery.at)])):
+        return True
+    return history.exemptions.grant(
+        Exemption.HOURLY_LIMIT, delivery.at, delays.at_limit(history, delivery.channel)
     )
 
 
 def _may_be_muted(history: History, name: str, period: Span) -> bool:
-    meets = history.exemptions.grant_during
-    mutes = delays.silenced(history, name)
-    return meets(Exemption.MUTED, period, mutes) or meets(
-        Exemption.INHIBITED, period, delays.believed_failing(history, SOURCE_OF.get(name, ""))
-    )
+    inhibitions = longer(delays.believed_failing(history, SOURCE_OF.get(name, "")), RELEASED_S)
+    return any(delays.overlaps(delays.silenced(history, name) + inhibitions, [period]))
 
 
 def _untrue(history: History) -> Iterator[str]:
@@ -124,10 +125,8 @@ def _untrue(history: History) -> Iterator[str]:
 def _unfed(history: History) -> Iterator[str]:
     """Each period in which Prometheus sends, and the switch gets nothing for too long."""
     fed = {math.ceil(one.at) for one in history.deliveries if one.channel == SWITCH}
-    for since, until in history.when(lambda second: WATCHDOG in second.down and second.at not in fed):
-        seconds = [second.at for second in history.seconds if since <= second.at <= until]
-        reasons = chain(delays.of_probing(history, WATCHDOG), delays.of_delivery(history, (SWITCH,)))
-        if at := history.exemptions.overdue_at(
-            seconds, FED_EVERY_S + SEND_EVERY_S + history.slower_s, reasons
-        ):
-            yield f"{at:.0f} the switch has not been fed since {since:.0f}"
+    facts = Facts(history)
+    stopped = clock.unprobed(facts, WATCHDOG) | clock.undeliverable(facts, (SWITCH,))
+    unfed, extra_s = facts.down[WATCHDOG] - fed, FED_EVERY_S - clock.CALM_S
+    for period in clock.overdue(facts, unfed, stopped, WATCHDOG, (SWITCH,), extra_s=extra_s):
+        yield f"the switch is not fed from {period[0]} to {period[-1]}"

@@ -15,6 +15,7 @@ from simulation import audience, delays
 from simulation.exemptions import Delay, Exemption, Span
 from simulation.history import History, Outage
 from simulation.replay import Replay
+from simulation.targets import NAMED
 
 from watchtower.core.model import NoticeKind, Severity
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX
@@ -38,8 +39,10 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for name, seconds in outages.items():
         severity = services[name].severity if name in services else Severity.CRITICAL
         found_s = _found_s(history, name) + history.slower_s
+        silences = delays.silenced(history, name)
         for unnotified in _unnotified(history, seconds, found_s):
-            at = history.exemptions.overdue_at(unnotified, ALLOWED_S[severity], _delays(history, name))
+            unmuted = [at for at in unnotified if not any(delays.overlaps([(at, at)], silences))]
+            at = history.exemptions.overdue_at(unmuted, ALLOWED_S[severity], _delays(history, name))
             if at is None:
                 continue
             late = next(second for second in seconds if second.at == at)
@@ -60,8 +63,7 @@ def _found_s(history: History, name: str) -> float:
 
 
 def _delays(history: History, name: str) -> Iterator[Delay]:
-    yield Delay(Exemption.MUTED, delays.silenced(history, name))
-    yield from delays.of_votes(history, name)
+    yield Delay(Exemption.SLOW_RESOLVER, history.spans("slow lookups") if name in NAMED else ())
     yield from delays.of_a_lost_site(history, name)
     yield Delay(Exemption.OLD_CLAIM, list(_starts_under_a_claim(history, name)), CLAIM_S)
 

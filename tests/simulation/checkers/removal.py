@@ -7,10 +7,11 @@ from typing import Final
 
 from simulation import delays
 from simulation.configuration import CHANNEL_KINDS
-from simulation.exemptions import Delay, Exemption, Span
+from simulation.exemptions import Delay, Exemption, Span, longer
 from simulation.history import History, Second
 from simulation.receivers import Delivery, Pager, Reader, Word, read
 from simulation.replay import Replay
+from simulation.rules import clock
 
 KNOWN_S: Final = 10.0
 """A round of asking, its timeout, and the next step."""
@@ -41,7 +42,7 @@ def _informed(history: History, peer: str) -> list[Span]:
 
 
 def _open_at(history: History, at: float) -> list[Delivery]:
-    """The pages and notices. The ledger can adopt any other alert, so pages.py checks its end."""
+    """The pages and notices. The ledger can adopt any other alert, so the rules check its end."""
     receivers = {name: Pager() if way == "merging" else Reader() for name, way in CHANNEL_KINDS.items()}
     for delivery in (one for one in history.deliveries if one.at <= at):
         receivers[delivery.channel].take(delivery)
@@ -49,10 +50,9 @@ def _open_at(history: History, at: float) -> list[Delivery]:
 
 
 def _is_overdue(history: History, alert: Delivery, informed: Span) -> bool:
+    faults = longer(history.spans("fault", alert.channel), clock.TROUBLED_S)
     seconds = [second.at for second in history.seconds if informed[0] < second.at <= informed[1]]
+    counted = [at for at in seconds if not any(delays.overlaps([(at, at)], faults))]
     sender = history.processes[alert.process].peer
-    reasons = (
-        Delay(Exemption.FAULT, history.spans("fault", alert.channel)),
-        Delay(Exemption.LOST_DISK, delays.forgotten(history, sender, alert.posted_at)),
-    )
-    return history.exemptions.overdue_at(seconds, delays.UNHINDERED_S, reasons) is not None
+    forgotten = Delay(Exemption.LOST_DISK, delays.forgotten(history, sender, alert.posted_at))
+    return history.exemptions.overdue_at(counted, clock.CALM_S, [forgotten]) is not None

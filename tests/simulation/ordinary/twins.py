@@ -1,0 +1,60 @@
+"""An outage is the same with and without a standing warning, for customers and for the person on call.
+
+The twins probe at slightly different moments. So they may differ for the detection time after each change,
+which includes the return within one interval that may be merged with the outage before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from simulation import audience
+from simulation.ordinary import file
+from simulation.receivers import Claim
+from simulation.rules import clock
+from simulation.rules.facts import Facts, Seconds, periods
+from simulation.rules.safety import Breach
+from simulation.targets import PARTLY
+
+
+def compare(warned: Facts, plain: Facts) -> Iterator[Breach]:
+    """Every difference between a day and its twin without the standing warnings."""
+    twins = warned, plain
+    for name, published in warned.published.items():
+        other, unsure = plain.published[name], _unsure(twins, name)
+        differing = (warned.during(published.outages) ^ plain.during(other.outages)) - unsure
+        for period in list(periods(differing))[:1]:
+            text = f"only one twin publishes an outage of {name} from {period[0]} to {period[-1]}"
+            yield Breach(service=name, seconds=period, text=text, kind="public")
+        if abs(published.down_s - other.down_s) > len(unsure):
+            text = f"{name} was down for {published.down_s} s with the warnings, and {other.down_s} s without"
+            yield Breach(service=name, seconds=range(warned.end), text=text, kind="uptime")
+        yield from _paged_in_one(twins, name)
+
+
+def _unsure(twins: tuple[Facts, Facts], name: str) -> Seconds:
+    """When chance decides the status: after a change, and while only some requests fail."""
+    unsure = set[int]()
+    for facts in twins:
+        names = (file.OLD_NAME, name) if name == file.NEW_NAME else (name,)
+        outages = (period for one in names for period in periods(facts.down[one]))
+        spans = [(outage[0], outage[-1]) for outage in outages]
+        spans += facts.spans("maintenance", name, audience.cause_of(facts.shape, name))
+        changes = facts.during((at, at) for span in spans for at in span)
+        found_s = clock.found_s(facts, name)
+        unsure |= facts.longer(changes | facts.in_condition(name, *PARTLY), found_s)
+    return unsure
+
+
+def _paged_in_one(twins: tuple[Facts, Facts], name: str) -> Iterator[Breach]:
+    """An outage that outlasts the deadline has an open page in both twins, unless it is muted."""
+    facts = twins[0]
+    promise = next(
+        one for one in audience.promises(facts.shape) if (one.service, one.channels) == (name, ("pager",))
+    )
+    paged = [twin.showing(name, promise.channels, Claim.OUTAGE, Claim.TROUBLE) for twin in twins]
+    down = twins[0].down[name] & twins[1].down[name]
+    muted = set().union(*(clock.muted(twin, promise, down) for twin in twins))
+    for period in clock.overdue(facts, down & (paged[0] ^ paged[1]), muted, name, promise.channels):
+        text = f"only one twin has an open page for {name} from {period[0]} to {period[-1]}"
+        yield Breach(service=name, seconds=period, text=text, kind="page")

@@ -1,0 +1,196 @@
+"""How long a receiver may be wrong. The numbers are those of docs/guarantees.md and the pages it links.
+
+Invariant: the clock stops only for a reason that the manual states, and that the plan or a receiver shows.
+Flapping is no such reason for an outage.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from simulation import audience, placement
+from simulation.audience import Promise
+from simulation.receivers import Delivery
+from simulation.rules.facts import Facts, Seconds, periods
+from simulation.targets import NAMED
+
+CALM_S: Final = 15
+"""From the detection to the receiver, while nothing is broken."""
+TROUBLED_S: Final = 60
+"""The same during a fault, and for as long after it (guarantees 20 and 37)."""
+MILD_S: Final = 300
+"""The same for what is not critical. A channel also pauses this long after a permanent error."""
+RECONNECT_S: Final = 60
+"""After its cause has recovered, a service waits a minute at most."""
+PAGE_S: Final = 4
+ASKED_S: Final = 10
+"""Peers without a majority learn within this time what the others have sent."""
+_SEEN_BY: Final = re.compile(r"(\d+)/\d+ peers")
+
+
+def overdue(
+    facts: Facts,
+    wrong: Seconds,
+    stopped: Seconds,
+    service: str,
+    channels: Sequence[str],
+    *,
+    extra_s: float = 0.0,
+    is_critical: bool = True,
+) -> Iterator[range]:
+    """The periods of `wrong` that last too long. At the end of a run, the healing has ended all faults."""
+    troubles = troubled(facts, channels)
+    for period in periods(wrong):
+        counted = set(period) - stopped
+        calm = counted - troubles
+        if period[-1] == facts.end:
+            calm |= counted & facts.since(facts.healed_at + 1)
+        spare_s = extra_s + slowed_s(facts, channels, period, is_critical=is_critical)
+        if (
+            len(calm) > calm_s(facts, service) + spare_s
+            or len(counted) > troubled_s(facts, service, period) + spare_s
+        ):
+            yield period
+
+
+def found_s(facts: Facts, service: str) -> float:
+    """The detection time that `watchtower check` prints, with the slower loops of the ideal log."""
+    return audience.found_s(facts.shape, service) + facts.slower_s
+
+
+def found_alone_s(facts: Facts, service: str) -> float:
+    """The same for a peer that probes alone."""
+    return max(found_s(facts, service), audience.round_s(facts.shape, service) + facts.slower_s)
+
+
+def calm_s(facts: Facts, service: str) -> float:
+    """The deadline while nothing is broken."""
+    return found_s(facts, service) + CALM_S
+
+
+def troubled(facts: Facts, channels: Iterable[str] = ()) -> Seconds:
+    """During and after the faults of peers, links and these channels."""
+    return facts.during(facts.spans("fault", "", *channels), TROUBLED_S)
+
+
+def troubled_s(facts: Facts, service: str, period: Iterable[int]) -> float:
+    """The deadline under faults. A peer that may be alone first waits for the majority."""
+    may_be_alone = not facts.without_majority.isdisjoint(period)
+    waited_s = facts.settings.cluster.without_quorum.after_s + CALM_S if may_be_alone else 0.0
+    return found_s(facts, service) + TROUBLED_S + waited_s
+
+
+# The reasons for which the clock stops
+
+
+def muted(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
+    """Guarantees 16, 18 and 22: a silence, maintenance, an acknowledgement, an inhibition or a cause."""
+    stopped = _silenced(facts, promise.service)
+    if promise.is_step:
+        stopped |= _acknowledged(facts, promise.service)
+    if promise.source:
+        stopped |= facts.longer(_believed(facts, promise.source), promise.released_s + CALM_S)
+    if promise.cause:
+        stopped |= _explained(facts, promise, wrong)
+    return stopped
+
+
+def _silenced(facts: Facts, service: str) -> Seconds:
+    return facts.during(facts.spans("silence", service) + facts.spans("maintenance", service))
+
+
+def _acknowledged(facts: Facts, service: str) -> Seconds:
+    """From each acknowledgement until the peers can have seen the service well."""
+    failures = list(periods(_believed(facts, service)))
+    given = (round(at) for at, _ in facts.spans("acknowledged", service))
+    return facts.during((at, failure[-1]) for at in given for failure in failures if at in failure)
+
+
+def _believed(facts: Facts, service: str, failing: Seconds | None = None) -> Seconds:
+    """When the service fails, or the peers have yet to see its recovery."""
+    failing = facts.failing[service] if failing is None else failing
+    return facts.longer(failing, found_alone_s(facts, service))
+
+
+def _explained(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
+    """A cause mutes while it fails, up to `alerting.suppress` unless people have dealt with it."""
+    cause = promise.cause
+    failing = facts.failing[cause] if promise.is_warning else facts.broken(cause)
+    believed = _believed(facts, cause, failing)
+    stopped = believed & (_silenced(facts, cause) | _acknowledged(facts, cause))
+    limit_s = round(facts.settings.alerting.suppress_s) if audience.listeners(facts.shape, cause) else 0
+    for period in periods(wrong):
+        stopped.update(sorted(believed.intersection(period) - stopped)[:limit_s])
+        if not failing.isdisjoint(period):
+            stopped |= facts.longer(failing, RECONNECT_S).intersection(period) - failing
+    return stopped
+
+
+def unprobed(facts: Facts, service: str) -> Seconds:
+    """Guarantees 23, 31 and 39: no peer can probe the service, or it is a job and there is no majority."""
+    allowed = (peer for peer in facts.peers if placement.may_probe(peer, service, facts.shape))
+    stopped = facts.always.difference(*(facts.watching[peer] for peer in allowed))
+    if service in NAMED:
+        stopped |= facts.during(facts.spans("slow lookups"))
+    if audience.is_job(facts.shape, service):
+        stopped |= facts.without_majority
+    return stopped
+
+
+def too_few(facts: Facts, alert: Delivery) -> Seconds:
+    """Guarantee 23: an outage is ended by a majority, or by as many peers as its alert says have seen it."""
+    counted = _SEEN_BY.search(alert.subject) if alert.is_confirmed else None
+    needed = int(counted[1]) if counted else len(facts.peers)
+    return {second for second in facts.outnumbered if facts.watchers[second] < needed}
+
+
+def undeliverable(facts: Facts, channels: Sequence[str]) -> Seconds:
+    """Guarantee 20: each of the channels fails or pauses, or is a pager that takes its pages one by one."""
+    return set.intersection(*(_unavailable(facts, channel) for channel in channels))
+
+
+def _unavailable(facts: Facts, channel: str) -> Seconds:
+    stopped = facts.always - facts.accepting[channel]
+    if facts.settings.channels[channel].fallback:
+        stopped |= facts.during(facts.permanent_errors(channel), MILD_S)
+    return stopped | paging(facts, channel, facts.spans("slow disks"))
+
+
+def paging(facts: Facts, channel: str, slow: list[tuple[float, float]]) -> Seconds:
+    """Not guaranteed: the time that each request to a pager takes, if it is `slow` or outside the ledger."""
+    seconds = facts.during(slow)
+    pages = (page for page in facts.deliveries if page.channel == channel and page.key)
+    late = (page.at for page in pages if not page.is_confirmed or round(page.at) in seconds)
+    return facts.during((at - PAGE_S, at) for at in late)
+
+
+def slowed_s(facts: Facts, channels: Sequence[str], period: Iterable[int], *, is_critical: bool) -> float:
+    """How much later a message may arrive in that period, because of the hourly limit."""
+    if set().union(*map(facts.slowed, channels)).isdisjoint(period):
+        return 0.0
+    return TROUBLED_S if is_critical else MILD_S
+
+
+def unknown(facts: Facts, delivery: Delivery) -> Seconds:
+    """Guarantee 31: when no peer that knows of the message is there to follow it up.
+
+    The ledger knows its own messages. Of the others, only their sender knows, and the peers that ask it.
+    """
+    sent_at = round(delivery.at)
+    if delivery.is_confirmed:
+        is_known_to_all = troubled(facts).isdisjoint(range(sent_at, sent_at + 4))
+        has_all_data = not any(map(facts.lost_disk, facts.peers))
+        return set() if is_known_to_all and has_all_data else facts.without_majority
+    sender = facts.sender(delivery)
+    asking = set(range(sent_at, sent_at + ASKED_S + round(facts.slower_s)))
+    others = (peer for peer in facts.peers if peer != sender and asking <= facts.without_majority)
+    knowing = [sender, *(peer for peer in others if asking <= facts.linked(sender, peer))]
+    present = set[int]()
+    for peer in knowing:
+        forgotten = facts.during((at, facts.end) for at in facts.lost_disk(peer) if at >= delivery.posted_at)
+        present |= facts.watching[peer] - forgotten
+    # A majority leaves the message to a sender that answers, and that sender leaves the service to it.
+    left_out = facts.running(sender) - facts.in_majority[sender] - facts.without_majority
+    return (facts.always - present) | left_out

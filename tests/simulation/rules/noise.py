@@ -1,0 +1,174 @@
+"""The messages that give a reader nothing new. They are counted, and fail a run only beyond their budget.
+
+The budget is nothing while peers and channels are well. Around a fault it is BUDGET_PER_PEER in a row, for
+each service and channel: a repeat is the price of never losing an alert.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Final
+
+from msgspec import Struct
+from simulation import audience, configuration, grouping
+from simulation.receivers import Claim, Delivery, Pager, Word, claim_of, read
+from simulation.rules import clock
+from simulation.rules.facts import Facts, periods
+from simulation.rules.safety import Breach
+
+from watchtower.core.settings import Flap
+
+BUDGET_PER_PEER: Final = 2
+ALERTS_MAX: Final = 3
+"""A service that keeps failing gets no more alerts than this, unless the file sets `alerting.flap`."""
+PAGES_MAX: Final = 3
+"""Services that fail at the same moment open no more pages than this."""
+RELAPSE_S: Final = 120
+"""Failures belong to one problem if the service was not well for this long in between."""
+EASED_S: Final = 15
+"""An outage that returns within this time is the same one, however late the peers see it return."""
+_FOLLOW_UP: Final = re.compile(r"\bSTILL\b|not acknowledged|\[(CHANGED|SETTLED)\]")
+
+_Status = tuple[Word, Claim | None]
+
+
+class Superfluous(Struct, frozen=True, kw_only=True):
+    """One such message. `kind` says why nobody needed it, and `since` when that began."""
+
+    delivery: Delivery
+    service: str
+    kind: str
+    since: float
+
+
+class Noise:
+    """Reads all messages of a run. `count` is the number of those about services that reached people."""
+
+    def __init__(self, facts: Facts) -> None:
+        self._facts = facts
+        self._pagers = {
+            name: Pager() for name, way in configuration.CHANNEL_KINDS.items() if way == "merging"
+        }
+        self._last: dict[tuple[str, str], tuple[_Status, Delivery]] = {}
+        self._alerts = Counter[tuple[str, str, int]]()
+        self._pages = Counter[tuple[str, int]]()
+        self._in_a_row = Counter[tuple[str, str]]()
+        self.count = 0
+        self.superfluous: list[Superfluous] = []
+        self.beyond_budget: list[Breach] = []
+        for delivery in facts.deliveries:
+            names = sorted(facts.services.intersection(read(delivery)))
+            if self._notifies(delivery) and names:
+                self._judge(delivery, names)
+            for name in (name for name in names if read(delivery)[name] is not Word.PAST):
+                self._last[delivery.channel, name] = _status(delivery, name), delivery
+
+    def _notifies(self, delivery: Delivery) -> bool:
+        """Programs and channels without recoveries expect repeats. On a pager, only a new page rings."""
+        if pager := self._pagers.get(delivery.channel):
+            rings = not (delivery.closes or pager.joined_by(delivery))
+            pager.take(delivery)
+            return rings
+        return delivery.channel not in grouping.CHANNELS
+
+    def _judge(self, delivery: Delivery, names: list[str]) -> None:
+        self.count += 1
+        reasons = [self._reason(delivery, name) for name in names]
+        found = self._crowded(delivery, names) or (reasons[0] if all(reasons) else None)
+        for name in names:
+            lane = delivery.channel, name
+            self._in_a_row[lane] = self._in_a_row[lane] + 1 if found else 0
+        if found is None:
+            return
+        self.superfluous.append(found)
+        seconds = range(int(found.since), round(delivery.at) + 1)
+        is_troubled = not clock.troubled(self._facts, self._facts.settings.channels).isdisjoint(seconds)
+        budget = BUDGET_PER_PEER * len(self._facts.peers) if is_troubled else 0
+        if min(self._in_a_row[delivery.channel, name] for name in names) > budget:
+            text = f"{delivery.at:.0f} {delivery.channel} gets {delivery.subject!r}: {found.kind}"
+            self.beyond_budget.append(
+                Breach(service=found.service, seconds=seconds, text=text, kind=found.kind)
+            )
+
+    def _reason(self, delivery: Delivery, name: str) -> Superfluous | None:
+        """Why the message says nothing new of the service, if it does not."""
+        reasons = {
+            "once more": self._repeated,
+            "acknowledged": self._acknowledged,
+            "reconnecting": self._reconnecting,
+            "keeps failing": self._relapsed,
+        }
+        for kind, since_when in reasons.items():
+            if since := since_when(delivery, name):
+                return Superfluous(delivery=delivery, service=name, kind=kind, since=since)
+        return None
+
+    def _repeated(self, delivery: Delivery, name: str) -> float:
+        """The reader's last message has the same status, and this one is no reminder or escalation."""
+        status, earlier = self._last.get((delivery.channel, name), (None, delivery))
+        is_follow_up = _FOLLOW_UP.search(delivery.about(name)) or delivery.calls_flapping(name)
+        return earlier.at if status == _status(delivery, name) and not is_follow_up else 0.0
+
+    def _acknowledged(self, delivery: Delivery, name: str) -> float:
+        """It is an escalation step, although somebody has acknowledged this outage."""
+        facts, at = self._facts, round(delivery.posted_at)
+        if "not acknowledged" not in delivery.about(name) or facts.spans("withdrawn", name):
+            return 0.0
+        outage = _period_at(facts.longer(facts.down[name], EASED_S), at)
+        given = (since for since, _ in facts.spans("acknowledged", name))
+        found_at = outage.start + clock.found_s(facts, name)
+        return next((since for since in given if outage and found_at < since < at - clock.CALM_S), 0.0)
+
+    def _reconnecting(self, delivery: Delivery, name: str) -> float:
+        """The service failed with its cause, which has been back for less than a minute."""
+        facts, at = self._facts, round(delivery.posted_at)
+        cause = audience.cause_of(facts.shape, name)
+        if not cause or _status(delivery, name) != (Word.DOWN, Claim.OUTAGE):
+            return 0.0
+        outage = _period_at(facts.longer(facts.down[name], clock.CALM_S), at)
+        reported = facts.showing(cause, facts.settings.channels, Claim.OUTAGE)
+        for failure in periods(facts.down[cause]):
+            is_explained = outage.start in failure and not reported.isdisjoint(failure)
+            is_limited = at - outage.start >= facts.settings.alerting.suppress_s
+            if is_explained and failure[-1] < at < failure[-1] + clock.RECONNECT_S and not is_limited:
+                return outage.start
+        return 0.0
+
+    def _relapsed(self, delivery: Delivery, name: str) -> float:
+        """It is yet another alert about one problem, after a recovery that did not last."""
+        facts = self._facts
+        (word, _), _ = self._last.get((delivery.channel, name), ((Word.UP, None), delivery))
+        is_alert = read(delivery)[name] is Word.DOWN and word is not Word.DOWN
+        if not is_alert or facts.settings.alerting.flap != Flap():
+            return 0.0
+        problem = _period_at(facts.longer(facts.failing[name], RELAPSE_S), round(delivery.at))
+        self._alerts[delivery.channel, name, problem.start] += 1
+        return problem.start if self._alerts[delivery.channel, name, problem.start] > ALERTS_MAX else 0.0
+
+    def _crowded(self, delivery: Delivery, names: list[str]) -> Superfluous | None:
+        """It is yet another page for services that have failed at the same moment."""
+        facts, at = self._facts, round(delivery.at)
+        began = {_period_at(facts.down[name], at).start for name in names}
+        if not delivery.key or len(began) > 1 or _FOLLOW_UP.search(delivery.subject):
+            return None
+        (since,) = began
+        if (
+            not since
+            or at > since + clock.TROUBLED_S
+            or any(name not in facts.settings.services for name in names)
+        ):
+            return None
+        self._pages[delivery.channel, since] += 1
+        if self._pages[delivery.channel, since] <= PAGES_MAX:
+            return None
+        return Superfluous(delivery=delivery, service=names[0], kind="failed together", since=since)
+
+
+def _status(delivery: Delivery, name: str) -> _Status:
+    word = read(delivery)[name]
+    return word, claim_of(delivery, name) if word is Word.DOWN else None
+
+
+def _period_at(seconds: set[int], at: int) -> range:
+    return next((period for period in periods(seconds) if at in period), range(0))
