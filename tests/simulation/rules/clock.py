@@ -77,8 +77,8 @@ def troubled(facts: Facts, channels: Iterable[str] = ()) -> Seconds:
 
 def troubled_s(facts: Facts, service: str, period: Iterable[int]) -> float:
     """The deadline under faults. A peer that may be alone first waits for the majority."""
-    may_be_alone = not facts.without_majority.isdisjoint(period)
-    waited_s = facts.settings.cluster.without_quorum.after_s + CALM_S if may_be_alone else 0.0
+    alone_s = len(facts.without_majority.intersection(period))
+    waited_s = min(alone_s, facts.settings.cluster.without_quorum.after_s + CALM_S)
     return found_s(facts, service) + TROUBLED_S + waited_s
 
 
