@@ -62,8 +62,8 @@ class Sending:
         """The recoveries, by alert and subject, that went to another channel because their own failed."""
         self._failed_summaries: dict[str, Outgoing] = {}
         """By channel. A summary has no record, so this keeps its id and who may have it for the retry."""
-        self._failed_recoveries: dict[str, str] = {}
-        """The id of the latest, by channel. A record does not say which of its subjects that one named."""
+        self._doubted_recoveries: dict[str, str] = {}
+        """The id of the latest recovery that each channel may have. A record does not say what it named."""
 
     def messages(self, step: StepContext) -> tuple[Outgoing, ...]:
         """The messages to send now. Each is in flight until `record_outcome`."""
@@ -139,7 +139,7 @@ class Sending:
             draft = replace(draft, maybe_delivered=tuple(sorted({*draft.maybe_delivered, *maybe_delivered})))
             self._failed_summaries[first] = replace(message, alerts=(draft,))
         elif message.content is Content.RESOLVED:
-            self._failed_recoveries[first] = message.id
+            self._doubted_recoveries |= dict.fromkeys(maybe_delivered, message.id)
         failures, _ = self._retries.get(first, (0, boot))
         self._retries[first] = failures + 1, boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
         # A notice that is open already proves nothing about this peer's way to the channels now.
@@ -280,14 +280,21 @@ class Sending:
         subjects = tuple(dict.fromkeys(subject for _, subject in pairs))
         message = unconfirmed.message_about(step.context, Content.RESOLVED, about, subjects)
         others = (name for name in message.channels[1:] if falls_back and step.takes_recoveries(name))
-        has_choice = any(len(alert.subjects) > 1 for alert in about)
         return replace(
             message,
             is_confirmed=step.status.has_quorum,
             channels=(channel, *others),
             is_apart=bool(group),
-            may_have_news=has_choice and message.id != self._failed_recoveries.get(channel),
+            may_have_news=self._may_have_news(message),
         )
+
+    def _may_have_news(self, recovery: Outgoing) -> bool:
+        """True unless the attempts that may have arrived are known to have named the same subjects."""
+        # Another process may have made that attempt. It had no choice if each record has one subject.
+        is_only_choice = all(len(alert.subjects) == 1 for alert in recovery.alerts)
+        assumed = recovery.id if is_only_choice else ""
+        doubted = filter(recovery.may_have_arrived, recovery.channels)
+        return any(self._doubted_recoveries.get(name, assumed) != recovery.id for name in doubted)
 
     # Messages that no recovery follows
 

@@ -138,6 +138,20 @@ def test_a_recovery_is_a_retry_only_with_the_same_subjects(up, channels) -> None
     assert (retried(second), second.may_have_arrived("chat")) == (channels, True)
 
 
+def test_an_attempt_that_certainly_failed_makes_no_recovery_a_retry() -> None:
+    peer = Peer(record(subjects=("web", "db")))
+    for wall, up, perhaps in ((100, ["web"], ("chat",)), (105, ["web", "db"], ())):
+        (attempt,) = peer.begin(wall, up=up)
+        peer.sending.record_outcome(attempt, "", at(wall), perhaps)
+    assert retried(peer.begin(115, up=["web", "db"])[0]) == ()
+
+
+@pytest.mark.parametrize(("subjects", "channels"), [(("web",), ("chat",)), (("web", "db"), ())])
+def test_the_recovery_of_another_process_is_known_only_for_one_subject(subjects, channels) -> None:
+    peer = Peer(record(subjects=subjects, maybe_delivered=("chat",)))
+    assert retried(peer.begin(up=["web"])[0]) == channels
+
+
 def test_a_recovery_that_has_gained_an_alert_is_no_retry() -> None:
     """A program that drops repeats would never learn that db has recovered."""
     peer = Peer(record(), record(id="d", subjects=("db",)))
