@@ -23,7 +23,16 @@ from watchtower.core.status import Outgoing
 from watchtower.notify import handling, quorum_loss
 from watchtower.notify.facts import stored_members
 from watchtower.notify.handling import Handling
-from watchtower.notify.message import ACKNOWLEDGED, LINE_MAX, Message, Opened, Tone, clean, direct
+from watchtower.notify.message import (
+    ACKNOWLEDGED,
+    LINE_MAX,
+    OTHER_PEERS_NOTE,
+    Message,
+    Opened,
+    Tone,
+    clean,
+    direct,
+)
 from watchtower.notify.render import fallback_note, render
 from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.wording import name_of
@@ -323,6 +332,8 @@ def describe(amendment: Amendment, state: State, settings: Settings) -> Message:
     else:
         message = quorum_loss.describe(content, settings, content.alerts[0].at_wall, may_repeat=False)
     notes = content.notes if isinstance(content, First) else ()
+    if isinstance(content, Outgoing) and version is not None:  # it still fires
+        notes = (OTHER_PEERS_NOTE,)
     message = replace(message, opened=amendment.opened, notes=notes, mentions=(), is_broadcast=False)
     if isinstance(version, Handling):
         return handling.shown(message, version)

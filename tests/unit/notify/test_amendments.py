@@ -219,6 +219,7 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
         edit, reply = peer.run()
         assert (edit.delivery_id, edit.is_unconfirmed, reply.kind) == ("u1", True, "acknowledged")
         assert "Acknowledged by Jane" in plain(edit)
+        assert "Other peers may report the same." in plain(edit)
         end(peer.book, "shop")
     else:
         peer.queue.notified("spare", replace(down, id="u2", content=Content.RESOLVED), "", peer.now)
