@@ -97,7 +97,7 @@ CHECKERS: Final[dict[str, Checker]] = {
 }
 """In this order: the first violation is usually the cause of those after it."""
 
-FOR_FAULT_PLANS: Final = ("outages", "alarms", "detection", "convergence", "quiet")
+FOR_FAULT_PLANS: Final = ("outages", "alarms", "detection", "convergence")
 """These know the services and the healing of fault plans, so they do not judge an ordinary day."""
 
 RULES: Final[dict[str, Callable[[Facts], Iterable[Breach]]]] = {

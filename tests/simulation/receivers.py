@@ -35,15 +35,19 @@ class Word(StrEnum):
 
 
 class Claim(IntEnum):
-    """How bad a message says that it is. TROUBLE: it is partial, or the message does not say."""
+    """How bad a message says that it is. FAILURE: it is partial or flapping. UNSTATED: it is only named."""
 
     WARNING = 1
-    TROUBLE = 2
-    OUTAGE = 3
+    UNSTATED = 2
+    FAILURE = 3
+    OUTAGE = 4
 
 
-_WARNING: Final = re.compile(r"DEGRADED|FLAPPING.*(answers slowly|certificate)")
-_OUTAGE: Final = re.compile(r"DOWN|FIRING")
+_CLAIMS: Final = {
+    Claim.WARNING: re.compile(r"DEGRADED|(PARTIAL|FLAPPING).*(answers slowly|certificate)"),
+    Claim.OUTAGE: re.compile(r"DOWN|FIRING"),
+    Claim.FAILURE: re.compile(r"(PARTIAL|FLAPPING).*\("),
+}
 _ENDS: Final = {"RECOVERED": Word.UP, "RESOLVED": Word.UP, "EXPIRED": Word.DROPPED, "CLOSED": Word.DROPPED}
 _NOTICES: Final = ("RATE LIMIT", "CONFIG", "TEST", "AUDIT")
 _HEADINGS: Final = {
@@ -122,11 +126,9 @@ def claim_of(delivery: Delivery, service: str) -> Claim:
     """What the message claims of a service that it reports as failing."""
     for labels in (alert["labels"] for alert in delivery.body.get("alerts", ())):
         if labels.get("service") == service:
-            return {"degraded": Claim.WARNING, "down": Claim.OUTAGE}.get(labels["level"], Claim.TROUBLE)
+            return {"degraded": Claim.WARNING, "down": Claim.OUTAGE}.get(labels["level"], Claim.UNSTATED)
     line = delivery.about(service)
-    if _WARNING.search(line):
-        return Claim.WARNING
-    return Claim.OUTAGE if _OUTAGE.search(line) else Claim.TROUBLE
+    return next((claim for claim, words in _CLAIMS.items() if words.search(line)), Claim.UNSTATED)
 
 
 @lru_cache(maxsize=10_000)

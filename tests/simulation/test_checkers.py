@@ -166,10 +166,9 @@ def test_order_sees_a_recovery_before_its_alert(honest: History) -> None:
 
 
 def test_order_sees_a_recovery_without_its_alert(honest: History) -> None:
-    """The outage is too short for any deadline."""
     lost = next(one for one in honest.deliveries if one.subject.startswith("[DOWN] web"))
     kept = [one for one in honest.deliveries if one is not lost]
-    assert who_objects(doctored(honest, deliveries=kept)) == {"order"}
+    assert who_objects(doctored(honest, deliveries=kept)) == {"order", "mentioned"}
 
 
 def test_outages_sees_an_outage_without_a_notification(honest: History) -> None:
@@ -401,19 +400,6 @@ def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
         reply = next(one for one in history.amended if one.is_reply and one.first_id in unconfirmed)
         repeated = [*history.amended, replace(reply, at=1.0)]
         assert who_objects(doctored(history, amended=repeated)) == {"amendments"}
-
-
-@pytest.mark.full
-def test_pages_sees_a_recovery_that_waits_for_a_sender_that_does_not_answer() -> None:
-    with paced():
-        history = IdealWorld(load(SEEDS / "majority-returns-without-the-sender.txt")).run()
-        assert who_objects(history) == set()
-        for what, places in (("paused", ["b"]), ("cut", ["a b", "b c"])):
-            spells = [
-                *history.spells,
-                *(Spell(what=what, who=who, since=0.0, until=history.ended_at) for who in places),
-            ]
-            assert "pages" in who_objects(doctored(history, spells=spells))
 
 
 @pytest.mark.full

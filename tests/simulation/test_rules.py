@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 from simulation import outcome, plans
 from simulation.history import History, Spell
+from simulation.known_faults import known_fault
 from simulation.receivers import Claim, Delivery, claim_of
 from simulation.rules.facts import Facts
 from simulation.rules.noise import BUDGET_PER_PEER, Noise
@@ -138,6 +139,41 @@ def test_repeats_are_counted_against_a_budget(
     assert broken(history, *[Spell(what="fault", who="", since=25.0, until=26.0)] * has_fault) == rules
 
 
+def played(lines: str) -> History:
+    with outcome.simulated(plans.parse(HEAD.replace("200", "330") + lines.replace("; ", "\n"))) as (
+        history,
+        _,
+    ):
+        assert broken(history) == set()
+    return history
+
+
+def test_the_last_peer_owes_the_recovery_of_what_it_has_seen() -> None:
+    history = played("5 switch-off c for 320; 40 fail search refuses for 70; 70 switch-off b for 255")
+    recovery = message(history, "hook", "[RECOVERED] search")
+    assert broken(history, deliveries=instead(history, recovery, replace(recovery, at=335.0))) == {"closed"}
+
+
+def test_the_alert_about_a_peer_is_closed_too() -> None:
+    history = played("5 switch-off c for 120")
+    recovery = message(history, "chat", "[RECOVERED] peer c")
+    assert broken(history, deliveries=instead(history, recovery)) == {"closed"}
+
+
+@pytest.mark.parametrize(
+    ("subject", "known"),
+    [("[RECOVERED] search", ""), ("[FLAPPING] web 0/3 peers", "flapping-pages-when-well")],
+)
+def test_a_known_fault_explains_no_other_untruth(honest: History, subject: str, known: str) -> None:
+    flapping = replace(
+        message(honest, "hook", "[DOWN] search"), subject="[FLAPPING] search (HTTP 503)", at=50.0
+    )
+    history = copy.copy(honest)
+    history.deliveries = [flapping, replace(flapping, subject=subject, at=60.0)]
+    facts = Facts(history)
+    assert [known_fault("truthful", breach, facts) for breach in outcome.RULES["truthful"](facts)] == [known]
+
+
 def test_a_reminder_is_no_noise(honest: History) -> None:
     reminder = replace(
         message(honest, "hook", "[DOWN] search"), subject="[STILL DOWN] search for 40 s", at=50.0
@@ -150,11 +186,12 @@ def test_a_reminder_is_no_noise(honest: History) -> None:
     [
         ("[DOWN] web (HTTP 503)", "", Claim.OUTAGE),
         ("[WORSE] web now DEGRADED (answers slowly)", "", Claim.WARNING),
-        ("[PARTIAL] web (HTTP 503)", "", Claim.TROUBLE),
-        ("[FLAPPING] web (HTTP 503)", "", Claim.TROUBLE),
+        ("[PARTIAL] web (HTTP 503)", "", Claim.FAILURE),
+        ("[FLAPPING] web (HTTP 503)", "", Claim.FAILURE),
+        ("[PARTIAL] web (answers slowly)", "", Claim.WARNING),
         ("[DIGEST] 2 alerts: web2 DOWN and 1 more", "- web DEGRADED (answers slowly)", Claim.WARNING),
         ("[DIGEST] 2 alerts: web DOWN and 1 more", "- web2 DEGRADED (answers slowly)", Claim.OUTAGE),
-        ("[DIGEST] 30 alerts: db DOWN and 29 more", "- and 19 more: web, api", Claim.TROUBLE),
+        ("[DIGEST] 30 alerts: db DOWN and 29 more", "- and 19 more: web, api", Claim.UNSTATED),
     ],
 )
 def test_what_a_message_claims(honest: History, subject: str, text: str, claim: Claim) -> None:

@@ -13,10 +13,10 @@ from simulation.rules.facts import Facts
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, 2])
-def test_every_sabotage_is_noticed(seed: int) -> None:
-    table = sabotage.Table(wanted=1)
-    table.add(sabotage.trials(seed))
+def test_every_sabotage_is_noticed() -> None:
+    table = sabotage.Table(wanted=3)
+    for seed in range(3):
+        table.add(sabotage.trials(seed))
     assert table.is_good, "\n".join(table.lines())
 
 

@@ -57,8 +57,8 @@ def test_a_second_recovery_is_no_retry() -> None:
 
 
 def test_a_retry_is_marked() -> None:
-    history = played("8 switch-off b c for 50; 25 lose-answer mail for 6; 25 fail db refuses for 30")
-    assert marks(history, "mail", "db", "firing") == [False, True]
+    history = played("8 switch-off b c for 50; 25 lose-answer hook for 17; 25 fail api refuses for 30")
+    assert marks(history, "hook", "api", "firing") == [False, True]
 
 
 @pytest.mark.parametrize(

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulation import audience
+from simulation.audience import Promise
+from simulation.configuration import CHANNEL_KINDS
 from simulation.ordinary import file
-from simulation.receivers import Claim
 from simulation.rules import clock
 from simulation.rules.facts import Facts, Seconds, periods
-from simulation.rules.safety import Breach
+from simulation.rules.safety import OF_OUTAGE, Breach
 from simulation.targets import PARTLY
 
 
@@ -29,7 +30,9 @@ def compare(warned: Facts, plain: Facts) -> Iterator[Breach]:
         if abs(published.down_s - other.down_s) > len(unsure):
             text = f"{name} was down for {published.down_s} s with the warnings, and {other.down_s} s without"
             yield Breach(service=name, seconds=range(warned.end), text=text, kind="uptime")
-        yield from _paged_in_one(twins, name)
+    for promise in audience.promises(warned.shape):
+        if CHANNEL_KINDS[promise.channels[0]] == "merging":
+            yield from _paged_in_one(twins, promise)
 
 
 def _unsure(twins: tuple[Facts, Facts], name: str) -> Seconds:
@@ -46,15 +49,14 @@ def _unsure(twins: tuple[Facts, Facts], name: str) -> Seconds:
     return unsure
 
 
-def _paged_in_one(twins: tuple[Facts, Facts], name: str) -> Iterator[Breach]:
+def _paged_in_one(twins: tuple[Facts, Facts], promise: Promise) -> Iterator[Breach]:
     """An outage that outlasts the deadline has an open page in both twins, unless it is muted."""
-    facts = twins[0]
-    promise = next(
-        one for one in audience.promises(facts.shape) if (one.service, one.channels) == (name, ("pager",))
-    )
-    paged = [twin.showing(name, promise.channels, Claim.OUTAGE, Claim.TROUBLE) for twin in twins]
+    name, channels = promise.service, promise.channels
+    warned, plain = (twin.showing(name, channels, *OF_OUTAGE) for twin in twins)
     down = twins[0].down[name] & twins[1].down[name]
     muted = set().union(*(clock.muted(twin, promise, down) for twin in twins))
-    for period in clock.overdue(facts, down & (paged[0] ^ paged[1]), muted, name, promise.channels):
-        text = f"only one twin has an open page for {name} from {period[0]} to {period[-1]}"
-        yield Breach(service=name, seconds=period, text=text, kind="page")
+    for period in clock.overdue(twins[0], down & (warned ^ plain), muted, name, channels):
+        text = f"only one twin has a page for {name} on {channels[0]} from {period[0]} to {period[-1]}"
+        yield Breach(
+            service=name, seconds=period, text=text, kind="page" if period[0] in plain else "extra page"
+        )

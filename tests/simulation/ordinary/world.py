@@ -89,6 +89,8 @@ class OrdinaryWorld(IdealWorld):
     def __init__(self, plan: Plan, *, keeps_trace: bool = False) -> None:
         super().__init__(plan, keeps_trace=keeps_trace)
         self.injector = Life(self, self._random("acts"))
+        for host in self.hosts.values():
+            host.clock.drift(1.0)  # as under NTP; hours of drift would move the end of a silence
         self._watched = frozenset[str]()
         self._spans = Spans()
         self._recorder = Recorder(self._spans)

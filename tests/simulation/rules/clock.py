@@ -12,7 +12,7 @@ from typing import Final
 
 from simulation import audience, placement
 from simulation.audience import Promise
-from simulation.receivers import Delivery
+from simulation.receivers import OWN, Delivery
 from simulation.rules.facts import Facts, Seconds, periods
 from simulation.targets import NAMED
 
@@ -25,6 +25,12 @@ MILD_S: Final = 300
 RECONNECT_S: Final = 60
 """After its cause has recovered, a service waits a minute at most."""
 PAGE_S: Final = 4
+"""The most that a slow request to a pager, or one outside the ledger, keeps the next one waiting."""
+CRASH_LOOP_STARTS: Final = 4
+CRASH_LOOP_S: Final = 600
+"""A peer that has started so often is reported as crashing for this long."""
+LEARNED_S: Final = 4
+"""A peer may not know of an alert from the last seconds with a majority."""
 ASKED_S: Final = 10
 """Peers without a majority learn within this time what the others have sent."""
 _SEEN_BY: Final = re.compile(r"(\d+)/\d+ peers")
@@ -102,8 +108,8 @@ def _silenced(facts: Facts, service: str) -> Seconds:
 
 
 def _acknowledged(facts: Facts, service: str) -> Seconds:
-    """From each acknowledgement until the peers can have seen the service well."""
-    failures = list(periods(_believed(facts, service)))
+    """From each acknowledgement until the peers can have seen the end of that outage."""
+    failures = list(periods(_believed(facts, service, facts.broken(service))))
     given = (round(at) for at, _ in facts.spans("acknowledged", service))
     return facts.during((at, failure[-1]) for at in given for failure in failures if at in failure)
 
@@ -141,9 +147,14 @@ def unprobed(facts: Facts, service: str) -> Seconds:
 
 def too_few(facts: Facts, alert: Delivery) -> Seconds:
     """Guarantee 23: an outage is ended by a majority, or by as many peers as its alert says have seen it."""
-    counted = _SEEN_BY.search(alert.subject) if alert.is_confirmed else None
-    needed = int(counted[1]) if counted else len(facts.peers)
+    needed = _seen_by(alert) or len(facts.peers)
     return {second for second in facts.outnumbered if facts.watchers[second] < needed}
+
+
+def _seen_by(alert: Delivery) -> int:
+    """How many peers a confirmed alert says have seen the failure; 0 if it does not say."""
+    counted = _SEEN_BY.search(alert.subject) if alert.is_confirmed else None
+    return int(counted[1]) if counted else 0
 
 
 def undeliverable(facts: Facts, channels: Sequence[str]) -> Seconds:
@@ -174,23 +185,41 @@ def slowed_s(facts: Facts, channels: Sequence[str], period: Iterable[int], *, is
 
 
 def unknown(facts: Facts, delivery: Delivery) -> Seconds:
-    """Guarantee 31: when no peer that knows of the message is there to follow it up.
+    """Guarantee 31: when no peer that knows of the message is there to follow it up."""
+    return (_unknown_to_last_peers if delivery.is_confirmed else _unknown_outside_ledger)(facts, delivery)
 
-    The ledger knows its own messages. Of the others, only their sender knows, and the peers that ask it.
-    """
+
+def _unknown_to_last_peers(facts: Facts, delivery: Delivery) -> Seconds:
+    """Without a majority, a peer ends an outage only if it knows the alert and has seen the failure."""
     sent_at = round(delivery.at)
-    if delivery.is_confirmed:
-        is_known_to_all = troubled(facts).isdisjoint(range(sent_at, sent_at + 4))
-        has_all_data = not any(map(facts.lost_disk, facts.peers))
-        return set() if is_known_to_all and has_all_data else facts.without_majority
-    sender = facts.sender(delivery)
+    have_all_seen = _seen_by(delivery) >= sum(sent_at in facts.running(peer) for peer in facts.peers)
+    ignorant = set[int]()
+    for peer in facts.peers:
+        knows = have_all_seen and facts.in_majority[peer].issuperset(range(sent_at, sent_at + LEARNED_S))
+        ignorant |= facts.watching[peer] & (_forgotten(facts, peer, delivery) if knows else facts.always)
+    return facts.without_majority & ignorant
+
+
+def _unknown_outside_ledger(facts: Facts, delivery: Delivery) -> Seconds:
+    """Only its sender knows of it, and the peers that ask the sender."""
+    sender, sent_at = facts.sender(delivery), round(delivery.at)
     asking = set(range(sent_at, sent_at + ASKED_S + round(facts.slower_s)))
     others = (peer for peer in facts.peers if peer != sender and asking <= facts.without_majority)
     knowing = [sender, *(peer for peer in others if asking <= facts.linked(sender, peer))]
-    present = set[int]()
-    for peer in knowing:
-        forgotten = facts.during((at, facts.end) for at in facts.lost_disk(peer) if at >= delivery.posted_at)
-        present |= facts.watching[peer] - forgotten
-    # A majority leaves the message to a sender that answers, and that sender leaves the service to it.
+    present = set().union(*(facts.watching[peer] - _forgotten(facts, peer, delivery) for peer in knowing))
+    # Nobody sends the recovery while the alert's sender runs outside the majority.
     left_out = facts.running(sender) - facts.in_majority[sender] - facts.without_majority
     return (facts.always - present) | left_out
+
+
+def _forgotten(facts: Facts, peer: str, delivery: Delivery) -> Seconds:
+    return facts.during((at, facts.end) for at in facts.lost_disk(peer) if at >= delivery.posted_at)
+
+
+def own_trouble(facts: Facts) -> Seconds:
+    """When an incident about a peer, a channel or an experiment may be open."""
+    channels = facts.settings.channels
+    errors = [error for channel in channels for error in facts.permanent_errors(channel)]
+    crashing = [(at, at) for peer in facts.peers for at in facts.starts(peer)[CRASH_LOOP_STARTS - 1 :]]
+    seconds = troubled(facts, channels) | facts.during(errors, MILD_S) | facts.during(crashing, CRASH_LOOP_S)
+    return seconds | facts.during(facts.spans("experiment"), facts.end) | facts.called_flapping(OWN)

@@ -121,6 +121,10 @@ class Facts:
         )
         return self.during(lives) - self.during(self.spans("paused", peer))
 
+    def starts(self, peer: str) -> list[float]:
+        """The moments at which a process of the peer has started."""
+        return [life.born for life in self._history.processes.values() if life.peer == peer]
+
     def linked(self, peer: str, other: str) -> Seconds:
         """When both ran, and each reached the other at once."""
         apart = self.during(self._history.cuts(peer, other) + self.spans("far apart"))

@@ -28,6 +28,7 @@ RELAPSE_S: Final = 120
 """Failures belong to one problem if the service was not well for this long in between."""
 EASED_S: Final = 15
 """An outage that returns within this time is the same one, however late the peers see it return."""
+_WORSE: Final = re.compile(r"\bnow DOWN")
 _FOLLOW_UP: Final = re.compile(r"\bSTILL\b|not acknowledged|\[(CHANGED|SETTLED)\]")
 
 _Status = tuple[Word, Claim | None]
@@ -94,7 +95,7 @@ class Noise:
     def _reason(self, delivery: Delivery, name: str) -> Superfluous | None:
         """Why the message says nothing new of the service, if it does not."""
         reasons = {
-            "once more": self._repeated,
+            "worse" if _WORSE.search(delivery.about(name)) else "once more": self._repeated,
             "acknowledged": self._acknowledged,
             "reconnecting": self._reconnecting,
             "keeps failing": self._relapsed,
@@ -142,7 +143,8 @@ class Noise:
         is_alert = read(delivery)[name] is Word.DOWN and word is not Word.DOWN
         if not is_alert or facts.settings.alerting.flap != Flap():
             return 0.0
-        problem = _period_at(facts.longer(facts.failing[name], RELAPSE_S), round(delivery.at))
+        failing = facts.failing[name] if claim_of(delivery, name) is Claim.WARNING else facts.broken(name)
+        problem = _period_at(facts.longer(failing, RELAPSE_S), round(delivery.at))
         self._alerts[delivery.channel, name, problem.start] += 1
         return problem.start if self._alerts[delivery.channel, name, problem.start] > ALERTS_MAX else 0.0
 

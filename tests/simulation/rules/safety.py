@@ -10,14 +10,14 @@ from simulation import audience, configuration
 from simulation.audience import Promise
 from simulation.grouping import NO_ENDS, SWITCH
 from simulation.plans import PODS
-from simulation.receivers import DOUBT, Claim, Delivery, Word, claim_of, read
+from simulation.receivers import DOUBT, OWN, Claim, Delivery, Word, claim_of, read
 from simulation.rules import clock
 from simulation.rules.facts import Facts, Seconds, Shown, periods
 from simulation.targets import OUTAGES, PARTLY, TROUBLES, WARNINGS
 
 from watchtower.core.settings import DEFAULT_INTERVAL_S
 
-OF_OUTAGE: Final = (Claim.OUTAGE, Claim.TROUBLE)
+OF_OUTAGE: Final = (Claim.OUTAGE, Claim.FAILURE, Claim.UNSTATED)
 """The claims that tell a reader of an outage. A warning does not."""
 SAMPLED_S: Final = 2
 """Whole seconds can make an outage look this much longer."""
@@ -100,7 +100,8 @@ def closed(facts: Facts) -> Iterator[Breach]:
         for shown in all_shown:
             names = sorted(shown.claims)
             takes_no_recovery = channel == SWITCH or (channel == NO_ENDS and set(names) <= set(PODS))
-            if names and facts.services.issuperset(names) and not takes_no_recovery:
+            # checkers/episodes.py judges the notice of a lost majority.
+            if names and not (takes_no_recovery or shown.by.is_notice):
                 yield from _outlasts(facts, shown, names)
 
 
@@ -108,7 +109,7 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
     by, channels = shown.by, (shown.by.channel,)
     wrong = set(shown.seconds)
     for name, claim in shown.claims.items():
-        wrong -= facts.broken(name) if claim is Claim.OUTAGE else facts.failing[name]
+        wrong -= _true(facts, name, claim)
     if len(wrong) <= clock.CALM_S:
         return
     stopped = clock.undeliverable(facts, channels) | clock.unknown(facts, by) | clock.too_few(facts, by)
@@ -120,12 +121,25 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
         stopped |= facts.without_majority
     held_s = max(audience.held_s(facts.shape, name) for name in names)
     slowest = max(names, key=lambda name: clock.found_s(facts, name))
-    for period in clock.overdue(
-        facts, wrong, stopped, slowest, channels, extra_s=held_s, is_critical=is_critical
-    ):
-        warned = [name for name in names if not facts.warned(name).isdisjoint(period)]
-        text = f"{by.channel} still shows {by.subject!r} of {by.at:.0f}, which is over, {_when(period)}"
-        yield Breach(service=(warned or names)[0], seconds=period, text=text, kind="warning" * bool(warned))
+    warned = {name: facts.warned(name) & wrong for name in names}
+    lateness = {"": wrong.difference(*warned.values()), "warning": wrong}
+    for kind, seconds in lateness.items():
+        late = clock.overdue(
+            facts, seconds, stopped, slowest, channels, extra_s=held_s, is_critical=is_critical
+        )
+        if period := next(late, None):
+            text = f"{by.channel} still shows {by.subject!r} of {by.at:.0f}, which is over, {_when(period)}"
+            yield Breach(
+                service=max(names, key=lambda name: len(warned[name])), seconds=period, text=text, kind=kind
+            )
+            return
+
+
+def _true(facts: Facts, name: str, claim: Claim) -> Seconds:
+    """When the claim is true, or may be."""
+    if name == OWN:
+        return clock.own_trouble(facts)
+    return facts.broken(name) if claim >= Claim.FAILURE else facts.failing[name]
 
 
 def _settling(facts: Facts, name: str) -> Seconds:
@@ -147,7 +161,8 @@ def truthful(facts: Facts) -> Iterator[Breach]:
                 and not _may_be_true(facts, name, delivery)
             ):
                 text = f"{delivery.at:.0f} {delivery.channel} gets {delivery.subject!r}, untrue of {name}"
-                yield Breach(service=name, seconds=_moment(delivery), text=text)
+                kind = "flapping" * delivery.calls_flapping(name)
+                yield Breach(service=name, seconds=_moment(delivery), text=text, kind=kind)
 
 
 def _may_be_true(facts: Facts, name: str, delivery: Delivery) -> bool:
