@@ -14,7 +14,7 @@ from simulation.plans import Plan
 
 pytestmark = pytest.mark.slow
 
-SUPERFLUOUS_SHARE_MAX = 0.25
+SUPERFLUOUS_SHARE_MAX = 0.19
 
 
 def first_in_ci(count: int, values: Iterable[int]) -> list:
