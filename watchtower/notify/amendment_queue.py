@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from watchtower.core import changes
 from watchtower.core.alerting import queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
+from watchtower.core.ledger.pagers import is_shared
 from watchtower.core.model import (
     ChannelRow,
     Incident,
@@ -55,6 +56,11 @@ PAGES_EVERY_S: Final = 2.0
 """An on-call channel gets a burst of acknowledgements at once, and then one at this interval.
 
 They share a key's rate limit with the alerts: 120 events a minute at PagerDuty, and 50 at ilert.
+"""
+JOINING_S: Final = 2.0
+"""A shared page is acknowledged this much later, because an alert may be about to join it.
+
+That alert would wake nobody. The alerter chooses no page that it knows to be acknowledged.
 """
 BACKOFF_S: Final = (2.0, 5.0, 10.0, 30.0)
 KEPT_S: Final = 86_400.0
@@ -250,7 +256,9 @@ class AmendmentQueue:
                 known = seen.pop(one.id, None)
                 if known is None or known.version != one.version:
                     age_s = max(0.0, now.wall - one.at_wall) if self._is_starting else 0.0
-                    self._add(Job(one, now.boot - age_s, is_local=source == "local"))
+                    job = Job(one, now.boot - age_s, is_local=source == "local")
+                    job.not_before_boot = now.boot + JOINING_S if is_shared(one.page) else 0.0
+                    self._add(job)
                 elif one.id in self._jobs and known.opened == one.opened:
                     # A reply that moves to the ledger's thread is then the job of that thread's sender.
                     self._jobs[one.id].amendment = one

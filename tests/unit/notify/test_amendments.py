@@ -10,6 +10,7 @@ from support.notify.samples import outage
 
 from watchtower.core import commands as c
 from watchtower.core.ledger.incidents import TIMELINE_KEPT
+from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import (
     Acknowledgement,
     Instant,
@@ -419,6 +420,25 @@ def test_pages_are_acknowledged_at_a_pace_after_an_outage_and_a_failover() -> No
     second.boot += 2 * INHERITED_S
     book.lease("b")
     assert sorted(one.incident for one in second.run(61)) == list(range(3, 43))
+
+
+def test_a_shared_page_is_not_acknowledged_under_an_alert_that_is_about_to_join() -> None:
+    """The alerter chose the page before the acknowledgement, and its choice is committed after it."""
+    peer = pager(book := Book())
+    web, db = (item for name in ("web", "db") for item in book.opened(name))
+
+    def join(item: Notification) -> None:
+        stored = book.item(deliver(book, item, receipt=""))
+        on_page = replace(stored, notice=replace(stored.notice, page=group_page("first")))
+        book.state = replace(book.state, notifications={**book.state.notifications, item.id: on_page})
+
+    join(web)
+    acknowledge(book, 1)
+    assert peer.run(1) == []
+    join(db)
+    assert peer.run() == []
+    acknowledge(book, 2)
+    assert [one.thread for one in peer.run(4)] == [group_page("first")]
 
 
 def test_a_page_that_another_peer_opened_without_a_majority_is_acknowledged() -> None:
