@@ -83,13 +83,14 @@ def _not_due(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
 
 
 def _after_unknown_end(facts: Facts, promise: Promise) -> Seconds:
-    """When the last word is a recovery from outside the ledger, and no peer that knows of it is there."""
+    """When a recovery from outside the ledger follows its last alert, and no peer that knows is there."""
     stopped = set[int]()
     for delivery, word in facts.statements(promise.service, *promise.channels):
         later = facts.since(delivery.at)
-        if word is Word.DOWN:
+        # The ledger relies on its own alert, also when it closes an unconfirmed page that came later.
+        if word is Word.DOWN and (delivery.is_confirmed or not delivery.key):
             stopped -= later
-        elif word is not Word.PAST and not delivery.is_confirmed:
+        elif word not in (Word.DOWN, Word.PAST) and not delivery.is_confirmed:
             stopped |= clock.unknown(facts, delivery) & later
     return stopped
 
