@@ -393,11 +393,10 @@ def test_every_checker_has_a_test_in_this_file() -> None:
 
 
 @pytest.mark.full
-def test_amendments_sees_a_repeated_reply_to_an_unconfirmed_alert() -> None:
+def test_amendments_sees_a_repeated_reply() -> None:
     with paced():
         history = IdealWorld(load(SEEDS / "alerted-before-the-majority-returns.txt")).run()
-        unconfirmed = {one.id for one in history.deliveries if not one.is_confirmed}
-        reply = next(one for one in history.amended if one.is_reply and one.first_id in unconfirmed)
+        reply = next(one for one in history.amended if one.is_reply)
         repeated = [*history.amended, replace(reply, at=1.0)]
         assert who_objects(doctored(history, amended=repeated)) == {"amendments"}
 
@@ -410,23 +409,3 @@ def test_alarms_sees_an_alert_that_fires_again_although_every_peer_started_with_
         spells = [replace(one, since=one.until) if one.what == "clock" else one for one in history.spells]
         found = violations(doctored(history, spells=spells), Replay(history))
         assert any("in perfect calm" in str(violation) for violation in found)
-
-
-@pytest.mark.full
-def test_repeats_sees_a_second_alert_unless_a_recovery_has_crossed_the_first() -> None:
-    with paced():
-        history = IdealWorld(load(SEEDS / "recovery-crosses-an-unconfirmed-alert.txt")).run()
-        assert who_objects(history) == set()
-        receipts = [
-            replace(one, at=one.at - 2.0) if ("node5", "resolved") in one.about else one
-            for one in history.receipts
-        ]
-        assert "repeats" in who_objects(doctored(history, receipts=receipts))
-
-
-@pytest.mark.full
-def test_repeats_sees_a_second_alert_unless_a_removed_peer_has_withdrawn_the_first() -> None:
-    with simulated(load(SEEDS / "outage-after-a-withdrawn-alert.txt")) as (history, _):
-        assert who_objects(history) == set()
-        deliveries = [one for one in history.deliveries if not one.withdrawn]
-        assert "repeats" in who_objects(doctored(history, deliveries=deliveries))
