@@ -220,6 +220,7 @@ class LargeWorld:
 
     seed = 0
     peers = PEERS
+    is_troubled = False  # so that channels connect promptly
 
     def __init__(self, services: int, measured: int = MEASURED_MIN, *, are_related: bool = False) -> None:
         self.estate = Estate([f"s{_digest(str(number))[:62]}" for number in range(services)], are_related)
@@ -230,7 +231,6 @@ class LargeWorld:
         self.time = Timeline()
         self.history = History()
         self.history.now = lambda: self.time.now
-        self.history.healed_at = 1.0  # so that channels connect promptly
         self._random = Random(self.seed)  # noqa: S311 - only delays
         self.network = Network(self.time, self._random, PEERS)
         self.channels = {
