@@ -138,12 +138,13 @@ def test_a_recovery_is_a_retry_only_with_the_same_subjects(up, channels) -> None
     assert (retried(second), second.may_have_arrived("chat")) == (channels, True)
 
 
-def test_an_attempt_that_certainly_failed_makes_no_recovery_a_retry() -> None:
+@pytest.mark.parametrize(("in_doubt", "channels"), [(["web"], ()), (["web", "db"], ("chat",))])
+def test_an_attempt_that_certainly_failed_does_not_decide_what_is_a_retry(in_doubt, channels) -> None:
     peer = Peer(record(subjects=("web", "db")))
-    for wall, up, perhaps in ((100, ["web"], ("chat",)), (105, ["web", "db"], ())):
+    for wall, up, perhaps in ((100, in_doubt, ("chat",)), (105, ["web", "db"], ())):
         (attempt,) = peer.begin(wall, up=up)
         peer.sending.record_outcome(attempt, "", at(wall), perhaps)
-    assert retried(peer.begin(115, up=["web", "db"])[0]) == ()
+    assert retried(peer.begin(115, up=["web", "db"])[0]) == channels
 
 
 @pytest.mark.parametrize(("subjects", "channels"), [(("web",), ("chat",)), (("web", "db"), ())])
