@@ -14,10 +14,12 @@ from support.cluster.processes import wait_for
 
 REMINDER = {"webhook": {"kind=reminder", "state=STILL"}}
 """A restore announces the outages anew, so their next reminder is due only hours later."""
+WITH_NEW_ANSWERS = [release for release in RELEASES if about("answers", offered(release))]
+"""A record holds only what its release has added, which may be nothing that a running peer says."""
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", WITH_NEW_ANSWERS, ids=str)
 def test_a_running_peer(release: Release, tmp_path: Path) -> None:
     """Paths, fields of JSON, metrics, webhooks, events and exit codes are there, and of the same type."""
     answers = about("answers", offered(release))
