@@ -130,6 +130,25 @@ def watched(host: str = "127.0.0.1") -> Iterator[tuple[Target, Target, str]]:
         db.close()
 
 
+def cluster_in(networks: Networks, folder: Path, sink: HttpSink, services: str, extra: str) -> Cluster:
+    """Three peers, each in a network of its own, that notify the sink."""
+    return Cluster(
+        folder,
+        services=services,
+        notify=f"hook: json://{networks.gateway}:{networks.forward(sink.port)}/",
+        cluster_extra=extra,
+        hosts=networks.address,
+        prefix=networks.prefix(),
+    )
+
+
+def cut_all_links(networks: Networks, recipients: Recipients) -> None:
+    """Part the peers, and wait until each has reported that."""
+    for one, other in permutations(PEERS, 2):
+        networks.cut(one, other)
+    wait_for(lambda: recipients.count("BLIND") == 3, 40, "a notice of each peer")
+
+
 def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
     """Two of three are killed; then one service fails and recovers, and another fails for longer."""
     with HttpSink() as sink, watched() as (web, db, services):
@@ -199,19 +218,10 @@ def test_peers_that_cannot_reach_each_other_report_it_once_each(tmp_path: Path, 
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, db, services):
         recipients = Recipients(sink)
         extra = f"reference: ['tcp://{networks.gateway}:{db.port}']\n  " if reference else ""
-        cluster = Cluster(
-            tmp_path,
-            services=services,
-            notify=f"hook: json://{networks.gateway}:{networks.forward(sink.port)}/",
-            cluster_extra=extra + SOON,
-            hosts=networks.address,
-            prefix=networks.prefix(),
-        )
+        cluster = cluster_in(networks, tmp_path, sink, services, extra + SOON)
         with running(cluster):
             cluster.wait_verdict("web", "up")
-            for one, other in permutations(PEERS, 2):
-                networks.cut(one, other)
-            wait_for(lambda: recipients.count("BLIND") == 3, 40, "a notice of each peer")
+            cut_all_links(networks, recipients)
             web.close()
             recipients.wait_for("web", *["firing"] * 3)
             networks.repair()
@@ -260,19 +270,10 @@ def test_an_alert_of_an_earlier_outage_does_not_hide_a_new_one(tmp_path: Path) -
     """Peer c misses the recovery. It returns with its alert when all peers start, during a new outage."""
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, _, services):
         recipients = Recipients(sink)
-        cluster = Cluster(
-            tmp_path,
-            services=services,
-            notify=f"hook: json://{networks.gateway}:{networks.forward(sink.port)}/",
-            cluster_extra=SOON,
-            hosts=networks.address,
-            prefix=networks.prefix(),
-        )
+        cluster = cluster_in(networks, tmp_path, sink, services, SOON)
         with running(cluster):
             cluster.wait_verdict("web", "up")
-            for one, other in permutations(PEERS, 2):
-                networks.cut(one, other)
-            wait_for(lambda: recipients.count("BLIND") == 3, 40, "a notice of each peer")
+            cut_all_links(networks, recipients)
             web.status = 500
             recipients.wait_for("web", *["firing"] * 3)
             wait_until_saved(cluster, "c", "web")
@@ -298,13 +299,8 @@ def test_who_is_cut_off_alone_leaves_the_rest_to_the_majority(tmp_path: Path) ->
     """It notifies what it sees; the end of that is notified once, after its return."""
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, db, services):
         recipients = Recipients(sink)
-        cluster = Cluster(
-            tmp_path,
-            services=services,
-            notify=f"hook: json://{networks.gateway}:{networks.forward(sink.port)}/",
-            cluster_extra=f"reference: ['tcp://{networks.gateway}:{db.port}']\n  {SOON}",
-            hosts=networks.address,
-            prefix=networks.prefix(),
+        cluster = cluster_in(
+            networks, tmp_path, sink, services, f"reference: ['tcp://{networks.gateway}:{db.port}']\n  {SOON}"
         )
         with running(cluster):
             cluster.wait_verdict("web", "up")
