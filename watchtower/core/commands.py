@@ -15,6 +15,7 @@ from watchtower.core.model import (
     COMMAND_VERSION,
     Acknowledgement,
     Checkpoint,
+    Course,
     Evidence,
     Incident,
     Level,
@@ -225,12 +226,22 @@ class Open(Transition, frozen=True, kw_only=True, tag="open"):
     since_wall: float
     evidence: tuple[Evidence, ...] = ()
     drafts: tuple[Draft, ...] = ()
+    course: Course | UnsetType = UNSET
+
+
+class OutageEnd(Struct, frozen=True, kw_only=True):
+    """The messages at the end of an outage that leaves a warning. The fields are those of Close."""
+
+    notice: Notice | None = None
+    unsent: tuple[Draft, ...] = ()
+    declined: tuple[str, ...] = ()
 
 
 class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
-    """Change the status or the finding of an open incident. A milder status alone is not notified.
+    """Change the status, the finding or the course of an open incident.
 
     A flapping incident may have any status, including UP; `is_flapping` False ends the flapping.
+    `adopted` is the course until now of an incident that has none.
     """
 
     severity: Severity = Severity.CRITICAL
@@ -238,6 +249,9 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
     level: Level
     evidence: tuple[Evidence, ...] = ()
     drafts: tuple[Draft, ...] = ()
+    course: Course | UnsetType = UNSET
+    adopted: Course | UnsetType = UNSET
+    end: OutageEnd | UnsetType = UNSET
 
 
 class Close(Transition, frozen=True, kw_only=True, tag="close"):

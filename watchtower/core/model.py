@@ -49,7 +49,7 @@ UNPROVEN_KEPT: Final = 50
 DRILL_PREFIX: Final = "drill/"
 """A fire drill on the channel `chat` is an incident of the subject `drill/chat`."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 18
+COMMAND_VERSION: Final = 19
 
 
 class Instant(Struct, frozen=True, kw_only=True):
@@ -115,7 +115,7 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     `phases_ms`: whichever of resolve, connect, tls, first_byte, transfer, login and query the probe has.
     `facts`: the values that conditions test, kept for metrics and the API. `basis` applies only to the kinds
     CONDITION and OK. `without_lookup`: the result if a slow or unanswered lookup is not held against the
-    service; None if that changes nothing.
+    service; None if that changes nothing. `conditions` identifies the `warn` conditions that have failed.
     """
 
     service: str
@@ -128,6 +128,7 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     facts: dict[str, float | str] = {}
     basis: Basis = Basis.CONTENT
     without_lookup: Result | None = None
+    conditions: tuple[str, ...] = ()
 
     @property
     def latency_ms(self) -> float:
@@ -141,7 +142,11 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Vote(Struct, frozen=True, kw_only=True, gc=False):
-    """One peer's confirmed opinion with its evidence; `suspect` while a probe may be about to change it."""
+    """One peer's confirmed opinion with its evidence; `suspect` while a probe may be about to change it.
+
+    `conditions`: as in Result. `failed_probes`: if its latest probes have failed and succeeded in turn, how
+    many of how many have failed.
+    """
 
     opinion: Opinion
     kind: ResultKind = ResultKind.OK
@@ -150,6 +155,8 @@ class Vote(Struct, frozen=True, kw_only=True, gc=False):
     since_wall: float = 0.0
     suspect: bool = False
     finding: str | UnsetType = UNSET
+    conditions: tuple[str, ...] | UnsetType = UNSET
+    failed_probes: tuple[int, int] | UnsetType = UNSET
 
 
 class Awaited(StrEnum):
@@ -162,13 +169,17 @@ class Awaited(StrEnum):
 
 
 class Verdict(Struct, frozen=True, kw_only=True, gc=False):
-    """The status of a service with its reason and vote counts. `level` is None if no rule applies."""
+    """The status of a service with its reason and vote counts. `level` is None if no rule applies.
+
+    `since_wall` is the first failure of any kind. `down_wall` is since when the votes see it down, if any do.
+    """
 
     level: Level | None
     reason: str
     since_wall: float = 0.0
     counts: dict[Opinion, int] = {}
     awaits: Awaited | None = None
+    down_wall: float = 0.0
 
 
 # Heartbeats
@@ -379,13 +390,16 @@ class Muted(Struct, frozen=True, kw_only=True, gc=False):
 class ServiceRow(Struct, frozen=True, kw_only=True, gc=False):
     """A service in the ledger: the revision of its votes, its latest incident and whether that is open.
 
-    `turns`: the times of its latest changes between up and failing, for flap detection.
+    `turns`: the times of its latest changes between up and failing. `outages`, `warnings`: the start and end
+    of its latest failures of each kind. All three are for flap detection.
     """
 
     rev: int = 0
     incident: int = 0
     open: bool = False
     turns: tuple[float, ...] = ()
+    outages: tuple[tuple[float, float], ...] | UnsetType = UNSET
+    warnings: tuple[tuple[float, float], ...] | UnsetType = UNSET
 
 
 _NO_ROW: Final = ServiceRow()
@@ -400,6 +414,7 @@ class Evidence(Struct, frozen=True, kw_only=True, gc=False):
     latency_ms: float = 0.0
     suspect: bool = False
     finding: str | UnsetType = UNSET
+    failed_probes: tuple[int, int] | UnsetType = UNSET
 
 
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
@@ -442,12 +457,95 @@ class Worst(Struct, frozen=True, kw_only=True):
     severity: Severity
 
 
+class Flapping(StrEnum):
+    """How far the flapping of a problem has come, in order."""
+
+    BEGUN = "begun"
+    RELAPSED = "relapsed"
+    """It has failed again before its end was announced."""
+    SETTLED = "settled"
+    """Such a failure has lasted."""
+    RESUMED = "resumed"
+    """That failure has ended too."""
+
+
+class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """An outage or a warning as people are told of it: one or more failures (alerting/problems.py).
+
+    `number` counts the outages of an incident from 1; a warning has 0. `level`, `severity`: the worst so far.
+    `since_wall`, `failed_wall`: the start of its first and of its latest failure. `well_wall`: the end of
+    that failure, or 0. `ends_wall`: when the end is to be announced. `cause`: what the peers saw before it.
+    `well_s`: the time between its failures. `paused_s`: the part of that which delays the escalation.
+    `gap_s`: the longest time between the failures that make it flapping.
+    `additions`: how often another condition has begun to fail.
+    """
+
+    number: int = 0
+    level: Level
+    severity: Severity
+    since_wall: float
+    failed_wall: float
+    well_wall: float = 0.0
+    ends_wall: float = 0.0
+    cause: str = ""
+    failures: int = 1
+    well_s: float = 0.0
+    paused_s: float = 0.0
+    flapping: Flapping | None = None
+    gap_s: float = 0.0
+    additions: int = 0
+    is_experiment: bool = False
+
+    @property
+    def is_flapping(self) -> bool:
+        """True if its end waits because it keeps failing."""
+        return self.flapping not in (None, Flapping.SETTLED)
+
+    @property
+    def has_settled(self) -> bool:
+        """True once a failure has lasted while it was flapping."""
+        return self.flapping in (Flapping.SETTLED, Flapping.RESUMED)
+
+    def failing_s(self, now_wall: float) -> float:
+        """For how long it has failed, without the time between its failures."""
+        return max(0.0, (self.well_wall or now_wall) - self.since_wall - self.well_s)
+
+
+class Course(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """The problems of an incident: the open outage, the warning, and the latest outages that have `ended`.
+
+    `earlier_s`: the length of the ended outages that are no longer listed.
+    `conditions`: the reported conditions of the warning, each with the end of its failure, or 0.
+    """
+
+    outage: Problem | None = None
+    warning: Problem | None = None
+    ended: tuple[Problem, ...] = ()
+    earlier_s: float = 0.0
+    conditions: dict[str, float] = {}
+
+    @property
+    def ended_count(self) -> int:
+        """How many outages have ended while the incident stayed open."""
+        return self.ended[-1].number if self.ended else 0
+
+
+class WarningAck(Struct, frozen=True, kw_only=True):
+    """`Incident.ack` and `Incident.ack_end` of a warning, set aside during an outage."""
+
+    ack: Acknowledgement | None
+    end: Step | None
+
+
 class Incident(Struct, frozen=True, kw_only=True, gc=False):
     """A numbered period in which a subject (a service, `peer/x`, `cluster`) is degraded, partial or down.
 
     `since_wall`: the first failure; `opened_wall`: the majority agreed; `closed_wall`: 0 while open. While
     `is_flapping` it stays open whatever its status. Status, reason, evidence and severity are the current
     ones while it is open, and its `worst` once it is closed. That field is set only while the two differ.
+
+    Alerts from Prometheus, drills, experiments and the incidents of earlier command versions have no
+    `course`. With one, `ack` is that of its `problem`, and `ack_end` the line that has ended the last one.
     """
 
     number: int
@@ -467,6 +565,25 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
     notes: tuple[Note, ...] | UnsetType = UNSET
     alert: Alert | UnsetType = UNSET
     worst: Worst | UnsetType = UNSET
+    course: Course | UnsetType = UNSET
+    ack_end: Step | UnsetType = UNSET
+    warning_ack: WarningAck | UnsetType = UNSET
+
+    @property
+    def problem(self) -> Problem | None:
+        """What its messages are about: the open outage, or else the warning."""
+        return (self.course.outage or self.course.warning) if self.course else None
+
+    @property
+    def outage_number(self) -> int:
+        """The number of its open outage, or 0."""
+        return self.course.outage.number if self.course and self.course.outage else 0
+
+    @property
+    def awaits_end(self) -> bool:
+        """True if its problem fails no longer, and the announcement of that is yet to come."""
+        problem = self.problem
+        return problem is not None and bool(problem.well_wall)
 
     @property
     def is_open(self) -> bool:
@@ -485,12 +602,14 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
 class NoticeKind(StrEnum):
     """What a notification is about.
 
-    CHANGED means that the finding has changed. CEILING means that a channel is at its hourly limit.
+    CHANGED means that the finding has changed, or that another condition fails. EASED means that an outage
+    has ended, and a warning remains. CEILING means that a channel is at its hourly limit.
     """
 
     FIRING = "firing"
     WORSENED = "worsened"
     RESOLVED = "resolved"
+    EASED = "eased"
     CHANGED = "changed"
     REMINDER = "reminder"
     ESCALATION = "escalation"
@@ -512,7 +631,12 @@ class NoticeKind(StrEnum):
     @property
     def is_alert(self) -> bool:
         """True if it says that an incident is open."""
-        return self.is_of_incident and self is not NoticeKind.RESOLVED
+        return self not in _NO_INCIDENT and self not in _ENDS
+
+    @property
+    def is_end(self) -> bool:
+        """True if it follows alerts, and closes their page."""
+        return self in _ENDS
 
     @property
     def is_follow_up(self) -> bool:
@@ -525,6 +649,7 @@ class NoticeKind(StrEnum):
         return self in _NO_INCIDENT and self not in (NoticeKind.DIGEST, NoticeKind.CEILING)
 
 
+_ENDS: Final = (NoticeKind.RESOLVED, NoticeKind.EASED)
 _NO_INCIDENT: Final = (
     NoticeKind.DIGEST,
     NoticeKind.CEILING,
@@ -608,6 +733,8 @@ class Notice(Struct, frozen=True, kw_only=True, gc=False):
     `step` counts reminders and escalations. On a fallback, `instead_of` names the original channel.
     `page`: its key at an on-call service, if that is not the incident's (ledger/pagers.py).
     `group`: the key of its group, if its route has `group_by`.
+    `outage`: the number of the outage whose alert it is, or whose alerts it ends.
+    `problem`: the incident's at that time. It is left out where it says no more than the other fields.
     """
 
     level: Level
@@ -621,6 +748,13 @@ class Notice(Struct, frozen=True, kw_only=True, gc=False):
     step: int = 0
     page: str | UnsetType = UNSET
     group: str | UnsetType = UNSET
+    outage: int | UnsetType = UNSET
+    problem: Problem | UnsetType = UNSET
+
+    @property
+    def began_wall(self) -> float:
+        """The start of the outage or warning. `since_wall` is that of the whole incident."""
+        return self.problem.since_wall if self.problem else self.since_wall
 
 
 class Notification(Struct, frozen=True, kw_only=True, gc=False):
@@ -661,6 +795,11 @@ class Notification(Struct, frozen=True, kw_only=True, gc=False):
     is_retracted: bool | UnsetType = UNSET
     is_held: bool | UnsetType = UNSET
     flush: int | UnsetType = UNSET
+
+    @property
+    def about(self) -> tuple[int, int]:
+        """Its incident and outage. Those with the same share their pages and their end."""
+        return self.incident, self.notice.outage or 0
 
     @property
     def is_singled_out(self) -> bool:

@@ -693,7 +693,8 @@ class Alerting(Struct, frozen=True, kw_only=True):
     timezone: Annotated[
         str, Key(TIMEZONE, "time zone that messages show beside UTC, and that of routes that name none")
     ] = "UTC"
-    flap: Annotated[Flap, Key(Section(Flap))] = Flap()
+    flap: Annotated[Flap | None, Key(Section(Flap))] = None
+    """If it is set, its count decides when flapping begins and ends."""
 
     @property
     def usual_hold_s(self) -> float:

@@ -124,3 +124,7 @@ SHARED_REVISIONS_SINCE: Final = 18
 """A revision records the author of each of the changes that share it."""
 RARE_PRUNING_SINCE: Final = 18
 """While many incidents are open, only some closings, withdrawals and deliveries prune the ledger."""
+
+PROBLEMS_SINCE: Final = 19
+"""An incident has a `course`: its outages and its warning each have their own alerts, pages and end. Votes
+name the failing conditions, and count the failed probes."""

@@ -8,7 +8,7 @@ from watchtower.core.alerting.context import Context, notifications_of
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, Muted, MuteReason, NoticeKind
 from watchtower.core.rules.chaos_builtin import wanted_fault
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Flap, Settings
 
 WINDOW_MIN_S: Final = 300.0
 """The shortest window of flap detection."""
@@ -20,9 +20,14 @@ _INTERVAL_S: Final = 30.0
 """The probe interval that is assumed for subjects that are not services."""
 
 
+def flap_of(settings: Settings) -> Flap:
+    """The numbers of the count."""
+    return settings.alerting.flap or Flap()
+
+
 def flap_window_s(subject: str, settings: Settings) -> float:
     """How long a state change of `subject` counts towards flapping."""
-    return max(WINDOW_MIN_S, settings.alerting.flap.window * _interval_s(subject, settings))
+    return max(WINDOW_MIN_S, flap_of(settings).window * _interval_s(subject, settings))
 
 
 def _interval_s(subject: str, settings: Settings) -> float:
@@ -35,13 +40,13 @@ def starts_flapping(context: Context, subject: str) -> bool:
     fault = wanted_fault(context.state, context.settings)
     if fault is not None and subject in (fault.subject, fault.outage):
         return False  # otherwise an experiment would fail when it is repeated
-    flap = context.settings.alerting.flap
+    flap = flap_of(context.settings)
     return _recent_changes(context, subject) + 1 >= flap.high * flap.window
 
 
 def has_settled(context: Context, incident: Incident) -> bool:
     """True if a flapping subject has rarely changed state of late, or is down continuously."""
-    flap = context.settings.alerting.flap
+    flap = flap_of(context.settings)
     is_calm = _recent_changes(context, incident.service) < flap.low * flap.window
     return is_calm or _is_lasting_outage(context, incident.service)
 
