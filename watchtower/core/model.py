@@ -583,7 +583,7 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
     def awaits_end(self) -> bool:
         """True if its problem fails no longer, and the announcement of that is yet to come."""
         problem = self.problem
-        return problem is not None and bool(problem.well_wall)
+        return self.is_open and problem is not None and bool(problem.well_wall)
 
     @property
     def is_open(self) -> bool:

@@ -9,10 +9,12 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from watchtower.core import phrases
 from watchtower.core.alerting import groups
 from watchtower.core.ledger.incidents import worst_of
-from watchtower.core.model import Incident, NoticeKind
+from watchtower.core.model import Course, Incident, NoticeKind, Problem
 from watchtower.core.records.prometheus import Alert, api_fingerprint, fingerprint
 from watchtower.core.rules import matching
 from watchtower.core.settings import Channel, Settings
@@ -27,6 +29,7 @@ _NO_END: Final = "0001-01-01T00:00:00Z"
 def alert_group(facts: AlertGroupFacts, settings: Settings) -> AlertGroup:
     """The group that a notification is about."""
     alerts = [alert_of(incident, posted, settings) for incident, posted in facts.incidents]
+    alerts += [_of_eased(incident, outage, settings) for incident, outage in facts.eased]
     return group_of(facts.key, alerts, settings)
 
 
@@ -59,9 +62,19 @@ def alert_of(incident: Incident, alert: Alert | None, settings: Settings) -> Gro
     )
 
 
+def _of_eased(incident: Incident, outage: Problem, settings: Settings) -> GroupedAlert:
+    """The alert of an outage as it was sent, and resolved."""
+    earlier = (replace(outage, number=outage.number - 1),) if outage.number > 1 else ()
+    closed = replace(incident, course=Course(outage=outage, ended=earlier), closed_wall=outage.well_wall)
+    return _of_probe(closed, settings)
+
+
 def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
-    subject = incident.service
-    worst = worst_of(incident)
+    subject, problem = incident.service, incident.problem
+    worst = problem or worst_of(incident)
+    if problem and problem.well_wall:
+        incident = replace(incident, level=problem.level, reason=problem.cause, evidence=())
+    ended_count = incident.course.ended_count if incident.course else 0
     service = settings.services.get(subject)
     links = wording.links(subject, settings)
     is_of_service = service is not None and settings.is_monitored(subject)
@@ -81,7 +94,11 @@ def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
         ends_wall=incident.closed_wall,
         url=next((link.url for link in links if link.kind is LinkKind.STATUS), ""),
         # The labels are not part of the fingerprint, so the alert keeps its identity when it worsens.
-        fingerprint=fingerprint({"cluster": settings.cluster.name, "service": subject}),
+        # The warning after an outage is another alert, as the two are in one message.
+        fingerprint=fingerprint(
+            {"cluster": settings.cluster.name, "service": subject}
+            | ({"after": str(ended_count)} if ended_count else {})
+        ),
     )
 
 

@@ -1,4 +1,4 @@
-"""Amendments to what was sent: edits of a Slack bot's first message, replies to it, and acknowledged pages.
+"""Amendments to what was sent: edits of a Slack bot's alerts, replies to them, and acknowledged pages.
 
 Amendments are derived from the applied state, and are not in the ledger. Everything here is pure;
 amendment_queue.py decides who sends them, and when.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Final
 
 from msgspec import UNSET, Struct
@@ -17,6 +18,7 @@ from msgspec.structs import replace
 from watchtower.core.formatting import listed
 from watchtower.core.ledger import outbox, timeline
 from watchtower.core.ledger.acknowledgements import members_of
+from watchtower.core.ledger.incidents import Move, move
 from watchtower.core.model import Acknowledgement, Incident, Level, NoticeKind, Notification, Stage, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import Outgoing
@@ -38,10 +40,12 @@ from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.wording import name_of
 
 _ID_CHARS: Final = 16
+PRUNED_KEPT: Final = 20
+"""Of an incident's reminders that the ledger has pruned, this many are still edited."""
 
 
 class First(Struct, frozen=True):
-    """A bot's message that starts a thread. `parts` are its alerts, or their recoveries once resolved.
+    """A bot's alert or digest. `parts` are its alerts, or their recoveries once resolved.
 
     `incidents` are those that it has alerted of, as last seen. `is_edited`: it may no longer be as posted.
     `acknowledged_walls`: when each was last acknowledged, if ever. `joint`: their `joint_walls`.
@@ -130,7 +134,7 @@ class Amendment(Struct, frozen=True, kw_only=True):
 
 
 def firsts(state: State, before: Iterable[First]) -> list[First]:
-    """The first messages of bots, oldest first. New ones have yet to be `updated`.
+    """The alerts and digests of bots, oldest first. New ones have yet to be `updated`.
 
     `before` is the previous result: the ledger may prune a message in the very entry that ends its incident.
     """
@@ -139,17 +143,27 @@ def firsts(state: State, before: Iterable[First]) -> list[First]:
         for first in before
         if not first.has_ended or first.message.id in state.notifications
     }
-    begun = {(first.message.incident, first.message.channel) for first in known.values()}
     for item in _posted_by_bots(state, known):
-        place = (item.incident, item.channel)
-        if item.kind.is_alert and place not in begun:
-            begun.add(place)
+        if item.kind.is_alert:
             known[item.id] = First(item, (item,), _open_in([item]))
         elif item.kind is NoticeKind.DIGEST:
             members = tuple(stored_members(item, state))
             if numbers := _open_in(members):
                 known[item.id] = First(item, members, numbers)
-    return sorted(known.values(), key=lambda first: first.message.order)
+    ordered = sorted(known.values(), key=lambda first: first.message.order)
+    pruned = (
+        first.message
+        for first in ordered
+        if first.message.incident and first.message.id not in state.notifications
+    )
+    forgotten: set[str] = set()
+    for _, items in groupby(sorted(pruned, key=_place), key=_place):
+        forgotten.update(item.id for item in list(items)[:-PRUNED_KEPT])
+    return [first for first in ordered if first.message.id not in forgotten]
+
+
+def _place(item: Notification) -> tuple[int, str]:
+    return item.incident, item.channel
 
 
 def _posted_by_bots(state: State, known: Container[str]) -> Iterator[Notification]:
@@ -205,8 +219,20 @@ def _changed_wall(
 
 def _latest(part: Notification, last_seen: Incident | None, state: State, now_wall: float) -> Notification:
     """`part`, or a recovery in its place. The ledger has none if recoveries are turned off."""
-    if part.kind is NoticeKind.RESOLVED or outbox.is_open(state, part):
+    if part.kind.is_end or outbox.is_open(state, part):
         return part
+    if last_seen and (outage := outbox.eased_outage(last_seen, part)):
+        remaining = last_seen.problem if last_seen.course and not last_seen.outage_number else None
+        is_current = remaining and last_seen.level is remaining.level
+        notice = replace(
+            part.notice,
+            level=remaining.level if remaining else Level.DEGRADED,
+            reason=last_seen.reason if is_current else "",
+            at_wall=outage.ends_wall,
+            evidence=last_seen.evidence if is_current else (),
+            problem=outage,
+        )
+        return replace(part, kind=NoticeKind.EASED, notice=notice, is_retracted=UNSET)
     incident = last_seen if last_seen and not last_seen.is_open else None
     notice = replace(
         part.notice,
@@ -214,6 +240,7 @@ def _latest(part: Notification, last_seen: Incident | None, state: State, now_wa
         reason=incident.timeline[-1].reason if incident and incident.timeline else "",
         at_wall=incident.closed_wall if incident else now_wall,
         evidence=(),
+        problem=(incident and incident.problem) or part.notice.problem,
     )
     return replace(part, kind=NoticeKind.RESOLVED, notice=notice, is_retracted=UNSET)
 
@@ -238,7 +265,7 @@ def replies(known: Iterable[First]) -> Iterator[Amendment]:
     acknowledgement went.
     """
     threads: dict[tuple[int, str], tuple[int, First]] = {}
-    for first in known:
+    for first in sorted(known, key=lambda first: first.has_ended):
         item = first.message
         for number, at_wall in first.acknowledged_walls.items():
             place = number, item.channel
@@ -351,7 +378,9 @@ def _in_place_of(first: First, at_wall: float, state: State, settings: Settings)
         is_outdated_follow_up = part.incident in done and part.kind.is_follow_up
         kind = NoticeKind.FIRING if is_outdated_follow_up else part.kind
         # A digest leaves out retracted alerts, and would turn green while their incidents are open.
-        parts[part.id] = replace(part, kind=kind, is_retracted=UNSET)
+        parts[part.id] = _as_now(
+            replace(part, kind=kind, is_retracted=UNSET), first.incidents.get(part.incident)
+        )
     incidents = {number: replace(first.incidents[number], ack=None) for number in done}
     state = replace(state, incidents=state.incidents | incidents)
     item = parts.get(first.message.id, first.message)
@@ -360,6 +389,25 @@ def _in_place_of(first: First, at_wall: float, state: State, settings: Settings)
         if first.has_ended:
             item = replace(item, notice=replace(item.notice, level=Level.UP, at_wall=at_wall))
     return render(item, state, settings, may_repeat=False)
+
+
+def _as_now(part: Notification, incident: Incident | None) -> Notification:
+    """The alert with the incident's present status if that is worse, as an acknowledgement is for that."""
+    if (
+        incident is None
+        or not part.kind.is_alert
+        or move(part.notice.level, incident.level) is not Move.WORSENED
+    ):
+        return part
+    notice = replace(
+        part.notice,
+        level=incident.level,
+        severity=incident.severity,
+        reason=incident.reason,
+        evidence=incident.evidence,
+        problem=incident.problem or UNSET,
+    )
+    return replace(part, kind=NoticeKind.FIRING, notice=notice)
 
 
 def _remark(delivery_id: str, content: Remark, settings: Settings) -> Message:

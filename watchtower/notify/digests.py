@@ -17,7 +17,7 @@ from watchtower.core import phrases
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by
 from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
-from watchtower.core.model import Incident, Level, NoticeKind, Notification
+from watchtower.core.model import Incident, Level, NoticeKind, Notification, Severity
 from watchtower.core.records.prometheus import SHORT_MAX, Alert, is_posted
 from watchtower.core.rules import matching
 from watchtower.core.schema.prometheus import alert_summary, shown_labels
@@ -28,6 +28,7 @@ from watchtower.notify.message import (
     BEGAN,
     CAUSE,
     LINE_MAX,
+    OUTAGE_ENDED,
     WHY,
     Fact,
     Group,
@@ -75,6 +76,7 @@ _RECOVERED: Final = _End("Recovered", "recovery", "recoveries")
 _ENDS: Final = {
     "RECOVERED": _RECOVERED,
     "RESOLVED": _RECOVERED,
+    OUTAGE_ENDED: _End("Outage ended", "ended outage", "ended outages"),
     "EXPIRED": _End("Expired", "expired alert", "expired alerts"),
     "CLOSED": _End("No longer monitored", "closed incident", "closed incidents"),
     "ENDED": _End("Ended", "ended alert", "ended alerts"),
@@ -121,11 +123,20 @@ class _Row(Struct, frozen=True, kw_only=True):
     @property
     def was(self) -> str:
         """The cause of an incident that has ended, if it is known."""
-        incident = self.facts.incident
+        incident, problem = self.facts.incident, self.facts.eased or self.item.notice.problem
+        if problem and problem.cause and incident and incident.evidence:
+            return wording.short_reason(clean(problem.cause, LINE_MAX))
         if incident is None or not incident.evidence:
             return ""
         cause = wording.cause_or_reason(self.item.service, incident.evidence, incident.reason)
         return wording.headline_cause(incident.evidence, cause)
+
+    @property
+    def failed_s(self) -> float:
+        """For how long it has failed, once it has ended."""
+        notice = self.item.notice
+        problem = self.facts.eased or notice.problem
+        return problem.failing_s(self.ended_wall) if problem else self.ended_wall - notice.since_wall
 
     @property
     def is_unacknowledged(self) -> bool:
@@ -185,7 +196,7 @@ def digest(facts: DigestFacts, settings: Settings) -> Message:
     others = [row.item for row in sections.rows if row is not lead]
     return Message(
         state="DIGEST",
-        tone=_tone(sections.firing),
+        tone=_tone(sections),
         subject=subject_line(["[DIGEST]", _title(sections, settings)], settings),
         summary=clean(f"{_counted(sections)} in one message.", LINE_MAX),
         outline=_outline(sections, listings, dependents, remarks, facts=facts, settings=settings),
@@ -248,7 +259,7 @@ def _outline(
         facts=(
             (WHY, _cause(lead)),
             (CAUSE, wording.root_cause(lead.facts.root_causes, settings)),
-            ("Since", utc_and_local(lead.item.notice.since_wall, settings.alerting.timezone)),
+            ("Since", utc_and_local(lead.item.notice.began_wall, settings.alerting.timezone)),
             ("Affects", affected),
         ),
         details=(
@@ -306,7 +317,7 @@ def _links(lead: _Row, firing_count: int, facts: DigestFacts, settings: Settings
 
 def _earliest(rows: list[_Row], settings: Settings) -> str:
     """The time at which the first of the rows began, or "" if none says."""
-    walls = [row.item.notice.since_wall for row in rows if row.item.notice.since_wall]
+    walls = [row.item.notice.began_wall for row in rows if row.item.notice.since_wall]
     return utc_and_local(min(walls), settings.alerting.timezone) if walls else ""
 
 
@@ -413,12 +424,18 @@ def _rows(members: Iterable[MemberFacts], settings: Settings, *, is_alone: bool 
     for member in members:
         subject = member.item.service
         ended_wall, reason = _ending(member.item, member.incident)
+        end = wording.ending(subject, reason, settings)[0] if ended_wall else ""
+        if member.eased or member.item.kind is NoticeKind.EASED:
+            end, ended_wall = (
+                OUTAGE_ENDED,
+                member.eased.well_wall if member.eased else member.item.notice.at_wall,
+            )
         row = _Row(
             facts=member,
             name=name_of(subject, settings),
             settings=settings,
             labels=labels_of_subject(subject, member.incident, settings),
-            end=wording.ending(subject, reason, settings)[0] if ended_wall else "",
+            end=end,
             ended_wall=ended_wall,
             is_alone=is_alone,
         )
@@ -511,12 +528,18 @@ def common_labels(alerts: Sequence[Mapping[str, str]]) -> str:
 
 def _member(row: _Row) -> Member:
     item = row.item
+    kind, level, severity = item.kind, item.notice.level, item.notice.severity
+    if row.end == OUTAGE_ENDED:
+        kind, severity = NoticeKind.EASED, Severity.INFO
+        level = level if item.kind.is_end else Level.DEGRADED
+    elif row.end:
+        kind, level = NoticeKind.RESOLVED, Level.UP
     return Member(
         incident=item.incident,
         service=clean(item.service, LINE_MAX),
-        kind=NoticeKind.RESOLVED.value if row.end else item.kind.value,
-        level=Level.UP.value if row.end else item.notice.level.value,
-        severity=item.notice.severity.value,
+        kind=kind.value,
+        level=level.value,
+        severity=severity.value,
         cause="" if row.is_root else clean(row.root, LINE_MAX),
         state=row.end or wording.level_word(item.service, item.notice.level),
         labels=shown_labels(row.facts.alert) if row.facts.alert else dict(row.labels),
@@ -586,12 +609,18 @@ def _ended_listings(sections: _Sections, *, with_cause: bool) -> tuple[Group, ..
 
     def line_of(row: _Row) -> str:
         line = row.full
-        if since_wall := row.item.notice.since_wall:
-            line += f" after {rounded_duration(row.ended_wall - since_wall)}"
+        if row.item.notice.since_wall:
+            line += f" after {rounded_duration(row.failed_s)}"
         if with_cause and row.was:
             line += f" (was: {row.was})"
-        if row.item.service in failing_again:
+        if row.item.kind is NoticeKind.EASED:
+            line += f", still {row.item.notice.level.value}" + (
+                f" ({cause})" if (cause := _short_cause(row)) else ""
+            )
+        elif row.item.service in failing_again:
             line += ", and is failing again"
+        if muted := wording.still_muted(row.facts.still_muted):
+            line += f"; {muted}"
         return line
 
     listings = []
@@ -622,6 +651,8 @@ def _line(row: _Row) -> str:
     line = f"{row.full} {status}"
     if cause := _short_cause(row):
         line += f" ({cause})"
+    if failed_probes := wording.failed_probes(item.notice.evidence):
+        line += f", {failed_probes}"
     line += wording.unconfirmed(item.notice)
     if row.is_unacknowledged:
         line += ", not acknowledged"
@@ -652,9 +683,10 @@ def _counted(sections: _Sections) -> str:
     return " and ".join(counts) or "Nothing"
 
 
-def _tone(firing: list[_Row]) -> Tone:
+def _tone(sections: _Sections) -> Tone:
+    firing = sections.firing
     if not firing:
-        return Tone.SUCCESS
+        return Tone.INFO if _ENDS[OUTAGE_ENDED] in sections.ended else Tone.SUCCESS
     return Tone.FAILURE if any(row.item.notice.level is Level.DOWN for row in firing) else Tone.WARNING
 
 
@@ -689,12 +721,17 @@ def missed(facts: MissedFacts, settings: Settings) -> Message:
 def _missed_line(row: _Row) -> str:
     line = row.full
     if incident := row.facts.incident:
-        line += f" {wording.level_word(row.item.service, incident.level)}"
-        line += f" {wording.period(incident.since_wall, incident.closed_wall, row.settings)}"
+        problem = row.facts.eased or incident.problem
+        level, since_wall = (
+            (problem.level, problem.since_wall) if problem else (incident.level, incident.since_wall)
+        )
+        line += f" {wording.level_word(row.item.service, level)}"
+        until_wall = (problem and problem.well_wall) or incident.closed_wall
+        line += f" {wording.period(since_wall, until_wall, row.settings)}"
     if row.end and _ENDS[row.end] is not _RECOVERED:
         line += f", {row.end.lower()}"
     if cause := _short_cause(row):
         line += f" (was: {cause})"
-    if row.facts.has_open_incident:
+    if row.facts.has_open_incident and not row.facts.eased:
         line += ", and is failing again now"
     return line

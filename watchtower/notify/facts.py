@@ -19,6 +19,8 @@ from msgspec.structs import replace
 
 from watchtower.core import indexes
 from watchtower.core.alerting import delivery, flapping, groups, mentions
+from watchtower.core.alerting.context import severity
+from watchtower.core.alerting.incidents import Ending
 from watchtower.core.alerting.muting import Silences
 from watchtower.core.dependencies import causes, risk
 from watchtower.core.ledger import outbox
@@ -29,9 +31,11 @@ from watchtower.core.model import (
     Arrival,
     Incident,
     Level,
+    Muted,
     NoticeKind,
     Notification,
     Opinion,
+    Problem,
     Stage,
     State,
     finding_of,
@@ -185,9 +189,9 @@ class DeliveryFacts(Struct, frozen=True, kw_only=True):
 def _replaces_uncertain_alert(item: Notification, state: State) -> bool:
     """True if it has an alert after a mute that has stopped an earlier one, which may have arrived."""
     parts = stored_members(item, state) if item.kind is NoticeKind.DIGEST else [item]
-    lanes = {part.incident: part.lane for part in parts if part.kind is NoticeKind.FIRING}
-    earlier = indexes.of_incidents(state, lanes)
-    standing = (one for one in earlier if one.lane == lanes[one.incident] and not one.is_retracted)
+    lanes = {part.about: part.lane for part in parts if part.kind is NoticeKind.FIRING}
+    earlier = indexes.of_incidents(state, {number for number, _ in lanes})
+    standing = (one for one in earlier if one.lane == lanes.get(one.about) and not one.is_retracted)
     messages = (outbox.message_of(state, one) for one in standing)
     return any(one.stage is Stage.SUPERSEDED and one.arrival is Arrival.MAYBE for one in messages)
 
@@ -231,18 +235,23 @@ def opened(item: Notification, state: State) -> Opened | None:
     """The first delivered message about the same incident in the same channel. Digests do not count."""
     if not item.incident or not item.kind.is_of_incident:
         return None
-    return first_delivered(item.incident, item.channel, state, item.order)
+    return first_delivered(item.incident, item.channel, state, item)
 
 
 def first_delivered(
-    incident: int, channel: str, state: State, before_order: float = math.inf
+    number: int, channel: str, state: State, before: Notification | None = None
 ) -> Opened | None:
-    """The first message about the incident that the channel has given a receipt for."""
+    """The first message about the incident that the channel has given a receipt for.
+
+    One about an outage that has ended counts only for the message of that end.
+    """
+    incident = state.incidents.get(number)
     earlier = (
         other
-        for other in indexes.of_incidents(state, (incident,))
-        if other.channel == channel and other.order < before_order
-        if other.kind is not NoticeKind.RESOLVED and other.stage is Stage.DELIVERED and other.receipt
+        for other in indexes.of_incidents(state, (number,))
+        if other.channel == channel and other.order < (before.order if before else math.inf)
+        if not other.kind.is_end and other.stage is Stage.DELIVERED and other.receipt
+        if not (incident and outbox.has_eased(incident, other)) or (before and before.about == other.about)
     )
     first = min(earlier, key=lambda other: other.order, default=None)
     return Opened(delivery_id=first.id, receipt=first.receipt) if first else None
@@ -255,22 +264,22 @@ def stored_members(item: Notification, state: State) -> list[Notification]:
 
 def _without_alert(parts: Iterable[Notification], state: State) -> tuple[str, ...]:
     """The services that recover in `parts` although none of their alerts is known to have arrived."""
-    recoveries = {part.incident: part for part in parts if part.kind is NoticeKind.RESOLVED}
+    recoveries = {part.about: part for part in parts if part.kind.is_end}
     alerted = set()
     arrived = set()
-    for item in indexes.of_incidents(state, recoveries):
-        if item.kind is NoticeKind.RESOLVED or item.lane != recoveries[item.incident].lane:
+    for item in indexes.of_incidents(state, {number for number, _ in recoveries}):
+        if item.kind.is_end or item.about not in recoveries or item.lane != recoveries[item.about].lane:
             continue
-        alerted.add(item.incident)
+        alerted.add(item.about)
         if outbox.has_arrived(state, item):
-            arrived.add(item.incident)
+            arrived.add(item.about)
     lost = alerted - arrived
-    return tuple(recovery.service for number, recovery in recoveries.items() if number in lost)
+    return tuple(recovery.service for about, recovery in recoveries.items() if about in lost)
 
 
 def _others_on_page(item: Notification, state: State) -> tuple[str, ...] | None:
     key = outbox.extra_page_of(state, item)
-    if item.kind is NoticeKind.RESOLVED or not is_shared(key):
+    if item.kind.is_end or not is_shared(key):
         return None
     on_page = outbox.with_members(state, indexes.with_page(state, key))
     firing = {
@@ -291,7 +300,7 @@ class RootCause(Struct, frozen=True):
 
 
 class IncidentFacts(Struct, frozen=True, kw_only=True):
-    """An alert or a recovery of one incident. A recovery leaves the fields with defaults empty."""
+    """An alert or a recovery of one incident. A recovery leaves the fields from `root_causes` on empty."""
 
     item: Notification
     incident: Incident | None
@@ -301,6 +310,8 @@ class IncidentFacts(Struct, frozen=True, kw_only=True):
     affected: causes.AffectedServices
     """All dependents. Only the channel limits how many are named."""
     is_drill_confirmed: bool
+    still_muted: Muted | None = None
+    """For a recovery, the silence or maintenance that would mute the next failure."""
     root_causes: tuple[RootCause, ...] = ()
     grouped: tuple[str, ...] = ()
     """The subjects whose incidents are grouped under this one."""
@@ -333,14 +344,20 @@ def of_incident(
         affected=causes.impact(state, settings, subject, limit=len(settings.services)),
         is_drill_confirmed=is_drill_confirmed(subject, state),
     )
-    if item.kind is NoticeKind.RESOLVED:
-        return facts
-    if item.kind is NoticeKind.FIRING and incident:
+    if item.kind.is_end:
+        return replace(
+            facts,
+            still_muted=_still_muted(
+                item, incident, Silences(state, settings, item.notice.at_wall), settings
+            ),
+        )
+    is_first_problem = incident and not (incident.course and (incident.course.ended or incident.warning_ack))
+    if item.kind is NoticeKind.FIRING and incident and is_first_problem:
         facts = replace(facts, previous=_previous_incident(incident, state))
     if item.kind is NoticeKind.FLAPPING:
         window_s = flapping.flap_window_s(subject, settings)
         at_wall = item.notice.at_wall
-        count = sum(at_wall - window_s < turn <= at_wall for turn in state.service(subject).turns)
+        count = sum(at_wall - window_s < turn <= at_wall for turn in _turns(item, state))
         facts = replace(facts, flap_count=count, flap_window_s=window_s)
     return replace(
         facts,
@@ -352,6 +369,25 @@ def of_incident(
         undelivered=_undelivered_by(subject, state),
         advice=route53.advice(finding_of(item.notice.evidence)) or chaos.advice(subject, state),
     )
+
+
+def _turns(item: Notification, state: State) -> set[float]:
+    """The times at which the subject began or ceased to fail as the item says."""
+    row, problem = state.service(item.service), item.notice.problem
+    if not problem:
+        return set(row.turns)
+    failures = row.outages if problem.number else row.warnings
+    return {problem.failed_wall, *(wall for failure in failures or () for wall in failure)}
+
+
+def _still_muted(
+    end: Notification, incident: Incident | None, silences: Silences, settings: Settings
+) -> Muted | None:
+    """What would mute an outage of the subject, or else the same failure again."""
+    if not end.kind.is_end or incident is None or Ending.of(end.notice.reason) is Ending.CLOSED:
+        return None
+    down = replace(incident, level=Level.DOWN, severity=severity(end.service, Level.DOWN, settings))
+    return (None if incident.alert else silences.matching(down)) or silences.matching(incident)
 
 
 def is_drill_confirmed(subject: str, state: State) -> bool:
@@ -430,7 +466,7 @@ class MemberFacts(Struct, frozen=True, kw_only=True):
     """One of several incidents in a message. The fields that IncidentFacts has too mean the same."""
 
     item: Notification
-    """The latest of the incident's notifications in the message."""
+    """The latest notification in the message about that incident, or an outage of it that has ended."""
     incident: Incident | None
     alert: Alert | None
     """The latest copy of the Prometheus alert that opened the incident."""
@@ -438,11 +474,15 @@ class MemberFacts(Struct, frozen=True, kw_only=True):
     lost_redundancy: risk.Threat | None
     has_open_incident: bool
     """True if the subject is failing now, perhaps with a later incident."""
+    eased: Problem | None = None
+    """The item's outage, if that has ended and has left a warning."""
+    still_muted: Muted | None = None
 
 
 def _members(items: Iterable[Notification], state: State, settings: Settings) -> tuple[MemberFacts, ...]:
-    latest = {item.incident: item for item in sorted(items, key=lambda item: item.order)}
+    latest = {outbox.line_of(state, item): item for item in sorted(items, key=lambda item: item.order)}
     current = _current_causes(state, settings)
+    silences = Silences(state, settings, max((item.notice.at_wall for item in latest.values()), default=0.0))
     members = []
     for item in latest.values():
         incident = state.incidents.get(item.incident)
@@ -453,6 +493,8 @@ def _members(items: Iterable[Notification], state: State, settings: Settings) ->
             root_causes=_root_causes(item, current, state),
             lost_redundancy=_lost_redundancy(item, state, settings),
             has_open_incident=state.open_incident(item.service) is not None,
+            eased=outbox.eased_outage(incident, item) if incident else None,
+            still_muted=_still_muted(item, incident, silences, settings),
         )
         members.append(member)
     return tuple(members)
@@ -553,6 +595,8 @@ class AlertGroupFacts(Struct, frozen=True, kw_only=True):
     key: str
     incidents: tuple[tuple[Incident, Alert | None], ...]
     """The latest incident of each subject, with the latest copy of its Prometheus alert."""
+    eased: tuple[tuple[Incident, Problem], ...] = ()
+    """The outages in the message that have ended, and have left a warning."""
 
 
 def _alert_group(item: Notification, state: State, silences: Silences) -> AlertGroupFacts | None:
@@ -563,7 +607,33 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
     numbers = sorted({part.incident for part in parts} & state.incidents.keys())
     if not numbers:
         return None
-    latest = {state.incidents[number].service: state.incidents[number] for number in numbers}
-    return AlertGroupFacts(
-        key=key, incidents=tuple((incident, state.alert_of(incident)) for incident in latest.values())
+    known = [(state.incidents[part.incident], part) for part in parts if part.incident in state.incidents]
+    eased = {
+        part.about: (incident, outage)
+        for incident, part in known
+        if (outage := outbox.eased_outage(incident, part))
+    }
+    # Nothing would resolve a warning that has no alert on the channel, as when it is muted.
+    unalerted = {number for number, _ in eased} - _alerted(
+        item.channel, {number for number, _ in eased}, state
     )
+    latest = {
+        state.incidents[number].service: state.incidents[number]
+        for number in numbers
+        if number not in unalerted
+    }
+    return AlertGroupFacts(
+        key=key,
+        incidents=tuple((incident, state.alert_of(incident)) for incident in latest.values()),
+        eased=tuple(eased.values()),
+    )
+
+
+def _alerted(channel: str, numbers: set[int], state: State) -> set[int]:
+    """Those of the incidents that have an alert on the channel about more than an outage that has ended."""
+    return {
+        item.incident
+        for item in indexes.of_incidents(state, numbers)
+        if item.channel == channel and outbox.announces(state, item)
+        if not outbox.has_eased(state.incidents[item.incident], item)
+    }

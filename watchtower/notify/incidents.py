@@ -1,4 +1,4 @@
-"""The words of a message about one incident: an alert, a recovery, or a fire drill.
+"""The words of a message about one incident: an alert, its end, or a fire drill.
 
 To add a field to an alert:
 
@@ -19,16 +19,19 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Callable
+from itertools import groupby
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import phrases
+from watchtower.core.alerting import problems
 from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
-from watchtower.core.model import DRILL_PREFIX, Level, Notice, NoticeKind, finding_of
+from watchtower.core.history.downtime import downtime
+from watchtower.core.model import DRILL_PREFIX, Level, Notice, NoticeKind, Opinion, finding_of
 from watchtower.core.probing import route53
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
@@ -41,7 +44,9 @@ from watchtower.notify.message import (
     GROUPED,
     IMPACT,
     LINE_MAX,
+    MUTED,
     NOT_DELIVERED,
+    OUTAGE_ENDED,
     WHY,
     Fact,
     Group,
@@ -59,12 +64,24 @@ def describe(facts: IncidentFacts, settings: Settings) -> Message:
     context = _Context(facts, settings)
     if facts.item.kind is NoticeKind.RESOLVED:
         message = _recovery(context)
+    elif facts.item.kind is NoticeKind.EASED:
+        message = _end_of_outage(context)
     else:
         opening = _OPENINGS[facts.item.kind](context)
         message = _alert(context, opening)
     if context.subject.startswith(DRILL_PREFIX):
         return _as_drill(context, message)
-    return message
+    return _with_outage(context, message)
+
+
+def _with_outage(context: _Context, message: Message) -> Message:
+    """Add the times of the outage that the message is about, if any, for programs."""
+    notice, problem = context.notice, context.notice.problem
+    if not (notice.outage or (problem and problem.number)):
+        return message
+    ended_wall = (problem and problem.well_wall) or notice.at_wall
+    until_wall = ended_wall if context.facts.item.kind.is_end else 0.0
+    return replace(message, outage_since_wall=context.began_wall, outage_until_wall=until_wall)
 
 
 class _Context(Struct, frozen=True):
@@ -111,20 +128,30 @@ class _Context(Struct, frozen=True):
     @property
     def since(self) -> str:
         """The time at which the subject entered this status."""
-        return self.time(self.notice.since_wall)
+        return self.time(self.notice.began_wall)
 
     @property
     def began_wall(self) -> float:
-        """The time of the first failure; 0.0 if it is unknown."""
+        """The start of the outage or warning; 0.0 if it is unknown."""
+        if self.notice.problem:
+            return self.notice.problem.since_wall
         return self.facts.incident.since_wall if self.facts.incident else self.notice.since_wall
 
     @property
     def lasted(self) -> str:
-        """The time from the first failure to this notification."""
-        return rounded_duration(self.notice.at_wall - self.began_wall)
+        """For how long it has failed until this notification."""
+        problem, at_wall = self.notice.problem, self.notice.at_wall
+        return rounded_duration(problem.failing_s(at_wall) if problem else at_wall - self.began_wall)
+
+    @property
+    def is_intermittent(self) -> bool:
+        """True for a partial outage of a service that fails some of its requests."""
+        return self.notice.level is Level.PARTIAL and bool(wording.failed_probes(self.notice.evidence))
 
     def phrase(self, adverb: str = "") -> str:
         """The status as a predicate, such as `is down`."""
+        if self.is_intermittent:
+            return f"{adverb} fails some of its requests".lstrip()
         return wording.phrase(self.subject, self.notice.level, adverb)
 
     def sentence(self, predicate: str) -> str:
@@ -162,7 +189,14 @@ def _worsened(context: _Context) -> _Opening:
 
 
 def _changed(context: _Context) -> _Opening:
-    return _Opening("CHANGED", f"[CHANGED] {context.name} {context.level}", context.phrase())
+    notice = context.notice
+    remark = ""
+    if notice.problem and notice.problem.additions:
+        down = [vote for vote in notice.evidence if vote.opinion is Opinion.DOWN]
+        remark = "Another of its conditions fails."
+        if down:
+            remark = f"Peer {clean(down[0].peer, NAME_MAX)} sees it down: {wording.cause((down[0],))}."
+    return _Opening("CHANGED", f"[CHANGED] {context.name} {context.level}", context.phrase(), remark)
 
 
 def _reminder(context: _Context) -> _Opening:
@@ -185,11 +219,14 @@ def _flapping(context: _Context) -> _Opening:
     remark = "The next notification will be sent once it is stable."
     if facts.is_alone:  # no message says that it has settled while it is down
         remark = "Its recovery will be reported once it is stable."
+    elif context.notice.problem:
+        remark = f"It {context.phrase()} again. Further failures are reported only if one lasts."
     return _Opening("FLAPPING", f"[FLAPPING] {context.name}", predicate, remark, Tone.WARNING)
 
 
 def _settled(context: _Context) -> _Opening:
-    title = f"[SETTLED] {context.name} {context.level} after {context.lasted} of flapping"
+    flapped = rounded_duration(context.notice.at_wall - context.began_wall)
+    title = f"[SETTLED] {context.name} {context.level} after {flapped} of flapping"
     return _Opening("SETTLED", title, f"has stopped flapping and {context.phrase()}")
 
 
@@ -222,8 +259,11 @@ def _alert(context: _Context, opening: _Opening) -> Message:
     title = opening.title
     if short_cause := wording.headline_cause(notice.evidence, context.cause):
         title += f" ({short_cause})"
-    subject_parts = [title, wording.score(notice.evidence) + unconfirmed]
-    remark = opening.remark
+    failed_probes = wording.failed_probes(notice.evidence)
+    score = failed_probes if context.is_intermittent else wording.score(notice.evidence)
+    subject_parts = [title, score + unconfirmed]
+    sentences = (opening.remark, failed_probes and f"{failed_probes}.", _flapping_remark(context))
+    remark = " ".join(filter(None, sentences))
     if risk := wording.risk_phrase(facts.lost_redundancy):
         subject_parts = [f"{title}: {risk}"]
         remark = f"{remark} It is {risk}.".lstrip()
@@ -242,6 +282,16 @@ def _alert(context: _Context, opening: _Opening) -> Message:
         evidence=wording.peer_evidence(notice.evidence, context.settings),
         since_wall=notice.since_wall,
     )
+
+
+def _flapping_remark(context: _Context) -> str:
+    problem = context.notice.problem
+    if not (problem and problem.is_flapping):
+        return ""
+    if context.settings.alerting.flap:
+        return "It keeps failing, so its end will be reported once it is stable."
+    wait = rounded_duration(problems.flapping_wait_s(context.subject, problem, context.settings))
+    return f"It keeps failing, so its end will be reported after {wait} without a failure."
 
 
 def _alert_outline(context: _Context, headline: str, remark: str) -> Outline:
@@ -320,7 +370,7 @@ def _unknown_services(context: _Context) -> tuple[Group, ...]:
 
 
 def _since_with_delay(context: _Context) -> str:
-    delay = rounded_duration(context.notice.at_wall - context.notice.since_wall)
+    delay = rounded_duration(context.notice.at_wall - context.notice.began_wall)
     return f"{context.since} ({delay} before this alert)"
 
 
@@ -378,14 +428,19 @@ def _before(context: _Context) -> str:
     facts = context.facts
     if previous := facts.previous:
         number = f" (#{previous.number})" if previous.number else ""
-        lasted = rounded_duration(previous.closed_wall - previous.since_wall)
-        return f"up since {context.time(previous.closed_wall)}; the previous incident{number} lasted {lasted}"
+        last = previous.problem
+        up_wall = (last and last.well_wall) or previous.closed_wall
+        lasted = f"lasted {rounded_duration(up_wall - previous.since_wall)}"
+        down = downtime(previous, previous.closed_wall)
+        if down and down.down_s < up_wall - previous.since_wall - 1:
+            lasted += f", down for {rounded_duration(down.down_s)}"
+        return f"up since {context.time(up_wall)}; the previous incident{number} {lasted}"
     if facts.incident is None or facts.item.kind is NoticeKind.FIRING:
         return ""
-    for step in reversed(facts.incident.timeline):
-        if step.at_wall < context.notice.at_wall and step.level is not context.notice.level:
-            return f"{step.level.value} since {context.time(step.at_wall)}"
-    return ""
+    earlier = (step for step in facts.incident.timeline if step.at_wall < context.notice.at_wall)
+    starts = [next(steps) for _, steps in groupby(earlier, key=lambda step: step.level)]
+    other = next((step for step in reversed(starts) if step.level is not context.notice.level), None)
+    return f"{other.level.value} since {context.time(other.at_wall)}" if other else ""
 
 
 def _acknowledged(context: _Context) -> str:
@@ -443,16 +498,22 @@ def _recovery(context: _Context) -> Message:
     times = _began_and_lasted(context)
     former_reason = clean(incident.reason, LINE_MAX) if incident else ""
     last_error = wording.cause(incident.evidence) if incident else ""
+    if notice.problem and notice.problem.cause and incident and incident.level is not notice.problem.level:
+        former_reason = last_error = clean(notice.problem.cause, LINE_MAX)  # the worst was an earlier outage
+    muted = wording.still_muted(context.facts.still_muted)
     still_failing = [row.title for row in context.facts.affected.rows if row.is_failing]
     first_failing, also_failing = wording.first_and_others([clean(name, LINE_MAX) for name in still_failing])
     return Message(
         state=state,
         tone=Tone.SUCCESS,
         subject=subject_line(subject_parts, context.settings),
-        summary=clean(f"{headline} after {context.lasted}." if times else f"{headline}.", LINE_MAX),
+        summary=clean(
+            f"{headline}{f' after {context.lasted}' if times else ''}. {_muted_remark(muted)}", LINE_MAX
+        ),
         outline=Outline(
             headline=headline,
             address=wording.address_of(context.subject, context.settings),
+            text=_muted_remark(muted),
             facts=(
                 ("Was", last_error or _unless_vote_count(former_reason)),
                 ("Now", _unless_vote_count(context.reason) if notice.evidence else context.reason),
@@ -467,16 +528,56 @@ def _recovery(context: _Context) -> Message:
             ("Last error", last_error),
             (WHY, context.reason),
             ("Still failing", wording.in_one_line(still_failing)),
+            (MUTED, muted),
         ),
         evidence=wording.peer_evidence(notice.evidence, context.settings),
-        since_wall=context.began_wall,
+        since_wall=incident.since_wall if incident else notice.since_wall,
     )
+
+
+def _end_of_outage(context: _Context) -> Message:
+    """A message about an outage that has ended and has left a warning. It is neither an alert nor green."""
+    notice = context.notice
+    remains = context.phrase("still")
+    headline = context.sentence(f"is no longer down, but {remains}")
+    title = f"[{OUTAGE_ENDED}] {context.name} after {context.lasted}, still {notice.level.value}"
+    cause = wording.headline_cause(notice.evidence, context.cause)
+    muted = wording.still_muted(context.facts.still_muted)
+    facts = filled(
+        ("Remains", context.cause or context.reason),
+        ("Was", clean(notice.problem.cause, LINE_MAX) if notice.problem else ""),
+        *_began_and_lasted(context),
+    )
+    return Message(
+        state=OUTAGE_ENDED,
+        tone=Tone.INFO,
+        subject=subject_line([title, cause and f"({cause})"], context.settings),
+        summary=clean(f"{headline}. The outage lasted {context.lasted}. {_muted_remark(muted)}", LINE_MAX),
+        outline=Outline(
+            headline=headline,
+            address=wording.address_of(context.subject, context.settings),
+            text=_muted_remark(muted),
+            facts=facts,
+        ),
+        facts=filled(*facts, (WHY, context.reason), (MUTED, muted)),
+        evidence=wording.peer_evidence(notice.evidence, context.settings),
+        since_wall=notice.since_wall,
+    )
+
+
+def _muted_remark(muted: str) -> str:
+    return muted and f"Another failure would not be reported: it is {muted}."
 
 
 def _began_and_lasted(context: _Context) -> tuple[Fact, ...]:
     if not context.began_wall:
         return ()
-    return (BEGAN, context.time(context.began_wall)), ("Lasted", context.lasted)
+    times = (BEGAN, context.time(context.began_wall)), ("Lasted", context.lasted)
+    problem = context.notice.problem
+    if not problem or not 0 < problem.well_wall < context.notice.at_wall:
+        return times
+    failures = f", after {problem.failures} failures" if problem.failures > 1 else ""
+    return *times, ("Ended", context.time(problem.well_wall) + failures)
 
 
 def _has_failed_back(context: _Context) -> bool:

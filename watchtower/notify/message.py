@@ -44,6 +44,9 @@ _MAILBOX: Final = re.compile(
 _LOOKALIKE: Final = "\N{FULLWIDTH COMMERCIAL AT}"
 _HARMLESS: Final = re.compile(rf"(?<!<){_LOOKALIKE}(?!{GROUP_NAME})", re.IGNORECASE)
 
+_ENDS: Final = (NoticeKind.RESOLVED, NoticeKind.EASED)
+OUTAGE_ENDED: Final = "OUTAGE ENDED"
+"""The state of a message or a member of the kind EASED."""
 DURATION: Final = re.compile(r"\b[\d.]{1,12} m?s\b")
 _NO_RECOVERY: Final = frozenset(("CLOSED", "EXPIRED", "NOTICE"))
 """The states of alerts that end although nothing was seen to work again."""
@@ -56,6 +59,7 @@ BEGAN: Final = "Began"
 CAUSE: Final = "Cause"
 GROUPED: Final = "Grouped"
 IMPACT: Final = "Impact"
+MUTED: Final = "Muted"
 NOT_DELIVERED: Final = "Not delivered"
 WHY: Final = "Why"
 
@@ -185,6 +189,11 @@ class Member(Struct, frozen=True, kw_only=True):
     state: str = ""
     labels: dict[str, str] = {}
 
+    @property
+    def has_ended(self) -> bool:
+        """True if the incident or its outage has ended."""
+        return self.kind in _ENDS
+
 
 class GroupedAlert(Struct, frozen=True, kw_only=True):
     """An alert in Alertmanager's JSON. Its texts are as they were posted; `ends_wall` is 0 while it fires."""
@@ -278,6 +287,8 @@ class Message(Struct, frozen=True, kw_only=True):
     severity: str = ""
     reason: str = ""
     since_wall: float = 0.0
+    outage_since_wall: float = 0.0
+    outage_until_wall: float = 0.0
     at_wall: float = 0.0
     opened: Opened | None = None
     is_broadcast: bool = False
@@ -293,8 +304,9 @@ class Message(Struct, frozen=True, kw_only=True):
 
     @property
     def is_resolved(self) -> bool:
-        """True if it says that its incidents have ended, whether or not they have recovered."""
-        return self.kind == NoticeKind.RESOLVED or self.tone is Tone.SUCCESS
+        """True if it says that its incidents or outages have ended, whether or not they have recovered."""
+        is_of_ends = bool(self.members) and all(member.has_ended for member in self.members)
+        return self.kind in _ENDS or self.tone is Tone.SUCCESS or is_of_ends
 
     @property
     def colour(self) -> Tone:

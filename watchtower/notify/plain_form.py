@@ -31,6 +31,7 @@ from watchtower.notify.message import (
     MARK,
     NOTICE,
     OTHER_PEERS_NOTE,
+    OUTAGE_ENDED,
     SUBJECT_MAX,
     UNSEEN_ACKS,
     Link,
@@ -97,8 +98,7 @@ def _subjects(message: Message) -> list[str]:
     if message.service:
         return [message.service]
     # A digest that also contains recoveries is named after the failing services.
-    is_recovery = message.tone is Tone.SUCCESS
-    return [member.service for member in message.members if is_recovery or member.kind != NoticeKind.RESOLVED]
+    return [member.service for member in message.members if message.is_resolved or not member.has_ended]
 
 
 def _topic(message: Message) -> str:
@@ -126,7 +126,7 @@ def of_notification(item: Notification, state: State, settings: Settings, *, may
         attempt=item.attempt,
         is_repeat=may_repeat and item.arrival is not Arrival.NO,
         kind=item.kind.value,
-        severity=notice.severity.value,
+        severity=(Severity.INFO if item.kind is NoticeKind.EASED else notice.severity).value,
         at_wall=notice.at_wall,
         root=f"{item.kind}-{item.id}",
     )
@@ -259,15 +259,14 @@ def _word_and_tone(item: Notification, state: State) -> tuple[str, Tone]:
         return "DRILL", Tone.SUCCESS if is_drill_confirmed(item.service, state) else Tone.WARNING
     if item.kind is NoticeKind.RESOLVED:
         return Ending.of(item.notice.reason).upper(), Tone.SUCCESS
-    if item.kind is NoticeKind.FLAPPING:
-        return "FLAPPING", Tone.WARNING
-    return item.notice.level.upper(), TONES[item.notice.level]
+    special = {NoticeKind.FLAPPING: ("FLAPPING", Tone.WARNING), NoticeKind.EASED: (OUTAGE_ENDED, Tone.INFO)}
+    return special.get(item.kind) or (item.notice.level.upper(), TONES[item.notice.level])
 
 
 def _as_digest(message: Message, item: Notification, state: State) -> Message:
     parts = sorted(outbox.worth_sending(state, item), key=lambda part: part.order)
-    latest = {part.incident: _as_member(part, state) for part in parts}
-    failing = [member for member in latest.values() if member.kind != NoticeKind.RESOLVED]
+    latest = {outbox.line_of(state, part): _as_member(part, state) for part in parts}
+    failing = [member for member in latest.values() if not member.has_ended]
     recovered = pages_to_close(parts, alerted_singly(parts, state))
     ended_keys = [outbox.incident_key(state, number) for number in recovered]
     if failing:
@@ -275,7 +274,9 @@ def _as_digest(message: Message, item: Notification, state: State) -> Message:
         tone = Tone.FAILURE if any(member.level == Level.DOWN for member in failing) else Tone.WARNING
     else:
         own_thread = ended_keys[0] if ended_keys else message.root
-        tone = Tone.SUCCESS
+        tone = (
+            Tone.INFO if any(member.kind == NoticeKind.EASED for member in latest.values()) else Tone.SUCCESS
+        )
     return replace(
         message,
         tone=tone,
@@ -287,6 +288,16 @@ def _as_digest(message: Message, item: Notification, state: State) -> Message:
 
 def _as_member(item: Notification, state: State) -> Member:
     incident = state.incidents.get(item.incident)
+    if incident and outbox.has_eased(incident, item):
+        level = item.notice.level if item.kind.is_end else Level.DEGRADED
+        return Member(
+            incident=item.incident,
+            service=item.service,
+            kind=NoticeKind.EASED.value,
+            level=level.value,
+            state=OUTAGE_ENDED,
+            severity=Severity.INFO.value,
+        )
     ending = ending_of(incident) if incident else None
     ending = Ending.of(item.notice.reason) if item.kind is NoticeKind.RESOLVED else ending
     return Member(

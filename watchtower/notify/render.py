@@ -117,7 +117,7 @@ def _with_envelope(message: Message, facts: Facts, settings: Settings) -> Messag
         title=name_of(item.service, settings) if is_of_incident else "",
         kind=item.kind.value,
         level=notice.level.value,
-        severity=notice.severity.value,
+        severity=(Severity.INFO if item.kind is NoticeKind.EASED else notice.severity).value,
         reason=clean(notice.reason, LINE_MAX),
         at_wall=notice.at_wall,
         timezone=settings.alerting.timezone,
@@ -136,7 +136,7 @@ def _links(facts: Facts, tone: Tone, settings: Settings) -> tuple[Link, ...]:
         return wording.map_links(settings, absent)
     if not item.kind.is_of_incident:
         return wording.overview(settings, absent=absent)
-    has_nothing_to_acknowledge = tone is Tone.SUCCESS or item.kind is NoticeKind.RESOLVED
+    has_nothing_to_acknowledge = tone is Tone.SUCCESS or item.kind.is_end
     if has_nothing_to_acknowledge:
         return wording.links(item.service, settings, absent=absent)
     return wording.links(item.service, settings, incident=item.incident, mark=facts.mark, absent=absent)

@@ -261,8 +261,8 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
 def _sms_extras(message: Message) -> list[str]:
     """What follows the subject, the most important first."""
     extras = []
-    if message.since_wall:
-        extras.append(f"since {formatting.utc(message.since_wall, '%Y-%m-%d %H:%M')}")
+    if since_wall := message.outage_since_wall or message.since_wall:
+        extras.append(f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}")
     for label, text in message.facts:
         if label in (CAUSE, AFFECTED):
             extras.append(_sms_text(f"{label.lower()}: {text}"))

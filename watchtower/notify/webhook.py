@@ -93,6 +93,8 @@ def _incident(message: Message) -> Json | None:
         "reason": message.reason,
         "since": rfc3339(message.since_wall),
         "at": rfc3339(message.at_wall),
+        **({"outage_since": rfc3339(message.outage_since_wall)} if message.outage_since_wall else {}),
+        **({"outage_until": rfc3339(message.outage_until_wall)} if message.outage_until_wall else {}),
         **({"labels": shown_labels(alert), "annotations": shown_annotations(alert)} if alert else {}),
     }
 

@@ -25,6 +25,7 @@ from watchtower.core.model import (
     Evidence,
     Incident,
     Level,
+    Muted,
     Notice,
     Opinion,
     finding_of,
@@ -37,6 +38,7 @@ from watchtower.core.rules import action_links
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.schema.prometheus import alert_links, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, PeerSettings, Settings
+from watchtower.core.verdicts.quorum import failed_probes_text
 from watchtower.notify.facts import RootCause
 from watchtower.notify.message import (
     LINE_MAX,
@@ -252,6 +254,18 @@ def score(evidence: tuple[Evidence, ...]) -> str:
     """The share of peers that see a failure, such as `2/3 peers`."""
     failing = sum(item.opinion in _FAILING for item in evidence)
     return f"{failing}/{len(evidence)} peers" if evidence else ""
+
+
+def failed_probes(evidence: tuple[Evidence, ...]) -> str:
+    """`4 of the last 10 probes failed` for a service that fails some of its requests, or ""."""
+    counts = (item.failed_probes for item in evidence if item.failed_probes and item.opinion is Opinion.DOWN)
+    counted = max(counts, default=None)
+    return failed_probes_text(counted) if counted else ""
+
+
+def still_muted(why: Muted | None) -> str:
+    """The silence or maintenance that would mute the next failure, for a recovery; or ""."""
+    return clean(why.text, LINE_MAX) if why else ""
 
 
 def unconfirmed(notice: Notice, *, is_alone: bool = False) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
+from zlib import crc32
 
 from msgspec.structs import replace
 
@@ -26,6 +27,10 @@ from watchtower.probes.probe import (
 
 _DATES: Final = ("cert.expires", "domain.expires", "signatures.expires")
 UNMET_MAX: Final = 2_000
+CONDITIONS_MAX: Final = 16
+"""The limit of failing conditions that a vote names."""
+OF_THE_PROBE: Final = "probe"
+"""Stands for the warnings that a kind of probe gives without a condition."""
 
 
 def failure_of(
@@ -58,7 +63,21 @@ def failure_of(
         if not failed:
             return None
         opinion, basis = Opinion.DEGRADED, _basis(failed, service.warn, facts, secrets)
-    return _condition_failure(_with_error_status(failed, service, observed), opinion, basis)
+    failure = _condition_failure(_with_error_status(failed, service, observed), opinion, basis)
+    warnings = failed if opinion is Opinion.DEGRADED else ()
+    names = {_name_of(one.place, service.warn) for one in warnings if one.is_certain}
+    return replace(failure, conditions=tuple(sorted(names))[:CONDITIONS_MAX])
+
+
+def _name_of(place: int | None, warn: Sequence[Condition]) -> str:
+    """Identifies a condition by what it tests, so that it stays the same when its limit is edited.
+
+    The name is a checksum, because it goes into the ledger and a field may be of any length.
+    """
+    if place is None:
+        return OF_THE_PROBE
+    fields = [condition.clauses[0].field for condition in warn[: place + 1]]
+    return f"{crc32(f'{fields[-1]} {fields.count(fields[-1])}'.encode(errors='replace')):08x}"
 
 
 def _with_error_status(failed: list[Unmet], service: Service, observed: Observation) -> list[Unmet]:

@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core.formatting import clean, endpoint_text
 from watchtower.core.model import Basis, Opinion, ResultKind
@@ -74,6 +75,8 @@ class Failure(Struct, frozen=True):
     basis: Basis = Basis.CONTENT
     is_unanswered: bool = False
     """An address was tried, and that was refused, rejected on the way, or timed out."""
+    conditions: tuple[str, ...] = ()
+    """As in Result."""
 
 
 class Observation(Struct, frozen=True, kw_only=True):
@@ -327,7 +330,11 @@ def unmet(
     except ConditionTimeoutError:
         if not any(line and all(one.holds is False for one in line) for line in failed.values()):
             raise
-    return [describe(conditions[at], failed[at], facts, secrets) for at in sorted(failed) if failed[at]]
+    return [
+        replace(describe(conditions[at], failed[at], facts, secrets), place=at)
+        for at in sorted(failed)
+        if failed[at]
+    ]
 
 
 @contextmanager

@@ -24,7 +24,7 @@ from watchtower.core.settings import PEERS_MAX, SERVICES_MAX, Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target
 from watchtower.probes import kinds, redundancy
-from watchtower.probes.evaluation import failure_of, with_cause
+from watchtower.probes.evaluation import OF_THE_PROBE, failure_of, with_cause
 from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kind import Probe
 from watchtower.probes.probe import (
@@ -201,6 +201,7 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
         phases_ms=run.phases_ms(),
         facts=_masked(kept, secrets) if secrets else dict(kept),
         basis=reason.basis,
+        conditions=reason.conditions or ((OF_THE_PROBE,) if reason.opinion is Opinion.DEGRADED else ()),
     )
 
 

@@ -21,6 +21,8 @@ BADNESS: Final = {Opinion.UNKNOWN: 0, Opinion.UP: 0, Opinion.DEGRADED: 1, Opinio
 VOIDED_RECHECKS: Final = 3
 """How many times a failing service is rechecked after a lost lookup. Without these rechecks, its alert
 would be delayed by an interval."""
+COUNTED_PROBES: Final = 10
+"""A vote says how many of this many probes have failed, if failures and successes alternate."""
 _TIMING_ERROR_S: Final = 0.1
 """The start of a probe is computed from its duration, which another process has measured."""
 
@@ -79,6 +81,8 @@ class Track:
         self._good, self._not_down, self._bad, self._down = _Streak(), _Streak(), _Streak(), _Streak()
         self._same_findings = self._voided_count = 0
         self._is_steady = False
+        self._latest = ""
+        """The latest results, oldest first: `x` for down, and a space for any other."""
         self._down_vote: Vote | None = None
         """The down vote is cached until the next result: without a majority it is read every second."""
 
@@ -164,11 +168,13 @@ class Track:
             is_repeated = self.voided and self.is_failing and self._voided_count <= VOIDED_RECHECKS
             return self.service.confirm.recheck_s if is_repeated else None
         self._voided_count = 0
+        self._latest = (self._latest + ("x" if seen is Opinion.DOWN else " "))[-COUNTED_PROBES:]
         if seen is self.opinion and self._is_steady and not result.finding and result.kind is ResultKind.OK:
             # This is by far the most common case: the service stays up, and no streak needs to grow.
             self._last, self.probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
             return None
-        is_same = self._last is not None and self._last.finding == result.finding
+        last = self._last
+        is_same = last is not None and (last.finding, last.conditions) == (result.finding, result.conditions)
         self._same_findings = self._same_findings + 1 if is_same else 1
         self._last, self.probed_boot, self._inconclusive = result, now_boot, ""
         is_up, is_down = seen is Opinion.UP, seen is Opinion.DOWN
@@ -214,9 +220,12 @@ class Track:
         return old is None or (old.kind, old.finding) != (result.kind, result.finding)
 
     def _is_other_finding(self, result: Result) -> bool:
-        """Whether the finding has changed. A change is notified, so it is confirmed like a failure."""
+        """Whether the finding or the failing conditions differ. A change is notified once confirmed."""
         old = self._evidence
-        return old is not None and notified_finding(old.finding) != notified_finding(result.finding)
+        if old is None:
+            return False
+        has_other_conditions = old.opinion is result.opinion and old.conditions != result.conditions
+        return has_other_conditions or notified_finding(old.finding) != notified_finding(result.finding)
 
     def _supported(self) -> tuple[Opinion, _Streak]:
         """The opinion that the streaks support, and the deciding streak."""
@@ -258,7 +267,14 @@ class Track:
             since_wall=self._bad.began_wall if is_worse else self._settled_wall,
             suspect=is_worse or is_better or bool(self._unanswered),
             finding=seen.finding if seen.finding and BADNESS[self.opinion] else msgspec.UNSET,
+            conditions=(self._evidence and self._evidence.conditions) or msgspec.UNSET,
+            failed_probes=self._failed_probes(),
         )
+
+    def _failed_probes(self) -> tuple[int, int] | msgspec.UnsetType:
+        """The count of a vote, if a success lies between failures. One run of failures is an outage."""
+        is_counted = len(self._latest.split()) > 1
+        return (self._latest.count("x"), len(self._latest)) if is_counted else msgspec.UNSET
 
     def _shown(self) -> Result | None:
         last = self._last
@@ -273,4 +289,5 @@ class Track:
         """An explicit up vote with the latest result as evidence."""
         seen = self._last
         text, latency_ms = (seen.text, round(seen.latency_ms, 1)) if seen else ("", 0.0)
-        return Vote(opinion=Opinion.UP, text=text, latency_ms=latency_ms, since_wall=self._settled_wall)
+        vote = Vote(opinion=Opinion.UP, text=text, latency_ms=latency_ms, since_wall=self._settled_wall)
+        return replace(vote, failed_probes=self._failed_probes())

@@ -14,14 +14,14 @@ from typing import Final
 import msgspec
 
 from watchtower.core import phrases
-from watchtower.core.model import EVIDENCE_TEXT_MAX, MuteReason, Opinion, ResultKind, State, Vote
+from watchtower.core.model import EVIDENCE_TEXT_MAX, MuteReason, Opinion, State, Vote
 from watchtower.probes.others import sees_trouble
 from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 
 VOTES_MAX: Final = 400
 VOTES_BYTES_MAX: Final = 48_000
 """This leaves a quarter of a log entry for the other fields."""
-_VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 300
+_VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 550
 """No vote is larger: JSON spends at most six bytes on a character, and the rest is names and numbers."""
 HINTS_PER_S: Final = 25
 HINTS_BURST: Final = 200
@@ -72,12 +72,13 @@ def _is_hint(old: Vote | None, new: Vote, default: Opinion) -> bool:
     return new.opinion is old.opinion and new.suspect and not old.suspect
 
 
-def _significant_fields(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, str] | None:
+def _significant_fields(vote: Vote | None) -> tuple[object, ...] | None:
     """The part of a vote whose change is worth an entry in the log. Latency and text are not."""
     if vote is None:
         return None
     answer = "" if phrases.dns_answer(vote.text) is None else vote.text
-    return vote.opinion, vote.kind, vote.suspect, vote.finding or answer
+    is_intermittent = vote.opinion is Opinion.DOWN and bool(vote.failed_probes)
+    return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, is_intermittent
 
 
 def has_room(votes: Mapping[str, Vote | None]) -> bool:

@@ -43,7 +43,7 @@ from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
-from watchtower.core.versions import FINDINGS_SINCE
+from watchtower.core.versions import FINDINGS_SINCE, PROBLEMS_SINCE
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.health import Cause, Health, Reach
 from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
@@ -106,7 +106,7 @@ class Vantage:
         # The row that the votes were last compared with.
         self._listed: Mapping[str, Vote] = {}
         self._default = Opinion.UP
-        self._has_findings = False
+        self._gate = 0
         self._configs_differ = False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
@@ -379,9 +379,8 @@ class Vantage:
     def _follow_ledger(self, state: State, now: Instant) -> None:
         """Touch the services whose listed vote depends on what the other peers or the ledger have changed."""
         self._touch(self._others.follow(state, now))
-        has_findings = state.gate >= FINDINGS_SINCE
-        if has_findings is not self._has_findings:
-            self._has_findings = has_findings
+        if state.gate != self._gate:
+            self._gate = state.gate
             self._touched |= self._notable
 
     def _must_replace(self, row: PeerRow, default: Opinion) -> bool:
@@ -580,17 +579,21 @@ class Vantage:
             return None
         if (absent := self._settings.substitutions.get(name)) is not None:
             vote = vote or self._vote(track, now)
-            return vote if absent and vote.kind is not ResultKind.PENDING else None
+            return self._listable(vote) if absent and vote.kind is not ResultKind.PENDING else None
         if self._default is Opinion.UP and name not in self._exceptions:
             if self._others.is_in_trouble(name) or self._may_be_placed_otherwise(name):
-                return track.latest_good()
-            return track.steady_answer() if name in self._compared else None
+                return self._listable(track.latest_good())
+            answer = track.steady_answer() if name in self._compared else None
+            return answer and self._listable(answer)
         if self._default is Opinion.UNKNOWN and name in self._pending:
             return None
         return self._listable(vote or self._vote(track, now))
 
     def _listable(self, vote: Vote) -> Vote:
-        return vote if self._has_findings else replace(vote, finding=msgspec.UNSET)
+        """The vote without the fields that some peers cannot read."""
+        if self._gate < PROBLEMS_SINCE:
+            vote = replace(vote, conditions=msgspec.UNSET, failed_probes=msgspec.UNSET)
+        return vote if self._gate >= FINDINGS_SINCE else replace(vote, finding=msgspec.UNSET)
 
     def _vote(self, track: Track, now: Instant) -> Vote:
         """The track's vote, unless this peer's own trouble can explain it. A success always counts."""

@@ -4,7 +4,7 @@ The invariant: an open incident is either muted, with the reason in the ledger a
 withdrawn, or each of its first recipients has a notification that is not milder than the incident. That holds
 while the votes support it. `announcements` compares this with the ledger and proposes what is missing, so an
 expired silence, a lost command and a new alerter need no special handling. `mute_reason` lists all that mutes
-an incident.
+an incident. While it awaits its end (problems.py), nothing new is sent.
 
 Escalation steps and reminders are timed from the first alert at the current severity, or as active_hours.py
 says, and stop at an acknowledgement. Only the latest one due is sent.
@@ -25,6 +25,7 @@ from watchtower.core.alerting.context import (
     is_full,
     notice_of,
     notifications_of,
+    of_problem,
     open_incidents,
 )
 from watchtower.core.alerting.routing import Recipient
@@ -34,6 +35,7 @@ from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
+    Flapping,
     Incident,
     Instant,
     Level,
@@ -90,6 +92,8 @@ def announcements(context: Context) -> Iterator[Command]:
 
 def mute_reason(context: Context, incident: Incident) -> Muted | None:
     """The first reason to mute `incident`, if any. It need not be in the ledger yet."""
+    if incident.awaits_end:  # its alerts were routed and grouped by the status that it had then
+        return muting.silences(context).matching(incident)
     return (
         muting.silences(context).matching(incident)  # a silence or maintenance matches it
         or muting.inhibited(context, incident)  # the source of an inhibition fires
@@ -129,11 +133,28 @@ def _of_incident(
     for channel, kind in missing.items():
         # The channel's latest notification makes the id unique, however many were pruned.
         before = max((item.order for item in items if item.channel == channel), default=0)
-        number = f"{incident.number}.{before}" if before else str(incident.number)
+        number = f"{number_of(incident)}.{before}" if before else number_of(incident)
         note = muting.grouping_note(context, incident)
         yield from enqueued(context, incident, kind, number, channel, items=items, note=note)
     yield from _drop_acknowledged(context, incident, items)
     yield from follow_ups(context, incident, items, just_notified=set(missing))
+
+
+def number_of(incident: Incident) -> str:
+    """The number in the ids of an incident's alerts. It differs after each start and end of an outage."""
+    course = incident.course
+    if not course or not (course.ended or (course.outage and course.warning)):
+        return str(incident.number)
+    return f"{incident.number}-{course.ended_count}-{incident.outage_number}"
+
+
+def first_kind(incident: Incident) -> NoticeKind:
+    """The kind of a channel's first alert."""
+    return NoticeKind.FLAPPING if _is_muted_by_count(incident) else NoticeKind.FIRING
+
+
+def _is_muted_by_count(incident: Incident) -> bool:
+    return incident.is_flapping and not incident.course
 
 
 def _drop_muted(context: Context, why: Muted, items: list[Notification]) -> Iterator[Command]:
@@ -166,13 +187,15 @@ def is_supported(context: Context, incident: Incident) -> bool:
     They do not if it is about to close, or if there are no votes yet after a restart or a lost majority.
     """
     held = context.view.held_verdicts.get(incident.service)
-    if held is None:
+    if held is None or incident.awaits_end:
         return False
     if held.level is Level.UNKNOWN:
         return context.now.boot - held.since_boot > UNKNOWN_WAIT_S
     if held.verdict.level is None and quorum.is_resuming(context.view, context.now):
         return False
-    return incident.is_flapping or held.level is not Level.UP
+    if incident.outage_number and held.level is Level.DEGRADED:
+        return False
+    return _is_muted_by_count(incident) or held.level is not Level.UP
 
 
 # Channels that are not up to date
@@ -235,7 +258,7 @@ def _first_kind(
 ) -> NoticeKind | None:
     """What a channel needs that knows nothing of the incident. None leaves it to its escalation step."""
     if not announced.latest or channel in announced.withdrawn or announced.has_removed_channel:
-        return NoticeKind.FLAPPING if incident.is_flapping else NoticeKind.FIRING
+        return first_kind(incident)
     if not announced.is_current_somewhere:
         return NoticeKind.WORSENED
     missed = _sent_without(context, incident, channel, announced.latest.values())
@@ -252,7 +275,14 @@ def _next_kind(context: Context, incident: Incident, latest: Notification) -> No
         return None
     if _is_behind(context, incident, latest):
         return _update_kind(context, incident, latest)
-    if _has_changed(context, incident, latest):
+    problem, then = incident.problem, latest.notice.problem
+    if (
+        problem
+        and problem.flapping is Flapping.RELAPSED
+        and not (then and then.flapping is Flapping.RELAPSED)
+    ):
+        return NoticeKind.FLAPPING
+    if (problem and incidents.has_news(problem, latest.notice)) or _has_changed(context, incident, latest):
         return NoticeKind.CHANGED
     return None
 
@@ -288,14 +318,23 @@ def _is_on_removed_channel(context: Context, item: Notification) -> bool:
 
 def _is_behind(context: Context, incident: Incident, item: Notification) -> bool:
     """True if the incident has worsened or stopped flapping since `item`."""
-    if incident.is_flapping:
+    if _is_muted_by_count(incident):
         return False
     is_worse = incidents.move(item.notice.level, incident.level) is Move.WORSENED
-    return is_worse or item.kind is NoticeKind.FLAPPING or _has_grown(context, incident, item)
+    if problem := incident.problem:
+        is_worse = is_worse or item.about[1] != problem.number
+    return is_worse or _has_settled(incident, item) or _has_grown(context, incident, item)
+
+
+def _has_settled(incident: Incident, item: Notification) -> bool:
+    problem, then = incident.problem, item.notice.problem
+    if problem is None:
+        return item.kind is NoticeKind.FLAPPING
+    return problem.has_settled and item.about[1] == problem.number and not (then and then.has_settled)
 
 
 def _update_kind(context: Context, incident: Incident, item: Notification) -> NoticeKind:
-    if item.kind is NoticeKind.FLAPPING:
+    if _has_settled(incident, item):
         return NoticeKind.SETTLED
     reason = context.view.held_verdicts[incident.service].verdict.reason
     is_better = incident.service == CLUSTER_SUBJECT and unknown.is_healthy_again(reason, item.notice.reason)
@@ -305,7 +344,7 @@ def _update_kind(context: Context, incident: Incident, item: Notification) -> No
 def _has_changed(context: Context, incident: Incident, item: Notification) -> bool:
     """True if the incident's finding has changed since `item`, and the votes still agree on it."""
     finding = finding_of(incident.evidence)
-    if not finding or incident.is_flapping or finding == finding_of(item.notice.evidence):
+    if not finding or _is_muted_by_count(incident) or finding == finding_of(item.notice.evidence):
         return False
     # Flap detection counts only changes from and to up, so an alternating finding must persist instead.
     since_wall = incidents.alternated_wall(incident)
@@ -414,7 +453,7 @@ def _pages_again(
     }
     channels = {
         channel
-        for item in pagers.left_stale(context, incident, items)
+        for item in pagers.left_stale(context, incident, of_problem(incident, items))
         for channel in routing.in_charge(context, incident, item)
         if channel == item.channel or channel not in informed
     }
@@ -480,13 +519,16 @@ def _has_seen_recovery(context: Context, incident: Incident, service: Service, p
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
-    """The first alert of the incident at its current severity or a higher one.
+    """The first alert of the incident's problem since it has settled, at its current severity or higher.
 
     If all alerts were retracted and only a follow-up remains, no new alert is sent, so the latest retracted
     alert counts.
     """
     severe = [
-        item for item in items if item.notice.severity.rank <= incident.severity.rank and not item.is_held
+        item
+        for item in of_problem(incident, items)
+        if item.notice.severity.rank <= incident.severity.rank
+        and not (item.is_held or _has_settled_since(incident, item))
     ]
     standing = [item for item in severe if outbox.announces(context.state, item)]
     alerts = [item for item in standing if not item.kind.is_follow_up]
@@ -494,6 +536,10 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
         retracted = (item for item in severe if item.is_retracted and not item.kind.is_follow_up)
         return max(retracted, key=lambda item: (item.kind is NoticeKind.FIRING, item.order), default=None)
     return min(alerts, key=lambda item: (item.flush or item.order, item.order), default=None)
+
+
+def _has_settled_since(incident: Incident, item: Notification) -> bool:
+    return bool(incident.course) and _has_settled(incident, item)
 
 
 def due_steps(
@@ -609,7 +655,7 @@ def _next_reminder(
 ) -> Iterator[Enqueue]:
     earlier = [item for item in items if item.channel == channel and item.kind is NoticeKind.REMINDER]
     step = max((item.notice.step for item in earlier), default=0) + 1
-    number = f"{incident.number}.{max((item.order for item in earlier), default=0)}"
+    number = f"{number_of(incident)}.{max((item.order for item in earlier), default=0)}"
     return enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items, step=step)
 
 

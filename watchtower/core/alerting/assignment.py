@@ -12,7 +12,15 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core.alerting import announce, muting, queue, routing
-from watchtower.core.alerting.context import Context, is_full, narrowed, notifications_of, per_pass, queued
+from watchtower.core.alerting.context import (
+    Context,
+    is_full,
+    narrowed,
+    notifications_of,
+    of_problem,
+    per_pass,
+    queued,
+)
 from watchtower.core.alerting.delivery import (
     ChannelState,
     NextAttempt,
@@ -26,7 +34,7 @@ from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
-from watchtower.core.model import Notice, NoticeKind, Notification, Stage, State
+from watchtower.core.model import Incident, Level, Notice, NoticeKind, Notification, Stage, State
 from watchtower.core.rules.priority import by_priority
 from watchtower.core.settings import CHANNEL_PREFIX
 from watchtower.core.verdicts import quorum
@@ -148,9 +156,11 @@ def may_be_copied(context: Context, item: Notification) -> bool:
 
 def _is_owed_recovery(context: Context, item: Notification) -> bool:
     """True if the item is a recent recovery that is not known to have arrived."""
-    incident = context.state.incidents.get(item.incident) if item.kind is NoticeKind.RESOLVED else None
-    is_recent = incident is not None and context.now.wall - incident.closed_wall < SUCCEEDS_WITHIN_S
-    return is_recent and not outbox.has_arrived(context.state, item)
+    state = context.state
+    if not item.kind.is_end or item.incident not in state.incidents:
+        return False
+    is_recent = context.now.wall - outbox.closed_wall(state, item) < SUCCEEDS_WITHIN_S
+    return is_recent and not outbox.has_arrived(state, item)
 
 
 def successors(context: Context) -> Iterator[Command]:
@@ -166,30 +176,43 @@ def successors(context: Context) -> Iterator[Command]:
     closed = Transaction(state)
     for item in recoveries:
         incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
-        for name, extra in _successors_of(context, item) if incident.closed_wall <= context.now.wall else ():
+        for name, extra in (
+            _successors_of(context, item) if outbox.closed_wall(state, item) <= context.now.wall else ()
+        ):
             key = outbox.transition_key(item, name), extra
             if (
                 key in known
                 or is_full(context, name)
-                or (not extra and pagers.stays_open(closed, item.incident, name))
+                or (not extra and pagers.stays_open(closed, item.about, name))
             ):
                 continue
             if not routing.wants_recovery(
-                context, incident, name, replace(item.notice, level=incident.level)
+                context, incident, name, replace(item.notice, level=_ended_level(incident, item))
             ):
                 continue
             known.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             # If that is the same pager under a new name, it has the page of the old one.
-            mine = (other for other in notifications_of(context, incident) if other.channel == item.channel)
+            mine = (
+                other for other in closed.notifications_about(item.about) if other.channel == item.channel
+            )
             page = extra or next(filter(None, (pagers.shared_key(state, item) for item in mine)), UNSET)
             paged = replace(item, notice=replace(item.notice, page=page))
             yield context.enqueue(item.incident, _copy(state, paged, found, 0))
 
 
+def _ended_level(incident: Incident, recovery: Notification) -> Level:
+    return recovery.notice.problem.level if recovery.notice.problem else incident.level
+
+
 def _successors_of(context: Context, recovery: Notification) -> list[tuple[str, str]]:
     """The channels that get a recovery, each with the extra page to close. Any pager may have that."""
-    audience = routing.of(context, context.state.incidents[recovery.incident])
+    incident = context.state.incidents[recovery.incident]
+    if recovery.notice.problem:
+        incident = replace(
+            incident, level=_ended_level(incident, recovery), severity=recovery.notice.severity
+        )
+    audience = routing.of(context, incident)
     found = dict.fromkeys(audience.at_once, "")
     if extra := outbox.extra_page_of(context.state, recovery):
         found |= {call.channel: extra for call in audience.calls if context.settings.is_pager(call.channel)}
@@ -205,15 +228,15 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
     ]
     for name in broken if last else ():
         incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
-        if incident is None or announce.mute_reason(context, incident) is not None:
+        if incident is None or incident.awaits_end or announce.mute_reason(context, incident) is not None:
             continue
-        items = notifications_of(context, incident)
+        items = of_problem(incident, notifications_of(context, incident))
         is_stuck = any(item.channel in last and outbox.announces(state, item) for item in items)
         if not is_stuck or any(outbox.has_arrived(state, item) for item in items):
             continue
         for channel in routing.channels(context, incident):
             if channel not in broken and all(item.channel != channel for item in items):
-                number = str(incident.number)
+                number = announce.number_of(incident)
                 yield from announce.enqueued(
                     context, incident, NoticeKind.FIRING, number, channel, items=items
                 )
@@ -254,7 +277,7 @@ def _still_fails(context: Context, item: Notification) -> bool:
 def _may_fall_back(state: State, item: Notification) -> bool:
     """True if the item is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
     incident = state.incidents.get(item.incident)
-    if incident is None or item.is_held or (not incident.is_open and item.kind is not NoticeKind.RESOLVED):
+    if incident is None or item.is_held or not (item.kind.is_end or outbox.is_open(state, item)):
         return False
     if incident.muted is not None and not muting.is_exempt(item.kind, incident.muted):
         return False

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Any, TypeVar, TypeVarTuple
 
-from msgspec import Struct, field
+from msgspec import UNSET, Struct, field
 from msgspec.structs import replace
 
 from watchtower.core.alerting.inhibition import Sources
@@ -22,6 +22,7 @@ from watchtower.core.model import (
     Notice,
     Notification,
     Opinion,
+    Problem,
     Severity,
     State,
     Vote,
@@ -101,9 +102,16 @@ def notifications_by_subject(context: Context) -> dict[str, list[Notification]]:
 
 
 def notifications_of(context: Context, incident: Incident) -> list[Notification]:
-    """The notifications about an incident, whose subject must be part of this pass."""
+    """The notifications about an incident of this pass, except those of outages that have ended."""
     items = notifications_by_subject(context).get(incident.service, ())
-    return [item for item in items if item.incident == incident.number]
+    return [
+        item for item in items if item.incident == incident.number and not outbox.has_eased(incident, item)
+    ]
+
+
+def of_problem(incident: Incident, items: Iterable[Notification]) -> list[Notification]:
+    """Those of the `notifications_of` an incident that are about its open outage, if it has one."""
+    return [item for item in items if item.notice.outage] if incident.outage_number else list(items)
 
 
 @per_pass
@@ -174,9 +182,23 @@ def agreed_finding(context: Context, subject: str) -> str:
 
 
 def notice_of(context: Context, incident: Incident, step: int = 0) -> Notice:
-    """A notice about an open incident with its current reason."""
-    held, reason = context.view.held_verdicts.get(incident.service), incident.reason
+    """A notice about an open incident, with the current reason and votes if these support its status.
+
+    They do not for a moment after a revision or a restart.
+    """
+    held = context.view.held_verdicts.get(incident.service)
+    current = notice(context, incident.service, incident.level, incident.reason, incident.since_wall)
     if held is not None and held.verdict.level is incident.level:
-        reason = held.verdict.reason
-    current = notice(context, incident.service, incident.level, reason, incident.since_wall)
-    return replace(current, severity=incident.severity, step=step)
+        current = replace(current, reason=held.verdict.reason)
+    elif incident.evidence:
+        current = replace(current, evidence=incident.evidence)
+    return with_problem(replace(current, severity=incident.severity, step=step), incident.problem)
+
+
+def with_problem(content: Notice, problem: Problem | None) -> Notice:
+    """The notice as one about that problem."""
+    if problem is None:
+        return content
+    is_plain = problem.since_wall == content.since_wall and problem.failures == 1 and not problem.well_wall
+    is_plain = is_plain and not (problem.flapping or problem.additions)
+    return replace(content, outage=problem.number or UNSET, problem=UNSET if is_plain else problem)

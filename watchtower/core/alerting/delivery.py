@@ -269,7 +269,7 @@ def _pause(item: Notification, channel: ChannelState) -> Delay:
     # An item that was attempted cannot join a digest, and would block more severe items in its lane.
     if not channel.slowed or item.failures or item.attempt or _tests_channel(item):
         return Delay(0.0, "")
-    if channel.is_pager and item.kind is NoticeKind.RESOLVED:  # closing a page disturbs nobody
+    if channel.is_pager and item.kind.is_end:  # closing a page disturbs nobody
         return Delay(0.0, "")
     since_wall = min(item.created_wall, channel.latest_wall)
     # A summary can cover alerts of any severity.
@@ -373,7 +373,7 @@ def can_fall_back(item: Notification, channel: ChannelState) -> bool:
 
     A pager gets its own recovery if it has a page to close.
     """
-    return channel.copies_recoveries or item.kind is not NoticeKind.RESOLVED
+    return channel.copies_recoveries or not item.kind.is_end
 
 
 def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_wall: float) -> str:
@@ -518,21 +518,21 @@ def _copied_to_fallback(state: State, settings: Settings, fallbacks: dict[str, s
         channel = settings.channels.get(item.channel)
         if channel is None or not channel.fallback:
             continue
-        others = {fallbacks[item.channel], *on_call.get((channel.fallback, item.incident), ())}
+        others = {fallbacks[item.channel], *on_call.get((channel.fallback, item.about), ())}
         if any(outbox.transition_key(item, other) in announced for other in others - {item.channel}):
             copied.setdefault(item.channel, set()).add(item.id)
     return copied
 
 
-def _notified_on_call(state: State, settings: Settings) -> dict[tuple[str, int], set[str]]:
+def _notified_on_call(state: State, settings: Settings) -> dict[tuple[str, outbox.About], set[str]]:
     """Who was notified while on call, by fallback rotation and incident. A handover does not repeat this."""
-    found: dict[tuple[str, int], set[str]] = {}
+    found: dict[tuple[str, outbox.About], set[str]] = {}
     for name in sorted(
         settings.rotations.keys() & {channel.fallback for channel in settings.channels.values()}
     ):
         for item in state.notifications.values():
             if oncall.went_to(name, item, settings, state.swaps):
-                found.setdefault((name, item.incident), set()).add(item.channel)
+                found.setdefault((name, item.about), set()).add(item.channel)
     return found
 
 
@@ -600,13 +600,15 @@ def failing(state: State, now_wall: float) -> list[Notification]:
 
 
 def unknown(state: State, now_wall: float) -> frozenset[int]:
-    """Open incidents with a failing notification and no delivered one."""
-    failed = {item.incident for item in failing(state, now_wall)}
+    """Open incidents whose outage or warning has a failing notification and no delivered one."""
+    failed = {item.about for item in failing(state, now_wall)}
     if not failed:
         return frozenset()
     items = state.notifications.values()
-    known = {item.incident for item in items if item.incident in failed and outbox.has_arrived(state, item)}
-    return frozenset(failed - known)
+    known = {item.about for item in items if item.about in failed and outbox.has_arrived(state, item)}
+    return frozenset(
+        number for number, outage in failed - known if outage == state.incidents[number].outage_number
+    )
 
 
 def _undelivered_after_failure(state: State) -> list[Notification]:

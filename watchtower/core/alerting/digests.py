@@ -86,7 +86,7 @@ def _digest(context: Context, channel: ChannelState, items: list[Notification]) 
         if known is not None and known.id == failing_digest.id:
             known = None
     for page, alerts in _by_page(context, channel, joining, known):
-        if _has_room(known, page):
+        if _has_room(context.state, channel, known, page, alerts):
             yield _coalesced(context, channel, alerts, known, page)
             return
         if _is_storm(alerts, channel, items, context.now.wall):
@@ -98,9 +98,17 @@ def _is_failing_digest(item: Notification) -> bool:
     return item.kind is NoticeKind.DIGEST and item.failures >= FAILURES_MAX
 
 
-def _has_room(digest: Notification | None, page: str) -> bool:
-    """True if more alerts for that page can join the digest."""
-    return digest is not None and len(digest.members) < MEMBERS_MAX and _existing_page(digest) == page
+def _has_room(
+    state: State, channel: ChannelState, digest: Notification | None, page: str, alerts: list[Notification]
+) -> bool:
+    """True if these alerts for that page can join the digest."""
+    if digest is None or len(digest.members) >= MEMBERS_MAX or _existing_page(digest) != page:
+        return False
+    return not channel.is_pager or _is_of_outages(state, digest) is bool(alerts[0].notice.outage)
+
+
+def _is_of_outages(state: State, digest: Notification) -> bool:
+    return any(member.notice.outage for member in outbox.carried_by(state, digest))
 
 
 def _coalesced(
@@ -202,6 +210,7 @@ def _by_page(
 
     A message to a pager has one key. So new alerts stay apart from those for each open page, and a recovery
     is a message of its own. An alert waits for earlier items in its lane, because they determine its page.
+    Outages and warnings stay apart too, or a warning would keep the page of an outage open.
     """
     state = context.state
     if not channel.is_pager or not joining:
@@ -209,32 +218,31 @@ def _by_page(
     mine = indexes.of_subjects(state, {item.service for item in joining})
     ahead = {item.lane for item in mine if _is_ahead(state, item, known)}
     pages = Pages(state) if state.gate >= DIGEST_PAGES_SINCE else None
-    found: dict[str, list[Notification]] = {"": []}
+    found: dict[tuple[str, bool], list[Notification]] = {("", True): [], ("", False): []}
     waiting = lanes(state, known) if known else set()
-    of_lane = dict.fromkeys(waiting, _existing_page(known)) if known else {}
+    of_known = (_existing_page(known), _is_of_outages(state, known)) if known else ("", False)
+    of_lane = dict.fromkeys(waiting, of_known)
     for item in joining:
-        page = _page_of(pages, item, follows_new=of_lane.get(item.lane) == "") if pages else ""
-        if (
-            item.lane in ahead
-            or item.kind is NoticeKind.RESOLVED
-            or of_lane.setdefault(item.lane, page) != page
-        ):
+        is_outage = bool(item.notice.outage)
+        page = _page_of(pages, item, follows_new=of_lane.get(item.lane) == ("", is_outage)) if pages else ""
+        place = page, is_outage
+        if item.lane in ahead or item.kind.is_end or of_lane.setdefault(item.lane, place) != place:
             ahead.add(item.lane)
         else:
-            found.setdefault(page, []).append(item)
+            found.setdefault(place, []).append(item)
     if known is not None and waiting:
         # Items that follow a member of the known digest can only join that one.
-        fits = _existing_page(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
+        fits = of_known if len(known.members) + len(joining) <= MEMBERS_MAX else None
         found = {
-            page: [item for item in some if page == fits or item.lane not in waiting]
-            for page, some in found.items()
+            place: [item for item in some if place == fits or item.lane not in waiting]
+            for place, some in found.items()
         }
-    return [(page, some) for page, some in found.items() if some]
+    return [(page, some) for (page, _), some in found.items() if some]
 
 
 def _page_of(pages: Pages, item: Notification, *, follows_new: bool) -> str:
     """The page that the alert is bound to, or "" if the new page of a digest serves as well."""
-    if pages.all_opened(item.incident, item.channel):
+    if pages.all_opened(item.about, item.channel):
         return pages.key(item)
     return item.notice.page if item.notice.page and is_shared(item.notice.page) and not follows_new else ""
 
@@ -379,7 +387,7 @@ def _drop_outdated(context: Context, items: list[Notification]) -> Iterator[Comm
     for item in items:
         is_public = item.kind is NoticeKind.POST or context.settings.is_public(item.channel)
         may_expire = item.kind in (NoticeKind.CEILING, NoticeKind.AUDIT)
-        closes_extra = item.kind is NoticeKind.RESOLVED and outbox.extra_page_of(state, item)
+        closes_extra = item.kind.is_end and outbox.extra_page_of(state, item)
         if (is_public or may_expire or closes_extra) and outbox.is_waiting(item):
             reason = muting.unwanted(state, context.settings, item, context.now.wall)
             if reason:

@@ -17,20 +17,26 @@ from watchtower.core.alerting import (
     holds,
     incidents,
     muting,
+    problems,
     restored,
 )
 from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import alternated_wall
-from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification
+from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification, Opinion
 
 
 def is_polled(context: Context, subject: str) -> bool:
     """True if the subject may need a command at any time."""
     incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
-    if incident and (incident.is_flapping or alternated_wall(incident) is not None):
+    if incident and ((incident.is_flapping and not incident.course) or alternated_wall(incident) is not None):
         return True
+    held = context.view.held_verdicts.get(subject)
+    if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
+        course = incident.course
+        if not (course and course.conditions.get(problems.DOWN_FOR_SOME) == 0) and not incident.outage_number:
+            return True  # those votes are news once they have lasted
     if incident and _cause_due_in_s(context, incident) <= 0:
         return True
     return any(assignment.may_be_copied(context, item) for item in items)
@@ -61,6 +67,9 @@ def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
 def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
     now_wall = context.now.wall
     yield restored.wait_s(context, incident)
+    if problem := incident.problem:
+        yield problem.ends_wall - now_wall
+        yield problems.settles_wall(incident.service, problem, context.settings) - now_wall
     if incident.grouped:
         yield muting.limit_wall(context, incident) - now_wall
     if incident.muted:

@@ -1,4 +1,8 @@
-"""Flap detection: a subject that changes too often is announced once, and muted until it settles."""
+"""Flap detection by a count: a subject that changes too often is announced once, and muted until it settles.
+
+This is the rule for incidents without a course: alerts from Prometheus, and all incidents without a majority
+or during an upgrade. problems.py has the rule for the others.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +73,7 @@ def _recent_changes(context: Context, subject: str) -> int:
 
 def flapping_mute(context: Context, incident: Incident) -> Muted | None:
     """Mute a flapping incident once the flapping has been announced."""
-    if not incident.is_flapping or not is_flapping_announced(context, incident):
+    if incident.course or not incident.is_flapping or not is_flapping_announced(context, incident):
         return None
     return Muted(why=MuteReason.FLAPPING, text="flapping, the next notification follows when it is stable")
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core import indexes
 from watchtower.core.alerting import muting, routing
-from watchtower.core.alerting.context import Context, notifications_of, open_incidents, per_pass
+from watchtower.core.alerting.context import Context, notifications_by_subject, open_incidents, per_pass
 from watchtower.core.alerting.muting import Silences
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import flushed_wall, row_of
@@ -74,7 +74,8 @@ def of(context: Context, incident: Incident, channel: str) -> str:
     settings = context.settings
     if channel in settings.channels and settings.channels[channel].is_alertmanager:
         # Keep the first group. The receiver would never see a group resolve that the incident has left.
-        mine = [item for item in notifications_of(context, incident) if item.channel == channel]
+        items = notifications_by_subject(context).get(incident.service, ())
+        mine = [item for item in items if (item.incident, item.channel) == (incident.number, channel)]
         if known := [item for item in mine if outbox.announces(context.state, item)]:
             return min(known, key=lambda item: item.order).notice.group or ""
     if not settings.grouping_routes or context.state.gate < GROUPS_SINCE:
@@ -105,7 +106,10 @@ def still_firing(state: State, key: str, channel: str, silences: Silences) -> li
     return [
         item
         for number, item in latest.items()
-        if ((incident := state.incidents[number]).muted is None or incident.is_flapping)
+        if (
+            (incident := state.incidents[number]).muted is None
+            or (incident.is_flapping and not incident.course)
+        )
         and not silences.matching(incident)
     ]
 

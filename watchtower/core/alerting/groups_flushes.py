@@ -1,7 +1,8 @@
 """Queues the notifications that were held for their group, as one digest if there are several.
 
 On a pager the group keeps one page. An alert gets a new page if joining would hide it: when it is more severe
-than all alerts on that page, or somebody has acknowledged one of them.
+than all alerts on that page, or somebody has acknowledged one of them. Outages and warnings share no page, as
+they do not end together.
 """
 
 from __future__ import annotations
@@ -184,8 +185,8 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
     """
     found, new = dict[str, list[Notification]](), []
     for item in items:
-        opened = _pages(context).all_opened(item.incident, item.channel)
-        follows = any(other.incident == item.incident and not other.is_held for other in _lane(context, item))
+        opened = _pages(context).all_opened(item.about, item.channel)
+        follows = any(other.about == item.about and not other.is_held for other in _lane(context, item))
         extra = outbox.extra_page_of(context.state, item)
         if not item.kind.is_alert or (item.notice.page and not extra) or follows:
             found.setdefault("", []).append(item)
@@ -194,8 +195,11 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
             found.setdefault(page if pagers.is_shared(page) else "", []).append(item)
         else:
             new.append(item)
-    if new:
-        found.setdefault(_page_to_join(context, new) or pagers.group_page(new[0].id), []).extend(new)
+    for is_outage in (True, False):
+        if alike := [item for item in new if bool(item.notice.outage) is is_outage]:
+            found.setdefault(_page_to_join(context, alike) or pagers.group_page(alike[0].id), []).extend(
+                alike
+            )
     return found
 
 
@@ -213,14 +217,15 @@ def _page_to_join(context: Context, new: list[Notification]) -> str:
         is_as_severe = any(
             outbox.has_arrived(state, item) and item.notice.severity.rank <= rank for item in alerts
         )
-        if is_as_severe and not any(may_be_acknowledged(context, item) for item in alerts):
+        is_alike = all(bool(item.notice.outage) is bool(first.notice.outage) for item in alerts)
+        if is_as_severe and is_alike and not any(may_be_acknowledged(context, item) for item in alerts):
             return page
     return ""
 
 
 def _page_sharers(context: Context, item: Notification) -> list[Notification]:
     """The alerts whose page this recovery would close. The recovery waits to see whether they arrive."""
-    if item.kind is not NoticeKind.RESOLVED or not context.settings.is_pager(item.channel):
+    if not item.kind.is_end or not context.settings.is_pager(item.channel):
         return []
     return _on_page(context, item.channel, _pages(context).key(item))
 

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
-from watchtower.core.alerting.context import Context, notifications_of, per_pass
+from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
 from watchtower.core.dependencies import causes
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
@@ -94,8 +94,11 @@ def _may_hold_worsening(context: Context, incident: Incident) -> bool:
 def is_prolonged(context: Context, incident: Incident) -> bool:
     """True if nobody knows of the incident only because pending probes have prolonged its hold."""
     is_held = incident.muted is not None and incident.muted.why is MuteReason.HELD and not incident.grouped
-    is_late = context.now.wall - incident.opened_wall > context.settings.alerting.usual_hold_s
-    return is_held and is_late and not notifications_of(context, incident)
+    if not is_held:
+        return False
+    began_wall = muting.worsened_wall(context, incident) if incident.course else None
+    is_late = context.now.wall - (began_wall or incident.opened_wall) > context.settings.alerting.usual_hold_s
+    return is_late and not of_problem(incident, notifications_of(context, incident))
 
 
 def ends_wall(context: Context, incident: Incident) -> float:

@@ -2,8 +2,8 @@
 
 The invariant: a subject has at most one open incident, which follows every status that has held for the
 debounce time. An unknown status changes nothing (ledger/incidents.py has the table). A transition and its
-notifications are one log entry, so neither exists without the other. announce.py decides whether the incident
-is muted.
+notifications are one log entry, so neither exists without the other. problems.py decides when an outage or a
+warning has ended for people, and announce.py whether the incident is muted.
 """
 
 from __future__ import annotations
@@ -16,19 +16,33 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.alerting import announce, flapping, groups, holds, pagers, routing
+from watchtower.core.alerting import announce, flapping, groups, holds, pagers, problems, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
     notice,
     notice_of,
     notifications_of,
+    of_problem,
     open_incidents,
+    with_problem,
 )
-from watchtower.core.commands import Close, Command, Draft, Open, Shift
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
+from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.model import DRILL_PREFIX, Incident, Instant, Level, Notice, NoticeKind, finding_of
+from watchtower.core.model import (
+    DRILL_PREFIX,
+    Course,
+    Flapping,
+    Incident,
+    Instant,
+    Level,
+    Notice,
+    NoticeKind,
+    Notification,
+    Problem,
+    finding_of,
+)
 from watchtower.core.phrases import CloseCause
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import is_catching_up
@@ -81,7 +95,7 @@ def transitions(context: Context) -> Iterator[Command]:
             by_subject[subject] = command
     ordered = list(routing.in_order(context, by_subject))
     for command in ordered:
-        if isinstance(command, Close):
+        if isinstance(command, Close) or (isinstance(command, Shift) and command.end):
             yield from _drop_brief_alerts(context, command)
     yield from ordered
 
@@ -94,9 +108,11 @@ def _subjects(context: Context) -> Iterable[str]:
     return filter(context.subjects.__contains__, verdicts) if context.subjects else ()
 
 
-def _drop_brief_alerts(context: Context, close: Close) -> Iterator[Command]:
-    """Withdraw the alerts of an incident shorter than `group_wait`, so that they do not count as missed."""
-    for item in notifications_of(context, context.state.incidents[close.incident]):
+def _drop_brief_alerts(context: Context, end: Close | Shift) -> Iterator[Command]:
+    """Withdraw the alerts of a problem shorter than `group_wait`, so that they do not count as missed."""
+    incident = context.state.incidents[end.incident]
+    items = notifications_of(context, incident)
+    for item in items if isinstance(end, Close) else of_problem(incident, items):
         if groups.is_within_wait(context, item):
             yield context.drop(item, "it ended within `group_wait`")
 
@@ -110,6 +126,15 @@ def _transition(context: Context, subject: str, held: HeldVerdict) -> Command | 
         must_open = incidents.move(None, held.level) is not None and _is_stable(subject, held, context.now)
         return _open(context, subject, held) if must_open else None
     is_stable = _is_stable(subject, held, context.now)
+    if problems.applies(context, subject):
+        return _of_course(context, incident, held, is_stable=is_stable)
+    return _without_course(context, incident, held, is_stable=is_stable)
+
+
+def _without_course(
+    context: Context, incident: Incident, held: HeldVerdict, *, is_stable: bool
+) -> Command | None:
+    """The transition of an incident to which problems.py does not apply."""
     if incident.is_flapping:
         return _of_flapping(context, incident, held) if is_stable else None
     move = incidents.move(incident.level, held.level)
@@ -118,6 +143,129 @@ def _transition(context: Context, subject: str, held: HeldVerdict) -> Command | 
     if _has_other_finding(context, incident, held) or _is_confirmed_now(context, incident, held):
         return _shift(context, incident, held)  # announce.py sends the notification, if one is due
     return None
+
+
+def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_stable: bool) -> Command | None:
+    """The transition of an incident that has a course, or gets one now."""
+    if not incident.course:
+        incident = replace(incident, course=problems.adopted(context, incident))
+        if _needs_adoption(incident):
+            kept = problems.Status(level=incident.level, severity=incident.severity)
+            return _shift_course(context, incident, kept, incident.course or Course())
+    if not is_stable:
+        return None
+    status = problems.status_of(context, incident, held)
+    is_milder = incidents.move(incident.level, status.level) is Move.EASED
+    is_new_outage = status.is_outage and not incidents.is_outage(incident.level, incident.severity)
+    if is_milder and not is_new_outage and _lacks_votes(context, incident, held):
+        if not incident.awaits_end:
+            return None
+        status = replace(status, level=incident.level, severity=incident.severity)
+    course = problems.following(context, incident, status)
+    problem = course.outage or course.warning
+    # Only the summary at its end mentions an outage that has waited for a cause in vain.
+    if (
+        problem
+        and problem.well_wall
+        and (problems.has_ended(problem, context.now.wall) or holds.is_prolonged(context, incident))
+    ):
+        return _end(context, incident, held, status, problem)
+    is_same = (status.level, course) == (incident.level, incident.course)
+    if is_same and not (
+        _has_other_finding(context, incident, held) or _is_confirmed_now(context, incident, held)
+    ):
+        return None
+    return _shift_course(context, incident, status, course)
+
+
+def _needs_adoption(incident: Incident) -> bool:
+    """True unless an incident of an earlier command version is as it would be without a course."""
+    return incident.is_flapping or any(step.level is not incident.level for step in incident.timeline)
+
+
+def _end(
+    context: Context, incident: Incident, held: HeldVerdict, status: problems.Status, problem: Problem
+) -> Close | Shift:
+    """End the incident's `problem`, and with it the incident unless a warning remains."""
+    unsent = _held_alerts(context, incident)
+    if status.level is Level.UP:
+        reason = f"no longer flapping: {held.verdict.reason}" if incident.is_flapping else held.verdict.reason
+        return replace(_close(context, incident, reason, problem), unsent=unsent or UNSET)
+    shift = _shift_course(
+        context, incident, status, problems.after_outage(context, incident, problem, status)
+    )
+    content = Notice(
+        level=shift.level,
+        reason=shift.reason,
+        since_wall=incident.since_wall,
+        at_wall=shift.at_wall,
+        severity=problem.severity,
+    )
+    items = of_problem(incident, notifications_of(context, incident))
+    end = OutageEnd(
+        notice=with_problem(content, problem) if context.settings.alerting.resolved else None,
+        unsent=unsent,
+        declined=_channels_without_recovery(context, incident, items),
+    )
+    shift = replace(shift, end=end)
+    return replace(
+        shift, drafts=_warning_drafts(context, incidents.shifted(incident, shift, context.state.gate), items)
+    )
+
+
+def _warning_drafts(context: Context, incident: Incident, of_outage: list[Notification]) -> tuple[Draft, ...]:
+    """The alerts of the warning that remains after an outage, for those who have not had one.
+
+    A receiver of Alertmanager's JSON gets it too, or it would take the end of the outage for all is well.
+    """
+    state, configured = context.state, context.settings.alert_channels
+    if announce.mute_reason(context, incident) is not None:
+        return ()
+    standing = (item for item in notifications_of(context, incident) if outbox.announces(state, item))
+    informed = {name for item in standing for name in routing.in_charge(context, incident, item)}
+    notified = (name for name in outbox.notified_channels(state, of_outage) if name in configured)
+    wanted = (
+        *routing.channels(context, incident),
+        *(name for name in notified if configured[name].is_alertmanager),
+    )
+    channels = tuple(name for name in dict.fromkeys(wanted) if name not in informed)
+    number = announce.number_of(incident)
+    return _drafts(
+        context, incident, NoticeKind.FIRING, number, notice_of(context, incident), channels=channels
+    )
+
+
+def _shift_course(context: Context, incident: Incident, status: problems.Status, course: Course) -> Shift:
+    """Move the incident to that status and course, with the alerts of a worsening or of flapping."""
+    state = context.state
+    moved = replace(incident, level=status.level, severity=status.severity, course=course)
+    content, problem = notice_of(context, moved), moved.problem
+    recorded = state.incidents[incident.number]
+    shift = replace(
+        _shift_to(context, incident, content),
+        is_flapping=problem is not None and problem.is_flapping,
+        course=course,
+        adopted=UNSET if recorded.course else incident.course,
+        ack_end=UNSET if recorded.course else timeline.possible_end_of_acknowledgement(recorded) or UNSET,
+    )
+    kind = _kind_of_news(incident.problem, problem) if incident.problem and problem else None
+    if kind is None:
+        return shift
+    # The timeline stays without the new line, which is how the reasons to mute recognize a worsening.
+    shifted = replace(incidents.shifted(incident, shift, state.gate), timeline=incident.timeline)
+    return replace(shift, drafts=_shift_drafts(context, shifted, kind, content))
+
+
+def _kind_of_news(old: Problem, new: Problem) -> NoticeKind | None:
+    """The alert that a change of the incident's problem brings along. announce.py sends any other."""
+    if old.number != new.number:
+        return NoticeKind.WORSENED if new.number else None
+    if old.level is not new.level:
+        return NoticeKind.WORSENED
+    if new.has_settled and not old.has_settled:
+        return NoticeKind.SETTLED
+    is_first_relapse = (old.flapping, new.flapping) == (Flapping.BEGUN, Flapping.RELAPSED)
+    return NoticeKind.FLAPPING if is_first_relapse else None
 
 
 def _of_move(context: Context, incident: Incident, held: HeldVerdict, move: Move) -> Command | None:
@@ -200,11 +348,15 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         severity=content.severity,
         alert=(state.alerts or {}).get(subject, UNSET),
     )
-    if flapping.starts_flapping(context, subject):
+    if problems.applies(context, subject):
+        incident = replace(incident, course=problems.first(context, incident))
+        incident = replace(incident, is_flapping=bool(incident.problem and incident.problem.is_flapping))
+        content = with_problem(content, incident.problem)
+    elif flapping.starts_flapping(context, subject):
         # Muting an alert that feeds a dead man's switch would make the switch fire.
         feeds_switch = any(map(context.settings.is_switch, routing.channels(context, incident)))
         incident = replace(incident, is_flapping=not feeds_switch)
-    kind = NoticeKind.FLAPPING if incident.is_flapping else NoticeKind.FIRING
+    kind = announce.first_kind(incident)
     why = announce.mute_reason(context, incident)
     drafts: tuple[Draft, ...] = ()
     if why is None:
@@ -226,33 +378,33 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         muted=why,
         is_flapping=incident.is_flapping,
         drafts=drafts,
+        course=incident.course,
     )
 
 
 def _shift(context: Context, incident: Incident, held: HeldVerdict, kind: NoticeKind | None = None) -> Shift:
     """Move the incident to the status of `held`, with notifications of `kind` if one is given."""
+    content = notice(context, incident.service, held.level, held.verdict.reason, incident.since_wall)
+    shifted = replace(incident, level=held.level, severity=content.severity)
+    drafts = _shift_drafts(context, shifted, kind, content) if kind else ()
+    return replace(_shift_to(context, incident, content), drafts=drafts)
+
+
+def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
     state = context.state
-    subject = incident.service
-    level = held.level
-    content = notice(context, subject, level, held.verdict.reason, incident.since_wall)
-    drafts: tuple[Draft, ...] = ()
-    shifted = replace(incident, level=level, severity=content.severity)
-    if kind is not None:
-        drafts = _shift_drafts(context, shifted, kind, content)
     return Shift(
         epoch=state.lease.epoch,
         gen=state.config.gen,
-        service=subject,
-        rev=state.rev(subject),
+        service=incident.service,
+        rev=state.rev(incident.service),
         incident=incident.number,
-        level=level,
+        level=content.level,
         reason=content.reason,
         at_wall=context.now.wall,
         evidence=content.evidence,
         policy_rev=state.policy_rev,
-        severity=incident.severity if level is Level.UP else content.severity,
+        severity=incident.severity if content.level is Level.UP else content.severity,
         is_flapping=incident.is_flapping,
-        drafts=drafts,
     )
 
 
@@ -264,7 +416,8 @@ def _shift_drafts(
     There are none if the incident is muted or was never announced; announce.py then treats it as new.
     """
     mine = notifications_of(context, incident)
-    is_announced = any(outbox.announces(context.state, item) for item in mine)
+    about = mine if kind is NoticeKind.WORSENED else of_problem(incident, mine)
+    is_announced = any(outbox.announces(context.state, item) for item in about)
     if not is_announced or announce.mute_reason(context, incident) is not None:
         return ()
     # The time makes the id unique: an incident may worsen, ease and worsen again.
@@ -299,10 +452,19 @@ def _drafts(
     )
 
 
-def _close(context: Context, incident: Incident, reason: str) -> Close:
+def _close(context: Context, incident: Incident, reason: str, problem: Problem | None = None) -> Close:
+    """Close the incident. `problem` is its own, as of this pass."""
     state = context.state
     content = notice(context, incident.service, Level.UP, reason, incident.since_wall)
     content = replace(content, severity=incidents.worst_of(incident).severity)
+    problem = problem or incident.problem
+    if (
+        problem
+        and incident.course
+        and (incident.course.ended or _is_part_of(problem, incident, context.now.wall))
+    ):
+        content = replace(content, severity=problem.severity, problem=problem)
+    declined = _channels_without_recovery(context, incident, notifications_of(context, incident))
     return Close(
         epoch=state.lease.epoch,
         gen=state.config.gen,
@@ -313,7 +475,14 @@ def _close(context: Context, incident: Incident, reason: str) -> Close:
         at_wall=context.now.wall,
         policy_rev=state.policy_rev,
         notice=content if context.settings.alerting.resolved else None,
-        declined=_channels_without_recovery(context, incident) or UNSET,
+        declined=declined or UNSET,
+    )
+
+
+def _is_part_of(problem: Problem, incident: Incident, now_wall: float) -> bool:
+    """True if the problem has failed for less time than the incident, which closes now, has lasted."""
+    return (
+        problem.since_wall != incident.since_wall or problem.failures > 1 or 0 < problem.well_wall < now_wall
     )
 
 
@@ -331,12 +500,16 @@ def _held_alerts(context: Context, incident: Incident) -> tuple[Draft, ...]:
         if not groups.is_in_group_wait(route, incident.opened_wall, context.now.wall)
     )
     content = notice_of(context, incident)
-    return _drafts(context, incident, NoticeKind.FIRING, str(incident.number), content, channels=due)
+    number = announce.number_of(incident)
+    return _drafts(context, incident, NoticeKind.FIRING, number, content, channels=due)
 
 
-def _channels_without_recovery(context: Context, incident: Incident) -> tuple[str, ...]:
-    """The channels that want no recovery for any of the incident's alerts."""
-    items = notifications_of(context, incident) if context.state.gate >= GROUPS_SINCE else []
+def _channels_without_recovery(
+    context: Context, incident: Incident, items: list[Notification]
+) -> tuple[str, ...]:
+    """The channels that want no recovery for any of these alerts of the incident."""
+    if context.state.gate < GROUPS_SINCE:
+        return ()
     wanting = {
         item.channel for item in items if routing.wants_recovery(context, incident, item.channel, item.notice)
     }

@@ -106,7 +106,7 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     unsent = [
         item
         for item in outbox.ended_unsent(state)
-        if state.incidents[item.incident].closed_wall > since_wall
+        if outbox.closed_wall(state, item) > since_wall
         and not item.service.startswith(DRILL_PREFIX)
         and not _is_declined(context, item)
     ]
@@ -114,17 +114,17 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
         return {}
     mentions = _notified_channels(state, settings)
     # A recovery may have been given up to let the alert pass. Only a summary can then say that all is well.
-    recoveries = (item for item in state.notifications.values() if item.kind is NoticeKind.RESOLVED)
+    recoveries = (item for item in state.notifications.values() if item.kind.is_end)
     unended = {item.lane for item in recoveries if outbox.message_of(state, item).stage is Stage.DEAD}
     missed: dict[tuple[str, str], list[Notification]] = {}
     # Channels that are read later come first: their summaries make those for pagers needless.
     for item in sorted(
         unsent, key=lambda item: (not summary_channel(settings, item.channel, is_mentioned=True), item.order)
     ):
-        known = mentions.setdefault(item.incident, set())
+        known = mentions.setdefault(item.about, set())
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
         made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush redates it
-        has_waited = made_wall <= state.incidents[item.incident].closed_wall - WAITED_S
+        has_waited = made_wall <= outbox.closed_wall(state, item) - WAITED_S
         if name and name not in known and (has_waited or not known or item.lane in unended):
             known.add(name)
             missed.setdefault((name, _group(settings, item, name)), []).append(item)
@@ -152,17 +152,17 @@ def _group(settings: Settings, item: Notification, channel: str) -> str:
     return item.notice.group or "" if item.channel == channel and _counts_as_recovery(settings, item) else ""
 
 
-def _notified_channels(state: State, settings: Settings) -> dict[int, set[str]]:
-    """The channels that were or will be notified of each incident. Closing a page does not count."""
-    found: dict[int, set[str]] = {}
+def _notified_channels(state: State, settings: Settings) -> dict[outbox.About, set[str]]:
+    """The channels that were or will be notified of each problem. Closing a page does not count."""
+    found: dict[outbox.About, set[str]] = {}
     for item in state.notifications.values():
         if outbox.is_withdrawn(state, item) and not outbox.has_arrived(state, item):
             continue
         if item.kind is NoticeKind.MISSED:
             for member in filter(None, map(state.notifications.get, item.members)):
-                found.setdefault(member.incident, set()).add(item.channel)
-        elif item.incident and not (item.kind is NoticeKind.RESOLVED and settings.is_pager(item.channel)):
-            found.setdefault(item.incident, set()).add(item.channel)
+                found.setdefault(member.about, set()).add(item.channel)
+        elif item.incident and not (item.kind.is_end and settings.is_pager(item.channel)):
+            found.setdefault(item.about, set()).add(item.channel)
     return found
 
 

@@ -276,11 +276,13 @@ def unwanted(
 
 
 def _unwanted_alert(state: State, settings: Settings, item: Notification, active: Silences) -> str:
-    if item.kind is NoticeKind.RESOLVED or not item.kind.is_of_incident:
+    if not item.kind.is_alert:
         return "another incident keeps the page open" if pagers.is_overtaken(state, item) else ""
     incident = state.incidents.get(item.incident)
     if incident is None or not incident.is_open:
         return "the incident ended before it was sent"
+    if outbox.has_eased(incident, item):
+        return "the outage ended before it was sent"
     if item.is_retracted:
         return "its recovery was sent while there was no majority"
     if incident.ack is not None and stops_when_acknowledged(item, settings):
@@ -320,7 +322,7 @@ def _recorded_reason(state: State, member: Notification) -> str:
 
 def is_exempt(kind: NoticeKind, why: Muted) -> bool:
     """True for what is sent despite `why`: recoveries, and the notice that an incident is flapping."""
-    return kind is NoticeKind.RESOLVED or (kind is NoticeKind.FLAPPING and why.why is MuteReason.FLAPPING)
+    return kind.is_end or (kind is NoticeKind.FLAPPING and why.why is MuteReason.FLAPPING)
 
 
 def stops_when_acknowledged(item: Notification, settings: Settings) -> bool:
@@ -461,11 +463,17 @@ def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
 def worsened_wall(context: Context, incident: Incident) -> float | None:
     """When the incident last got worse, if it has. That is now if the ledger has yet to record it."""
     recorded = context.state.incidents.get(incident.number, incident)
-    if incidents.move(recorded.level, incident.level) is Move.WORSENED:
+    if _is_worse(recorded.level, incident.level, incident):
         return context.now.wall
     steps = pairwise(reversed(incident.timeline))
-    worse = (step for step, before in steps if incidents.move(before.level, step.level) is Move.WORSENED)
-    return next((step.at_wall for step in worse), None)
+    return next(
+        (step.at_wall for step, before in steps if _is_worse(before.level, step.level, incident)), None
+    )
+
+
+def _is_worse(before: Level, after: Level, incident: Incident) -> bool:
+    is_relapse = bool(incident.course) and before is Level.UP and after is not Level.UP
+    return is_relapse or incidents.move(before, after) is Move.WORSENED
 
 
 def has_just_worsened(context: Context, incident: Incident) -> bool:
@@ -527,7 +535,8 @@ def _may_explain(context: Context, root: Incident, announced: Incident) -> bool:
     """An announced incident is grouped only under a cause that began first and is still failing."""
     has_ended = context.view.held_verdicts[root.service].level is Level.UP
     failed_wall = worsened_wall(context, announced) or announced.opened_wall
-    return not has_ended and root.since_wall <= failed_wall + context.settings.alerting.usual_hold_s
+    began_wall = root.problem.since_wall if root.problem else root.since_wall
+    return not has_ended and began_wall <= failed_wall + context.settings.alerting.usual_hold_s
 
 
 @per_pass

@@ -1,7 +1,8 @@
 """Chooses the page for an alert to an on-call service, where an event for an open page notifies nobody.
 
 So an alert that must wake somebody gets an extra page: when the incident is more severe than ever before on
-that channel, at an escalation step, and when another channel of the same service has the incident's key. All
+that channel, at an escalation step, when flapping has settled, and when the incident's key has been used for
+another problem or by another channel of the same service. All
 other alerts go to the latest of the incident's most severe pages. ledger/pagers.py closes the pages.
 
 A page that watchtower may have acknowledged wakes nobody again. Once that acknowledgement has ended, the page
@@ -17,7 +18,8 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core import indexes
-from watchtower.core.alerting.context import Context, notifications_of, per_pass
+from watchtower.core.alerting import routing
+from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
 from watchtower.core.ledger import outbox, pagers, timeline
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage, State
 from watchtower.core.versions import EXTRA_PAGES_SINCE
@@ -46,7 +48,10 @@ def with_page(context: Context, incident: Incident, channel: str, kind: NoticeKi
     if not context.settings.is_pager_to_all(channel, context.state.gate):
         return notice
     items = sorted(notifications_of(context, incident), key=lambda item: item.order)
-    new = _Alert(channel, _usual_page(context, incident, channel, items), kind, notice)
+    mine = (
+        of_problem(incident, items) if notice.outage else [item for item in items if not item.notice.outage]
+    )
+    new = _Alert(channel, _usual_page(context, incident, channel, mine), kind, notice)
     if context.state.gate >= EXTRA_PAGES_SINCE:
         new = replace(new, page=_page(context, incident, new, items))
         _proposed(context, incident.service).append(new)
@@ -116,13 +121,17 @@ def _usual_page(context: Context, incident: Incident, channel: str, items: list[
 
 def _page(context: Context, incident: Incident, new: _Alert, items: list[Notification]) -> str:
     """The key for a new alert: a first page, an extra one, or the latest of the most severe pages."""
-    sent = _opening_alerts(context.state, items)
-    proposed = _proposed(context, incident.service)
+    all_sent = _opening_alerts(context.state, items)
+    sent = [alert for alert in all_sent if alert.notice.outage == new.notice.outage]
+    proposed = [
+        alert for alert in _proposed(context, incident.service) if alert.notice.outage == new.notice.outage
+    ]
     # A proposal may be refused, so it counts only if the channel has nothing else.
     earlier = [alert for alert in sent if alert.channel == new.channel]
     earlier = earlier or [alert for alert in proposed if alert.channel == new.channel]
     if not earlier:
-        return _first_page(context, incident, new, [*sent, *proposed], items)
+        page = _first_page(context, incident, new, [*sent, *proposed], items)
+        return page or _page_beside_others(context, incident, new, all_sent, items)
     stale = {
         _extra_or_first(alert.page)
         for alert in earlier
@@ -130,13 +139,33 @@ def _page(context: Context, incident: Incident, new: _Alert, items: list[Notific
     }
     usable = [alert for alert in earlier if _extra_or_first(alert.page) not in stale]
     occasion = _occasion(new, usable or earlier)
+    if new.kind is NoticeKind.SETTLED and incident.course and _is_first_recipient(context, incident, new):
+        occasion = "settled"
     if usable and not occasion:
         latest = min(reversed(usable), key=lambda alert: alert.notice.severity.rank)
         return latest.page if outbox.is_extra_page(latest.page) else new.page
     used = {page for _, page in _retracted(context, items)}
     used.update(alert.page for alert in earlier if not alert.is_withdrawn or alert.page in stale)
     first = earlier[0].page or _own_key(context, incident, items)
-    return _extra_page(context, first, new.channel, occasion or f"{new.notice.severity}-again", used)
+    return _extra_page(context, incident, first, new, occasion or f"{new.notice.severity}-again", used=used)
+
+
+def _is_first_recipient(context: Context, incident: Incident, new: _Alert) -> bool:
+    return (new.notice.instead_of or new.channel) in routing.channels(context, incident)
+
+
+def _page_beside_others(
+    context: Context, incident: Incident, new: _Alert, sent: list[_Alert], items: list[Notification]
+) -> str:
+    """The key of a problem's first page if another has the incident's own, or may have had it; or ""."""
+    others = (alert for alert in sent if alert.notice.outage != new.notice.outage)
+    is_taken = any(_may_share_account(context, alert.channel, new.channel) for alert in others)
+    if not (is_taken or (incident.course and incident.course.ended)):
+        return ""
+    used = {page for _, page in _retracted(context, items)}
+    return _extra_page(
+        context, incident, _own_key(context, incident, items), new, new.notice.severity, used=used
+    )
 
 
 def _opening_alerts(state: State, items: list[Notification]) -> list[_Alert]:
@@ -176,9 +205,9 @@ def _first_page(
     # The step of a digest is one page for the next team too. A group gets its page when it is flushed.
     digest = next(filter(pagers.is_shared, first.values()), "")
     if digest and new.kind is NoticeKind.ESCALATION and not new.notice.group:
-        return _extra_page(context, digest, new.channel, _occasion(new, []), taken)
+        return _extra_page(context, incident, digest, new, _occasion(new, []), used=taken)
     if new.page in taken:
-        return _extra_page(context, _own_key(context, incident, items), new.channel, "team", taken)
+        return _extra_page(context, incident, _own_key(context, incident, items), new, "team", used=taken)
     return new.page
 
 
@@ -215,12 +244,26 @@ def _may_share_account(context: Context, one: str, other: str) -> bool:
     return len({_SAME_SERVICE.get(scheme, scheme) for scheme in schemes}) == 1
 
 
-def _extra_page(context: Context, first: str, channel: str, occasion: str, used: set[str]) -> str:
+def _extra_page(
+    context: Context, incident: Incident, first: str, new: _Alert, occasion: str, *, used: set[str]
+) -> str:
     """The key of an extra page. All incidents of the `first` page get the same, until it is spent."""
-    keys = (outbox.extra_page(first, channel, f"{occasion}-{number}") for number in count(1))
+    if not pagers.is_shared(first):
+        used = used | {
+            pagers.written_key(context.state, item) for item in _of_other_problem(context, incident, new)
+        }
+        # The alerts of an outage that has ended may have been pruned.
+        occasion += (
+            f"-after{incident.course.ended_count}" if incident.course and incident.course.ended else ""
+        )
+    keys = (outbox.extra_page(first, new.channel, f"{occasion}-{number}") for number in count(1))
     return next(
         key for key in keys if key not in used and not (pagers.is_shared(first) and _is_spent(context, key))
     )
+
+
+def _of_other_problem(context: Context, incident: Incident, new: _Alert) -> list[Notification]:
+    return [item for item in notifications_of(context, incident) if item.notice.outage != new.notice.outage]
 
 
 @per_pass
@@ -228,7 +271,7 @@ def _is_spent(context: Context, key: str) -> bool:
     """True if an extra page is closed or about to be, or has an incident that somebody has acknowledged."""
     state = context.state
     return any(
-        item.is_retracted or item.kind is NoticeKind.RESOLVED or may_be_acknowledged(context, item)
+        item.is_retracted or item.kind.is_end or may_be_acknowledged(context, item)
         for item in outbox.with_members(state, indexes.with_page(state, key))
         if item.stage is not Stage.CANCELLED and outbox.extra_page_of(state, item) == key
     )

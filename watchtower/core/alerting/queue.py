@@ -18,7 +18,7 @@ from watchtower.core.model import ChannelRow, Level, NoticeKind, Notification, S
 from watchtower.core.rules.priority import SHARE, Priority, by_priority, priority
 from watchtower.core.settings import Settings
 
-_CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.MISSED, NoticeKind.REMINDER)
+_CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.EASED, NoticeKind.MISSED, NoticeKind.REMINDER)
 _RANKS: Final = {
     (severity, kind): priority(severity, (), can_wait=kind in _CAN_WAIT)[0]
     for severity in Severity
@@ -103,11 +103,11 @@ def _blocked_recoveries(state: State, queued: list[Notification]) -> set[str]:
     claimed = [
         item
         for item in queued
-        if item.stage is Stage.CLAIMED and item.kind is not NoticeKind.RESOLVED
+        if item.stage is Stage.CLAIMED and not item.kind.is_end
         if item.kind.is_alert or item.notice.page
     ]
     busy = {item.channel for item in claimed}
-    ends = [item for item in queued if item.kind is NoticeKind.RESOLVED and item.channel in busy]
+    ends = [item for item in queued if item.kind.is_end and item.channel in busy]
     if not ends:
         return set()
     known = Pages(state)

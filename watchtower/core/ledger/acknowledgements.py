@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
@@ -86,7 +86,8 @@ def members_of(state: State, digest: Notification) -> Members:
             continue
         # Other channels have their own notifications of the same transition.
         has_news = later.order > item.order and later.notice.at_wall != item.notice.at_wall
-        if incident is None or (incident.number != number and incident.number in sent):
+        has_eased = incident is not None and incident.number == number and outbox.has_eased(incident, item)
+        if incident is None or has_eased or (incident.number != number and incident.number in sent):
             members.ended.append(number)
         elif incident.ack:
             members.acknowledged.append(incident)
@@ -103,6 +104,8 @@ def _latest(items: Iterable[Notification]) -> dict[int, Notification]:
 
 def _is_worse(incident: Incident, sent: Notice) -> bool:
     if incident.severity.rank < sent.severity.rank:
+        return True
+    if (problem := incident.problem) and incidents.has_news(problem, sent):
         return True
     if incident.level is sent.level:
         # A reminder has the latest votes, which may differ from those of an incident that has not changed.
@@ -122,7 +125,10 @@ def _with_ack(
     note = f": {ack.note}" if ack and ack.note else ""
     rows, drill = Table(state.incidents), state.drill
     for incident in wanted:
-        rows[incident.number] = incidents.noted(replace(incident, ack=ack), at_wall, line + note)
+        noted = incidents.noted(incident, at_wall, line + note)
+        rows[incident.number] = (
+            replace(noted, ack=ack, ack_end=UNSET) if ack else incidents.unacknowledged(noted)
+        )
         if ack and incident.service.startswith(DRILL_PREFIX):
             drill = proven(drill, incident.service.removeprefix(DRILL_PREFIX), at_wall)
     return replace(state, incidents=rows, drill=drill, policy_rev=state.policy_rev + 1)

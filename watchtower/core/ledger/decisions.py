@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import UNSET
+
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
 from watchtower.core.ledger import groups, incidents, outbox, pruning
@@ -30,11 +32,14 @@ def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
             applied.add(type(decision))
     if not applied:
         return state, refuse(refusal)
+    state = transaction.state
+    if eased := {one.incident for one in commands if isinstance(one, c.Shift) and one.end}:
+        state = pruning.cancel_obsolete(state, eased)
     if c.Close in applied:
-        return _after_closing(transaction.state, commands)
+        return _after_closing(state, commands)
     if c.Drop in applied:
-        return _after_dropping(transaction.state, commands), DONE
-    return transaction.state, DONE
+        return _after_dropping(state, commands), DONE
+    return state, DONE
 
 
 def _after_closing(state: State, commands: Sequence[c.Batched]) -> Applied:
@@ -107,6 +112,8 @@ def transition(transaction: Transaction, command: c.Open | c.Shift | c.Close) ->
 def _changes_nothing(command: c.Shift, incident: Incident, gate: int) -> bool:
     if (incident.level, incident.is_flapping) != (command.level, command.is_flapping):
         return False
+    if command.course and command.course != incident.course:
+        return False
     if finding_of(incident.evidence) != finding_of(command.evidence):
         return False
     return incident.reason == command.reason or gate < PLACEMENT_SINCE
@@ -117,8 +124,8 @@ def _enqueue(transaction: Transaction, command: c.Enqueue) -> str:
     incident = state.incidents.get(command.incident)
     if draft.kind.is_of_incident and incident is None:
         return "no such incident"
-    if incident and not incident.is_open and draft.kind is not NoticeKind.RESOLVED:
-        return "the incident is closed"
+    if incident and not draft.kind.is_end and not _is_current(draft, incident):
+        return "the outage has ended" if incident.is_open else "the incident is closed"
     if draft.id in state.notifications:
         return "already in the outbox"
     if outbox.is_full(transaction.queued, draft.channel, state.gate):
@@ -128,6 +135,10 @@ def _enqueue(transaction: Transaction, command: c.Enqueue) -> str:
     number, subject = (incident.number, incident.service) if incident else (0, "")
     outbox.add(transaction, number, subject, (draft,), command.at_wall)
     return ""
+
+
+def _is_current(alert: c.Draft, incident: Incident) -> bool:
+    return incident.is_open and alert.notice.outage in (UNSET, incident.outage_number)
 
 
 def _mute(transaction: Transaction, command: c.Mute) -> str:

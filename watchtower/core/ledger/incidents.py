@@ -13,22 +13,26 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Shift
+from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, OutageEnd, Shift
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
     NOTES_MAX,
+    Course,
     Grouped,
     Incident,
     Level,
     Muted,
     MuteReason,
+    Notice,
     NoticeKind,
+    Problem,
     ServiceRow,
     Severity,
     State,
     Step,
+    WarningAck,
     Worst,
     finding_of,
 )
@@ -37,6 +41,7 @@ from watchtower.core.versions import ARCHIVE_NOTES_SINCE, LATER_ACKS_SINCE, NOTE
 
 TIMELINE_KEPT: Final = 50
 TURNS_KEPT: Final = 60
+OUTAGE_ENDED: Final = "the outage has ended"
 ALTERNATIONS: Final = 3
 ALTERNATIONS_WITHIN_S: Final = 6 * 3_600.0
 """An incident alternates if it changes to the same finding ALTERNATIONS times within this time."""
@@ -47,7 +52,7 @@ _MILDEST_FIRST: Final = (Level.UNKNOWN, Level.UP, Level.PARTIAL, Level.DEGRADED,
 
 
 class Move(StrEnum):
-    """A transition of an incident. EASED is recorded but not notified."""
+    """A change of an incident's status."""
 
     OPENED = "opened"
     WORSENED = "worsened"
@@ -94,6 +99,7 @@ def open_incident(transaction: Transaction, command: Open) -> None:
         grouped=_grouped(None, command.muted, command.at_wall),
         is_flapping=command.is_flapping,
         alert=(state.alerts or {}).get(command.service, UNSET),
+        course=command.course,
     )
     if command.muted is not None:
         incident = noted(incident, command.at_wall, phrases.MUTED + command.muted.text)
@@ -107,9 +113,27 @@ def open_incident(transaction: Transaction, command: Open) -> None:
 
 
 def shift_incident(transaction: Transaction, incident: Incident, command: Shift) -> None:
-    """Change the status or the finding of an open incident."""
-    state = transaction.state
-    is_worse = move(incident.level, command.level) is Move.WORSENED
+    """Change the status, the finding or the course of an open incident."""
+    if command.adopted:
+        _assign_alerts(transaction, incident.number, command.adopted)
+    changed = shifted(incident, command, transaction.state.gate)
+    row = before = transaction.state.service(command.service)
+    if (incident.level is Level.UP) is not (command.level is Level.UP):
+        row = _with_status_change(row, command.at_wall)
+    if command.course and (course := command.adopted or incident.course):
+        row = _with_ended_failures(row, course, command.course)
+    if row is not before:
+        transaction.put_service(command.service, row)
+    transaction.put_incident(changed)
+    if command.end and command.course:
+        _end_outage(transaction, changed, command.course.ended[-1], command.end)
+    outbox.add(transaction, incident.number, command.service, _with_evidence(command), command.at_wall)
+
+
+def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
+    """The incident after the command."""
+    if command.adopted:
+        incident = replace(incident, course=command.adopted, ack_end=command.ack_end)
     finding = finding_of(command.evidence)
     is_other = finding != finding_of(incident.evidence)
     changed = replace(
@@ -119,19 +143,98 @@ def shift_incident(transaction: Transaction, incident: Incident, command: Shift)
         evidence=command.evidence,
         severity=command.severity,
         is_flapping=command.is_flapping,
+        course=command.course,
     )
-    if state.gate >= WORST_LEVEL_SINCE:
+    if gate >= WORST_LEVEL_SINCE:
         changed = _with_worst(changed, worst_of(incident))
-    changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
+    old, new = incident.problem, changed.problem
+    is_worse = (
+        _is_worse(old, new, incident) if old and new else move(incident.level, changed.level) is Move.WORSENED
+    )
+    is_same = not is_other and (incident.level, incident.reason) == (changed.level, changed.reason)
+    if is_worse or not (is_same and command.course):
+        changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
+    if command.end:
+        return _after_outage(noted(changed, command.at_wall, OUTAGE_ENDED))
+    if changed.outage_number and not incident.outage_number:
+        return _at_outage(changed)
     # An acknowledgement does not cover a worse status, or a new problem at the same status.
     if is_worse or (is_other and incident.level is command.level and alternated_wall(changed) is None):
-        changed = replace(changed, ack=None)
-    if (incident.level is Level.UP) is not (command.level is Level.UP):
-        transaction.put_service(
-            command.service, _with_status_change(state.service(command.service), command.at_wall)
-        )
-    transaction.put_incident(changed)
-    outbox.add(transaction, incident.number, command.service, _with_evidence(command), command.at_wall)
+        return unacknowledged(changed)
+    return changed
+
+
+def _is_worse(old: Problem, new: Problem, incident: Incident) -> bool:
+    """True if `new` is more than what was acknowledged while the incident had the problem `old`."""
+    if new.has_settled and not old.has_settled:
+        return incident.ack is None or incident.ack.at_wall < new.failed_wall
+    return (new.number, new.level, new.additions) != (old.number, old.level, old.additions)
+
+
+def has_news(problem: Problem, sent: Notice) -> bool:
+    """True if an outage has begun, another condition has failed, or flapping has settled since `sent`."""
+    then = sent.problem
+    if problem.number != (sent.outage or 0):
+        return True
+    if problem.has_settled and not (then and then.has_settled):
+        return True
+    return problem.additions > (then.additions if then else 0)
+
+
+def unacknowledged(incident: Incident) -> Incident:
+    """The incident once the last line of its timeline has ended its acknowledgement, if it has one."""
+    is_recorded = incident.course and incident.ack
+    return replace(incident, ack=None, ack_end=incident.timeline[-1] if is_recorded else incident.ack_end)
+
+
+def _at_outage(incident: Incident) -> Incident:
+    """An outage has its own acknowledgement, and its own time under a cause."""
+    aside = WarningAck(ack=incident.ack, end=incident.ack_end or None)
+    return replace(unacknowledged(incident), warning_ack=aside, grouped=None)
+
+
+def _after_outage(incident: Incident) -> Incident:
+    aside = incident.warning_ack or WarningAck(ack=None, end=None)
+    return replace(incident, ack=aside.ack, ack_end=aside.end or UNSET, warning_ack=UNSET, grouped=None)
+
+
+def _with_ended_failures(row: ServiceRow, before: Course, after: Course) -> ServiceRow:
+    """Record the failure that ends between two courses of an incident, if one does."""
+    outage = after.outage or next(reversed(after.ended), None)
+    for old, new in ((before.outage, outage), (before.warning, after.warning)):
+        if old and new and new.well_wall:
+            row = _with_failure(row, old, new.well_wall)
+    return row
+
+
+def _with_failure(row: ServiceRow, problem: Problem | None, at_wall: float) -> ServiceRow:
+    """Record that the problem's latest failure ends now, unless it has ended before or does not count."""
+    if problem is None or problem.well_wall or problem.is_experiment:
+        return row
+    earlier = row.outages if problem.number else row.warnings
+    failures = (*(earlier or ()), (problem.failed_wall, at_wall))[-TURNS_KEPT // 2 :]
+    return replace(row, outages=failures) if problem.number else replace(row, warnings=failures)
+
+
+def _assign_alerts(transaction: Transaction, number: int, course: Course) -> None:
+    """Say in the alerts of an earlier command version which problem each is about.
+
+    On each channel, all from the first alert of an outage on belong to that, as they have gone to its page.
+    """
+    outage = course.outage or next(reversed(course.ended), None)
+    has_outage: set[str] = set()
+    for item in transaction.notifications_of(number):
+        if outage and is_outage(item.notice.level, item.notice.severity):
+            has_outage.add(item.channel)
+        problem = outage if item.channel in has_outage else course.warning
+        if problem:
+            notice = replace(item.notice, outage=problem.number or UNSET, problem=problem)
+            transaction.put_notification(replace(item, notice=notice))
+
+
+def is_outage(level: Level, severity: Severity) -> bool:
+    """True for down, and for a partial outage that is critical because no peer sees the service up."""
+    return level is Level.DOWN or (level is Level.PARTIAL and severity is Severity.CRITICAL)
 
 
 def worst_of(incident: Incident) -> Worst:
@@ -219,7 +322,8 @@ def retracted(state: State, incident: Incident, ended_wall: float, at_wall: floa
     ack = incident.ack
     # An acknowledgement that seems later than the command shows that the peer's clock is behind.
     stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall < ack.at_wall <= at_wall
-    return noted(replace(incident, ack=ack if stays else None), at_wall, phrases.SEEN_UP_ALONE)
+    incident = noted(incident, at_wall, phrases.SEEN_UP_ALONE)
+    return incident if stays else unacknowledged(incident)
 
 
 def is_acknowledged_through_retraction(incident: Incident) -> bool:
@@ -278,35 +382,65 @@ def close_incident(transaction: Transaction, incident: Incident, command: Close)
     row = transaction.state.service(command.service)
     if incident.level is not Level.UP:
         row = _with_status_change(row, command.at_wall)
+    if course := incident.course:
+        row = _with_failure(
+            _with_failure(row, course.outage, command.at_wall), course.warning, command.at_wall
+        )
     transaction.put_incident(ended)
     transaction.put_service(command.service, replace(row, open=False))
-    drafts = _resolved_drafts(transaction, incident, command)
-    outbox.add(transaction, incident.number, command.service, drafts, command.at_wall)
+    drafts: dict[tuple[str, str], Draft] = {}
+    for outage in dict.fromkeys((0, incident.outage_number)):
+        if command.notice:
+            notice = replace(command.notice, outage=outage or UNSET)
+            _add_ends(drafts, transaction, incident, NoticeKind.RESOLVED, notice)
+    wanted = (draft for draft in drafts.values() if draft.channel not in (command.declined or ()))
+    outbox.add(transaction, incident.number, command.service, wanted, command.at_wall)
     outbox.add(transaction, incident.number, command.service, command.unsent or (), incident.opened_wall)
 
 
-def _resolved_drafts(transaction: Transaction, incident: Incident, command: Close) -> tuple[Draft, ...]:
-    """One recovery per channel that may have been notified. Only `apply` can know these without a race.
+def _end_outage(transaction: Transaction, incident: Incident, outage: Problem, end: OutageEnd) -> None:
+    """Like `close_incident`, for the alerts of an outage that leaves a warning."""
+    drafts: dict[tuple[str, str], Draft] = {}
+    if end.notice:
+        _add_ends(
+            drafts, transaction, incident, NoticeKind.EASED, replace(end.notice, evidence=incident.evidence)
+        )
+    wanted = (draft for draft in drafts.values() if draft.channel not in end.declined)
+    outbox.add(transaction, incident.number, incident.service, wanted, outage.ends_wall)
+    outbox.add(transaction, incident.number, incident.service, end.unsent, outage.since_wall)
 
-    Each extra page gets another. A page that stays open for other incidents gets none.
+
+def _add_ends(
+    drafts: dict[tuple[str, str], Draft],
+    transaction: Transaction,
+    incident: Incident,
+    kind: NoticeKind,
+    notice: Notice,
+) -> None:
+    """Add a draft, by its channel and written key, wherever an alert about `notice.outage` may have arrived.
+
+    Only `apply` can know these without a race. Each page gets one, unless it stays open for other incidents.
+    A channel without pages has no keys, and so gets one for the outage and the warning together.
     """
-    notice, kind, number = command.notice, NoticeKind.RESOLVED, str(incident.number)
-    if notice is None:
-        return ()
-    state, items = transaction.state, transaction.notifications_of(incident.number)
+    state, about = transaction.state, (incident.number, notice.outage or 0)
+    items = transaction.notifications_about(about)
     grouped = (item for item in items if item.notice.group and outbox.has_left(state, item))
     groups = {item.channel: item.notice.group for item in sorted(grouped, key=lambda item: item.order)}
-    usual = outbox.notified_channels(state, (item for item in items if not outbox.extra_page_of(state, item)))
-    pages = pagers.extra_to_close(transaction, incident.number)
-    pages += [(name, "") for name in usual if not pagers.stays_open(transaction, incident.number, name)]
-    return tuple(
-        Draft(
-            id=outbox.notification_id(state, incident.service, kind, number + page, channel),
+    usual = [item for item in items if not outbox.extra_page_of(state, item)]
+    pages = pagers.extra_to_close(transaction, about)
+    channels = outbox.notified_channels(state, usual)
+    pages += [(name, "") for name in channels if not pagers.stays_open(transaction, about, name)]
+    # The warning may have had a recovery for its own first page.
+    suffix = f".{notice.outage}" if notice.outage and (drafts or kind is NoticeKind.EASED) else ""
+    for channel, page in pages:
+        key = page or pagers.opening_key(state, (item for item in usual if item.channel == channel)) or ""
+        draft = Draft(
+            id=outbox.notification_id(
+                state, incident.service, kind, f"{incident.number}{suffix}{page}", channel
+            ),
             channel=channel,
             kind=kind,
             sender=state.lease.holder,
             notice=replace(notice, group=groups.get(channel, UNSET), page=page or notice.page),
         )
-        for channel, page in pages
-        if channel not in (command.declined or ())
-    )
+        drafts.setdefault((channel, key), draft)

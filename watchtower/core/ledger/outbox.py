@@ -28,11 +28,13 @@ from watchtower.core.model import (
     Arrival,
     Attempt,
     ChannelRow,
+    Incident,
     Level,
     Notice,
     NoticeKind,
     Notification,
     Outcome,
+    Problem,
     Severity,
     Stage,
     State,
@@ -49,9 +51,17 @@ RESERVED: Final = 50
 """Each channel has this many places even in a full outbox, so that another's backlog cannot block it."""
 REPEATED: Final = frozenset((NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.CHANGED))
 _WITHDRAWN: Final = frozenset((Stage.CANCELLED, Stage.SUPERSEDED))
-_NEVER_SHED: Final = (NoticeKind.RESOLVED, NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.POST)
-TransitionKey = tuple[int, NoticeKind, float | Level, str]
-Place = tuple[int, str, str]
+_NEVER_SHED: Final = (
+    NoticeKind.RESOLVED,
+    NoticeKind.EASED,
+    NoticeKind.DIGEST,
+    NoticeKind.TEST,
+    NoticeKind.POST,
+)
+About = tuple[int, int]
+"""See `Notification.about`."""
+TransitionKey = tuple[About, NoticeKind, float | Level, str]
+Place = tuple[About, str, str]
 ATTEMPTS_KEPT: Final = 10
 _STAGE_AFTER: Final = {
     Outcome.NOT_SENT: Stage.PENDING,
@@ -283,7 +293,7 @@ def transition_key(item: Notification, channel: str) -> TransitionKey:
     An incident can worsen several times, but fires once: firing again after a silence is the same transition.
     """
     when = item.notice.level if item.kind is NoticeKind.FIRING else item.notice.at_wall
-    return item.incident, item.kind, when, channel
+    return item.about, item.kind, when, channel
 
 
 def lane_heads(state: State) -> dict[str, int]:
@@ -360,7 +370,7 @@ def notified_channels(state: State, items: Iterable[Notification]) -> tuple[str,
 
 def announces(state: State, item: Notification) -> bool:
     """True for an alert, sent or not, that has not been withdrawn."""
-    return item.kind is not NoticeKind.RESOLVED and not is_withdrawn(state, item)
+    return not item.kind.is_end and not is_withdrawn(state, item)
 
 
 def is_withdrawn(state: State, item: Notification) -> bool:
@@ -371,7 +381,7 @@ def is_withdrawn(state: State, item: Notification) -> bool:
 def has_left(state: State, item: Notification) -> bool:
     """True for an alert that was, may have been or is being delivered, and is not retracted."""
     message = message_of(state, item)
-    if item.kind is NoticeKind.RESOLVED or message.stage is Stage.CANCELLED or item.is_retracted:
+    if item.kind.is_end or message.stage is Stage.CANCELLED or item.is_retracted:
         return False
     return message.stage is not Stage.PENDING or message.arrival is not Arrival.NO
 
@@ -429,9 +439,34 @@ def never_left(state: State, item: Notification) -> bool:
 
 
 def is_open(state: State, item: Notification) -> bool:
-    """True while the item's incident is open."""
+    """True while the item's incident is open, and the outage that it is about, if any."""
     incident = state.incidents.get(item.incident)
-    return incident is not None and incident.is_open
+    return incident is not None and incident.is_open and not has_eased(incident, item)
+
+
+def has_eased(incident: Incident, item: Notification) -> bool:
+    """True if the item is about an outage that has ended before its incident."""
+    outage = item.notice.outage
+    return bool(outage and incident.course and outage <= incident.course.ended_count)
+
+
+def eased_outage(incident: Incident, item: Notification) -> Problem | None:
+    """The outage for which `has_eased` holds. The oldest that is kept stands for those before it."""
+    ended = incident.course.ended if incident.course and has_eased(incident, item) else ()
+    return next((outage for outage in ended if outage.number >= (item.notice.outage or 0)), None)
+
+
+def line_of(state: State, item: Notification) -> About:
+    """What a list gives one line to: the item's incident, or its outage if that has ended before."""
+    incident = state.incidents.get(item.incident)
+    return item.about if incident and has_eased(incident, item) else (item.incident, 0)
+
+
+def closed_wall(state: State, item: Notification) -> float:
+    """When `is_open` ceased to hold for an item whose incident is in the ledger; 0.0 if it still holds."""
+    incident = state.incidents[item.incident]
+    outage = eased_outage(incident, item)
+    return outage.ends_wall if outage else incident.closed_wall
 
 
 def fallback_deliveries(state: State) -> dict[TransitionKey, str]:
@@ -460,7 +495,7 @@ def undelivered_parts(
 
 
 def ended_unsent(state: State) -> list[Notification]:
-    """The alerts that are not known to have arrived, and were withdrawn because their incident ended."""
+    """The alerts that are not known to have arrived, and were withdrawn because their problem ended."""
     messages = state.messages_in(*_WITHDRAWN)
     withdrawn = (
         (item, state.incidents.get(item.incident), message_of(state, item).stage)
@@ -470,7 +505,7 @@ def ended_unsent(state: State) -> list[Notification]:
     return [
         item
         for item, incident, stage in withdrawn
-        if incident is not None and not incident.is_open and item.kind is not NoticeKind.REMINDER
+        if incident is not None and not is_open(state, item) and item.kind is not NoticeKind.REMINDER
         if stage is Stage.CANCELLED or (stage is Stage.SUPERSEDED and incident.muted is None)
     ]
 
@@ -485,14 +520,13 @@ def unmentioned(state: State) -> list[Notification]:
     queued = {name for item in summaries if not item.stage.finished for name in item.members}
     ended = {item.incident for item in unsent}
     alerts = (item for item in indexes.of_incidents(state, ended) if item.kind.is_alert)
-    known = {item.incident for item in alerts if has_arrived(state, item)}
-    known |= {item.incident for item in unsent if item.id in listed}
+    known = {item.about for item in alerts if has_arrived(state, item)}
+    known |= {item.about for item in unsent if item.id in listed}
     since_wall = max(one.closed_wall for one in state.incidents.values()) - MISSED_KEPT_S
     owed = (
         item
         for item in unsent
-        if item.id in queued
-        or (item.incident not in known and state.incidents[item.incident].closed_wall > since_wall)
+        if item.id in queued or (item.about not in known and closed_wall(state, item) > since_wall)
     )
     return sorted(owed, key=lambda item: item.order)[-UNFINISHED_MAX:]
 
@@ -518,18 +552,18 @@ def replaced(state: State, items: Iterable[Notification]) -> set[str]:
     This excludes the latest (it determines what is due next), the latest that was sent (who was notified),
     and the first of each severity (escalation and reminders are timed from it).
     """
-    latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
-    begun: set[tuple[int, str, Severity]] = set()
+    latest: dict[tuple[About, str, NoticeKind, bool], Notification] = {}
+    begun: set[tuple[About, str, Severity]] = set()
     outdated: set[str] = set()
     repeated = (item for item in items if item.kind in REPEATED)
     for item in sorted(repeated, key=lambda item: item.order):
         if is_unfinished(state, item):
             continue
-        first = (item.incident, item.channel, item.notice.severity)
+        first = (item.about, item.channel, item.notice.severity)
         if item.kind is NoticeKind.WORSENED and first not in begun and announces(state, item):
             begun.add(first)
             continue
-        key = (item.incident, item.channel, item.kind, has_left(state, item))
+        key = (item.about, item.channel, item.kind, has_left(state, item))
         if key in latest:
             outdated.add(latest[key].id)
         latest[key] = item
@@ -603,8 +637,8 @@ def extra_page_of(state: State, item: Notification) -> str:
 
 
 def place_of(state: State, item: Notification) -> Place:
-    """The item's incident, channel and extra page. Alerts with the same place need one recovery."""
-    return item.incident, item.channel, extra_page_of(state, item)
+    """What the item is about, its channel and extra page. Alerts with the same place need one recovery."""
+    return item.about, item.channel, extra_page_of(state, item)
 
 
 # Digests

@@ -2,6 +2,7 @@
 
 An incident's first alert on a channel chooses its page there. That is its own, or that of the digest which
 carried the alert. Later messages go under the same key, unless they name an extra page (alerting/pagers.py).
+An outage and a warning of one incident have separate pages, as if they were two incidents.
 Each page has a recovery of its own. One that several incidents share is closed by the last of them.
 """
 
@@ -12,8 +13,9 @@ from itertools import chain
 
 from watchtower.core import indexes
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.outbox import About
 from watchtower.core.ledger.transaction import Transaction
-from watchtower.core.model import Arrival, NoticeKind, Notification, State
+from watchtower.core.model import Arrival, Notification, State
 
 
 class Pages:
@@ -22,9 +24,9 @@ class Pages:
     def __init__(self, state: State) -> None:
         self._state = indexes.indexed(state)
         self._own: dict[int, str] = {}
-        self._keys: dict[tuple[int, str], str] = {}
-        self._open: set[tuple[int, str]] = set()
-        self._extra: dict[tuple[int, str], list[str]] = {}
+        self._keys: dict[tuple[About, str], str] = {}
+        self._open: set[tuple[About, str]] = set()
+        self._extra: dict[tuple[About, str], list[str]] = {}
 
     def _derive(self, incident: int) -> None:
         if incident in self._own:
@@ -32,7 +34,7 @@ class Pages:
         state = self._state
         self._own[incident] = outbox.incident_key(state, incident)
         for item in outbox.openers(state, indexes.of_incidents(state, (incident,))):
-            place = item.incident, item.channel
+            place = item.about, item.channel
             if extra := outbox.extra_page_of(state, item):
                 self._extra.setdefault(place, []).extend(() if item.is_retracted else (extra,))
                 continue
@@ -40,41 +42,41 @@ class Pages:
             self._keys[place] = written_key(state, item) or self._keys.get(place, self._own[item.incident])
             self._open |= set() if item.is_retracted else {place}
 
-    def opened(self, incident: int, channel: str) -> str:
-        """The key of the page, other than an extra one, that the incident may have on the channel, or ""."""
-        self._derive(incident)
-        return self._keys[incident, channel] if (incident, channel) in self._open else ""
+    def opened(self, about: About, channel: str) -> str:
+        """The key of the page, other than an extra one, that may be open for it on the channel, or ""."""
+        self._derive(about[0])
+        return self._keys[about, channel] if (about, channel) in self._open else ""
 
-    def all_opened(self, incident: int, channel: str) -> list[str]:
-        """The keys of all pages that the incident has or may have on the channel."""
-        return list(filter(None, (self.opened(incident, channel), *self._extra.get((incident, channel), ()))))
+    def all_opened(self, about: About, channel: str) -> list[str]:
+        """The keys of all pages that are or may be open for it on the channel."""
+        return list(filter(None, (self.opened(about, channel), *self._extra.get((about, channel), ()))))
 
     def key(self, item: Notification) -> str:
         """The key under which a notification about one incident is sent."""
         if extra := outbox.extra_page_of(self._state, item):
             return extra
-        return self.opened(item.incident, item.channel) or item.notice.page or self._own[item.incident]
+        return self.opened(item.about, item.channel) or item.notice.page or self._own[item.incident]
 
 
-def stays_open(transaction: Transaction, incident: int, channel: str) -> bool:
-    """True if an incident that has closed shares its page on the channel with one that is still open."""
+def stays_open(transaction: Transaction, about: About, channel: str) -> bool:
+    """True if what has ended shares its page on the channel with something that has not."""
     state = transaction.state
-    mine = (item for item in transaction.notifications_of(incident) if item.channel == channel)
+    mine = (item for item in transaction.notifications_about(about) if item.channel == channel)
     keys = filter(None, (shared_key(state, item) for item in mine))
     return any(_is_in_use(transaction, channel, key) for key in keys)
 
 
-def extra_to_close(transaction: Transaction, incident: int) -> list[tuple[str, str]]:
-    """The channels and keys of the extra pages that end with an incident, the latest first."""
+def extra_to_close(transaction: Transaction, about: About) -> list[tuple[str, str]]:
+    """The channels and keys of the extra pages that end with it, the latest first."""
     state = transaction.state
-    items = sorted(transaction.notifications_of(incident), key=lambda item: -item.order)
+    items = sorted(transaction.notifications_about(about), key=lambda item: -item.order)
     places = dict.fromkeys(outbox.place_of(state, item) for item in items if outbox.has_left(state, item))
     return [(channel, key) for _, channel, key in places if key and not _is_in_use(transaction, channel, key)]
 
 
 def is_overtaken(state: State, item: Notification) -> bool:
     """True for the recovery of an extra page that another incident has joined since, and will close."""
-    key = outbox.extra_page_of(state, item) if item.kind is NoticeKind.RESOLVED else ""
+    key = outbox.extra_page_of(state, item) if item.kind.is_end else ""
     return bool(key) and _is_in_use(Transaction(state), item.channel, key)
 
 

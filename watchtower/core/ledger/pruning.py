@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from watchtower.core import indexes
 from watchtower.core.ledger import groups, outbox
+from watchtower.core.ledger.outbox import About
 from watchtower.core.ledger.transaction import with_notifications
 from watchtower.core.model import (
     UNFINISHED,
@@ -92,19 +93,19 @@ def _cancel_among(state: State, unsent: list[Notification]) -> State:
 
 
 def _obsolete(state: State, unsent: list[Notification]) -> list[Notification]:
-    ended = {item.incident for item in unsent if item.kind is NoticeKind.RESOLVED}
-    notified: dict[tuple[int, str], set[str]] = {}
+    ended = {item.incident for item in unsent if item.kind.is_end}
+    notified: dict[tuple[About, str], set[str]] = {}
     for item in indexes.of_incidents(state, ended):
         if outbox.has_left(state, item):
-            notified.setdefault((item.incident, item.channel), set()).add(outbox.extra_page_of(state, item))
+            notified.setdefault((item.about, item.channel), set()).add(outbox.extra_page_of(state, item))
     return [item for item in unsent if _is_obsolete(state, item, notified)]
 
 
-def _is_obsolete(state: State, item: Notification, notified: dict[tuple[int, str], set[str]]) -> bool:
+def _is_obsolete(state: State, item: Notification, notified: dict[tuple[About, str], set[str]]) -> bool:
     """True for a retracted alert, an alert of a closed incident, and the recovery of an unsent alert."""
-    if item.kind is NoticeKind.RESOLVED:
+    if item.kind.is_end:
         # A recovery on a fallback belongs to the alert on the original channel.
-        pages = notified.get((item.incident, item.notice.instead_of or item.channel), ())
+        pages = notified.get((item.about, item.notice.instead_of or item.channel), ())
         is_needed = bool(pages) if item.notice.instead_of else outbox.extra_page_of(state, item) in pages
         return item.attempt == 0 and not is_needed
     return not outbox.is_open(state, item) or bool(item.is_retracted)
@@ -113,7 +114,8 @@ def _is_obsolete(state: State, item: Notification, notified: dict[tuple[int, str
 def _pruned(state: State) -> State:
     """Keep the newest FINISHED_KEPT finished notifications, and those of open incidents.
 
-    Those of one incident are dropped together, because all are needed to know who was notified.
+    Those of one incident are dropped together, because all are needed to know who was notified. So are those
+    of an outage that has ended before its incident, which may stay open for weeks.
     """
     state = _without(state, _outdated(state))
     finished = [item for item in state.notifications.values() if item.stage not in UNFINISHED]
@@ -127,12 +129,24 @@ def _pruned(state: State) -> State:
     # The latest limit notice of each channel prevents a second one in the same hour.
     ceilings = {item.channel: item.id for item in general if item.kind is NoticeKind.CEILING}
     drop = {item.id for item in finished[:old] if item.incident not in kept} - set(ceilings.values())
+    drop |= _of_old_outages(state, finished[:old], finished[old:])
     # A digest is kept as long as any of its members.
     drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
     if state.gate >= STORMS_SINCE:  # so is a summary, or its members would be summarized again
         summaries = (item for item in general if item.kind is NoticeKind.MISSED and not item.dropped)
         drop -= {item.id for item in summaries if (state.notifications.keys() & item.members) - drop}
     return groups.without_old(_without(state, drop)) if drop else state
+
+
+def _of_old_outages(state: State, old: list[Notification], recent: list[Notification]) -> set[str]:
+    """The ids of the `old` notifications whose outage has ended before its incident, and is done with."""
+    incidents = state.incidents
+    of_outages = (item for item in old if item.notice.outage and item.incident in incidents)
+    eased = [item for item in of_outages if outbox.has_eased(incidents[item.incident], item)]
+    if not eased:
+        return set()
+    needed = {item.about for item in (*recent, *outbox.unfinished(state), *outbox.unmentioned(state))}
+    return {item.id for item in eased if item.about not in needed}
 
 
 def _without(state: State, ids: set[str]) -> State:

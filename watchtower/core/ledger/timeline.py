@@ -1,4 +1,4 @@
-"""Reads past acknowledgements and silences from an incident's timeline, which is their only record."""
+"""Reads past acknowledgements and silences from an incident's timeline, which is their main record."""
 
 from __future__ import annotations
 
@@ -31,6 +31,8 @@ def _actions(incident: Incident) -> list[int]:
 
 def end_of_acknowledgement(incident: Incident) -> Step | None:
     """The withdrawal or the change that has ended its latest acknowledgement, if that has ended."""
+    if incident.course:
+        return incident.ack_end or None
     if incident.ack is not None or not (places := _actions(incident)):
         return None
     steps = incident.timeline[places[-1] :]
@@ -46,7 +48,12 @@ def possible_end_of_acknowledgement(incident: Incident) -> Step | None:
     If it has not, that costs a needless page each time that the timeline has been wholly replaced.
     """
     end = end_of_acknowledgement(incident)
-    if end is None and incident.ack is None and len(incident.timeline) >= TIMELINE_KEPT:
+    if (
+        end is None
+        and incident.ack is None
+        and not incident.course
+        and len(incident.timeline) >= TIMELINE_KEPT
+    ):
         return _first_change(incident.timeline)
     return end
 
@@ -72,7 +79,7 @@ def predates_end_of_acknowledgement(incident: Incident, notice: Notice) -> bool:
     if end is None:
         return False
     # Any peer may date a withdrawal, and its clock may be behind.
-    earlier = incident.timeline[: incident.timeline.index(end)]
+    earlier = incident.timeline[: incident.timeline.index(end)] if end in incident.timeline else ()
     return notice.at_wall < end.at_wall or any(notice.at_wall == step.at_wall for step in earlier)
 
 

@@ -36,6 +36,10 @@ class Transaction:
         """The notifications of an incident."""
         return indexes.of_incidents(self.state, (incident,))
 
+    def notifications_about(self, about: tuple[int, int]) -> list[Notification]:
+        """Those of one of its outages, or the others (`Notification.about`)."""
+        return [item for item in self.notifications_of(about[0]) if item.about == about]
+
     def put_incident(self, incident: Incident) -> None:
         """Add or replace an incident."""
         if self.state.incidents is self._before.incidents:

@@ -74,3 +74,5 @@ class Unmet(Struct, frozen=True):
     """One of its clauses tests the status."""
     is_wrong_shape: bool = False
     """The response is not the document that the condition is written for."""
+    place: int | None = None
+    """The position of the condition in its list; None for a warning of the probe itself."""

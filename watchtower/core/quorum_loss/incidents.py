@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cached_property
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting import active_hours, announce, groups, muting
@@ -109,9 +109,10 @@ class LocalIncidents:
         """Open, change, close and mute incidents. Start afresh if the ledger's incidents have changed."""
         if self._origin is None:
             self.outages = SeenOutages()
-            self.outages.follow(context.state, context, own)
+            self.outages.follow(_without_courses(context.state), context, own)
         if context.state.incidents is not self._origin:
-            self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
+            self._origin, self._due_boot = context.state.incidents, {}
+            self._state = _without_courses(context.state)
         self._seen_down.update(subject for subject in own.down if not is_posted(subject))
         before = self._unmuted()
         self._held = self._verdicts(context, own)
@@ -172,7 +173,8 @@ class LocalIncidents:
             return
         items: dict[int, list[Notification]] = {}
         for item in context.state.notifications.values():
-            items.setdefault(item.incident, []).append(item)
+            if (origin := (self._origin or {}).get(item.incident)) and not outbox.has_eased(origin, item):
+                items.setdefault(item.incident, []).append(item)
         opened = filter(None, map(self._state.open_incident, own.down))
         unmuted = [
             incident
@@ -230,6 +232,23 @@ class LocalIncidents:
         return held
 
 
+def _without_courses(state: State) -> State:
+    """The ledger with each open incident as people were told of it. A lone peer follows no course."""
+    plain = {
+        number: replace(
+            incident,
+            level=problem.level if problem.well_wall else incident.level,
+            severity=problem.severity if problem.well_wall else incident.severity,
+            since_wall=problem.since_wall,
+            is_flapping=False,
+            course=UNSET,
+        )
+        for number, incident in state.incidents.items()
+        if incident.is_open and (problem := incident.problem)
+    }
+    return replace(state, incidents={**state.incidents, **plain}) if plain else state
+
+
 @per_pass
 def _overdue_causes(context: Context) -> frozenset[str]:
     return groups.overdue_causes(context, context.own_votes or ())
@@ -265,12 +284,12 @@ class LedgerAlerts:
 
     def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
         self._state = state
-        self._left: dict[tuple[int, str], list[Notification]] = {}
+        self._left: dict[tuple[outbox.About, str], list[Notification]] = {}
         self._open: set[tuple[str, str]] = set()
         self._steps: dict[tuple[int, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
         for item in state.notifications.values():
-            if item.kind is NoticeKind.RESOLVED and not outbox.is_withdrawn(state, item):
+            if item.kind.is_end and not outbox.is_withdrawn(state, item):
                 self._ends.setdefault((item.service, item.channel), []).append(item)
             # An earlier incident of the cluster is not about this loss of the majority.
             elif item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced:
@@ -282,11 +301,13 @@ class LedgerAlerts:
         state = self._state
         if not outbox.has_left(state, item):
             return
-        self._left.setdefault((item.incident, item.channel), []).append(item)
+        self._left.setdefault((item.about, item.channel), []).append(item)
         if not (outbox.is_open(state, item) and outbox.has_arrived(state, item)):
             return
         self._open.add((item.service, item.channel))
-        if is_outage(item.service, item.notice.level) and item.kind is not NoticeKind.FLAPPING:
+        if is_outage(item.service, item.notice.level) and (
+            item.notice.outage or item.kind is not NoticeKind.FLAPPING
+        ):
             step = item.notice.step if item.kind is NoticeKind.ESCALATION else 0
             for key in ((item.incident, name) for name in (item.channel, item.notice.instead_of) if name):
                 self._steps[key] = max(step, self._steps.get(key, 0))
@@ -297,10 +318,19 @@ class LedgerAlerts:
 
     def sent_wall(self, subject: str, channel: str) -> float:
         """The creation time of the last alert that the channel received for the latest incident, or 0.0."""
-        items = self._left.get((self._state.service(subject).incident, channel), ())
+        items = self._of_latest(subject, channel)
         return max(
             (item.created_wall for item in items if outbox.has_arrived(self._state, item)), default=0.0
         )
+
+    def _of_latest(self, subject: str, channel: str) -> list[Notification]:
+        return [item for about in self._latest(subject) for item in self._left.get((about, channel), ())]
+
+    def _latest(self, subject: str) -> set[outbox.About]:
+        """What the alerts of the subject's latest incident are about, except outages that have ended."""
+        number = self._state.service(subject).incident
+        incident = self._state.incidents.get(number)
+        return {(number, 0), (number, incident.outage_number if incident else 0)}
 
     def has_taken_over(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
@@ -311,7 +341,9 @@ class LedgerAlerts:
 
     def has_page(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the open incident of `service` uses the page that `alert` opened."""
-        return alert.thread in self._pages.all_opened(self._state.service(service).incident, alert.taken_by)
+        return any(
+            alert.thread in self._pages.all_opened(about, alert.taken_by) for about in self._latest(service)
+        )
 
     def is_page_in_use(self, alert: UnconfirmedAlert) -> bool:
         """True if any open incident uses the page that `alert` is about."""
@@ -329,12 +361,12 @@ class LedgerAlerts:
     def unended(self) -> Iterator[tuple[str, str, list[Notification]]]:
         """The alerts that no recovery has followed yet, with their channel and page, incident by incident."""
         state = self._state
-        for (number, channel), items in self._left.items():
-            ends = (end for end in self._ends.get((items[0].service, channel), ()) if end.incident == number)
+        for (about, channel), items in self._left.items():
+            ends = (end for end in self._ends.get((items[0].service, channel), ()) if end.about == about)
             unsent = {outbox.extra_page_of(state, end) for end in ends if outbox.is_unfinished(state, end)}
             by_page: dict[str, list[Notification]] = {}
             for item in items:
                 by_page.setdefault(outbox.extra_page_of(state, item), []).append(item)
             for extra, some in by_page.items():
                 if outbox.is_open(state, items[0]) or extra in unsent:
-                    yield channel, extra or self._pages.opened(number, channel), some
+                    yield channel, extra or self._pages.opened(about, channel), some

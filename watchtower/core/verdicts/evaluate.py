@@ -175,9 +175,13 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     """The current vote of each voter of `service`, or why it is not counted."""
     if isinstance(service.target, HeartbeatTarget):
         return ()
+    votes = {
+        peer: vote_of(state, peer, service, ineligible_for(service, state, peer, view, now), view)
+        for peer in placement.voters(state, service)
+    }
+    is_intermittent = quorum.failed_probes([vote for vote, reason in votes.values() if not reason])
     seen: list[Evidence] = []
-    for peer in placement.voters(state, service):
-        vote, reason = vote_of(state, peer, service, ineligible_for(service, state, peer, view, now), view)
+    for peer, (vote, reason) in votes.items():
         if reason:
             text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
             seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text))
@@ -190,6 +194,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
                     latency_ms=vote.latency_ms,
                     suspect=vote.suspect,
                     finding=notified_finding(vote.finding or "") or UNSET,
+                    failed_probes=vote.failed_probes if is_intermittent else UNSET,
                 )
             )
     return tuple(seen)

@@ -35,6 +35,7 @@ from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.view import STILL_S, View, is_clock_off
 
 _NONE: Final = dict.fromkeys(Opinion, 0)
+_UNANSWERED: Final = (ResultKind.TIMEOUT, ResultKind.UNREACHABLE, ResultKind.DNS)
 FRESH_S: Final = 15.0
 NO_QUORUM: Final = "no majority"
 RESUMING: Final = "the majority has just returned, waiting for reports"
@@ -77,7 +78,39 @@ def judge(
     if level is Level.UP and is_partial and _may_be_spreading(votes, counts, n):
         level = None
     since_wall = min((vote.since_wall for vote in failing), default=0.0)
-    return Verdict(level=level, reason=reason_for(level, counts, n), since_wall=since_wall, counts=counts)
+    # One peer may have seen it down for days before a majority does.
+    down_walls = sorted(vote.since_wall for vote in failing if vote.opinion is Opinion.DOWN)[: n // 2 + 1]
+    counted = failed_probes(votes) if level is Level.PARTIAL else None
+    return Verdict(
+        level=level,
+        reason=f"some requests fail: {failed_probes_text(counted)}"
+        if counted
+        else reason_for(level, counts, n),
+        since_wall=since_wall,
+        counts=counts,
+        down_wall=down_walls[-1] if down_walls else 0.0,
+    )
+
+
+def failed_probes(votes: Sequence[Vote]) -> tuple[int, int] | None:
+    """The count of a failing peer, if the service fails some of its requests.
+
+    Probes that get no answer from one peer alone may be lost on that peer's way to it.
+    """
+    counting = [vote for vote in votes if vote.failed_probes]
+    counts = (
+        vote.failed_probes
+        for vote in counting
+        if vote.failed_probes
+        and vote.opinion is Opinion.DOWN
+        and (len(counting) > 1 or vote.kind not in _UNANSWERED)
+    )
+    return max(counts, default=None)
+
+
+def failed_probes_text(counted: tuple[int, int]) -> str:
+    """`4 of the last 10 probes failed`."""
+    return f"{counted[0]} of the last {counted[1]} probes failed"
 
 
 def _have_recovered(votes: Sequence[Vote], opened_by: int) -> bool:

@@ -1,0 +1,414 @@
+"""The problems of an incident: which outage or warning people are told of, and when that has ended.
+
+The status of an incident is always exact. Its `Course` decides about its messages, by these invariants:
+
+1. An incident has at most one open outage, and one warning. Each has its own start, alerts, pages, escalation
+   and acknowledgement. Messages are about the outage while one is open, and else about the warning.
+2. What people were told covers that problem, its worst status and its failing conditions, and no more. A new
+   outage, a worse status, another condition and a failure that lasts after flapping are news.
+3. A problem stays open until it has not failed for its wait. A failure within the wait is the same problem.
+   Nothing is sent during the wait, and the escalation stands still.
+
+        the problem                      waits for
+        is flapping                      twice the longest gap between its failures, within bounds
+        is an outage, a warning remains  one interval, if somebody has been told of it
+        any other                        nothing
+
+4. A problem is flapping if it begins within one interval of a recovery, or is the third within 60 intervals.
+   With `alerting.flap`, the count of changes decides that, and the wait.
+
+Everything here computes the next course. incidents.py proposes it, ledger/incidents.py ends pages and
+acknowledgements accordingly, and announce.py sends the news.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from itertools import pairwise
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting import flapping, routing
+from watchtower.core.alerting.context import Context, notifications_of, severity, severity_now
+from watchtower.core.history.downtime import down_periods
+from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger.incidents import Move
+from watchtower.core.model import (
+    CLOCKS_DIFFER_S,
+    Course,
+    Flapping,
+    Incident,
+    Level,
+    NoticeKind,
+    Opinion,
+    Problem,
+    Severity,
+)
+from watchtower.core.records.chaos import RunOutcome
+from watchtower.core.rules import placement
+from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service, Settings
+from watchtower.core.targets import HeartbeatTarget, PeerTarget
+from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.versions import PROBLEMS_SINCE
+from watchtower.core.view import HeldVerdict
+
+INTERVAL_MAX_S: Final = 60.0
+UNPROBED_INTERVAL_S: Final = 30.0
+"""The interval of heartbeats, peers and channels."""
+MEMORY_INTERVALS: Final = 60
+MEMORY_MIN_S: Final = 300.0
+"""Within these, the third failure is flapping, and a condition that fails again is no news."""
+WAIT_MIN_INTERVALS: Final = 4
+WAIT_MAX_S: Final = 1_800.0
+LASTING_INTERVALS: Final = 4
+LASTING_MIN_S: Final = 60.0
+"""A failure that lasts this long settles the flapping."""
+AFTER_EXPERIMENT_S: Final = 30.0
+"""A failure that is confirmed this soon after an experiment is still put down to it."""
+ENDED_KEPT: Final = 5
+DOWN_FOR_SOME: Final = "down"
+"""The condition of a warning that stands for a minority of peers which see the service down."""
+_FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+
+
+class Status(Struct, frozen=True, kw_only=True):
+    """What the votes say of a subject now. `conditions` are those of a warning that fail."""
+
+    level: Level
+    severity: Severity
+    since_wall: float = 0.0
+    conditions: frozenset[str] = frozenset()
+
+    @property
+    def is_outage(self) -> bool:
+        """True if it is more than a warning."""
+        return incidents.is_outage(self.level, self.severity)
+
+
+def applies(context: Context, subject: str) -> bool:
+    """True if the subject's incidents get a course. The others follow flapping.py, and ease in silence."""
+    if context.state.gate < PROBLEMS_SINCE or context.own_votes is not None:
+        return False
+    is_own = subject == CLUSTER_SUBJECT or subject.startswith(CHANNEL_PREFIX)
+    return is_own or subject in context.settings.services
+
+
+def interval_s(subject: str, settings: Settings) -> float:
+    """The interval by which the waits of a subject are measured."""
+    service = _probed(subject, settings)
+    return min(service.interval_s, INTERVAL_MAX_S) if service else UNPROBED_INTERVAL_S
+
+
+def _probed(subject: str, settings: Settings) -> Service | None:
+    service = settings.services.get(subject)
+    return None if service is None or isinstance(service.target, HeartbeatTarget | PeerTarget) else service
+
+
+def _memory_s(subject: str, settings: Settings) -> float:
+    return max(MEMORY_MIN_S, MEMORY_INTERVALS * interval_s(subject, settings))
+
+
+# The present status
+
+
+def status_of(context: Context, incident: Incident, held: HeldVerdict) -> Status:
+    """The status to which the incident moves, given a verdict that holds."""
+    subject, level, course = incident.service, held.level, incident.course or Course()
+    if level is Level.UP:
+        return Status(level=level, severity=incident.severity)
+    now = severity_now(context, subject, level)
+    if level is Level.PARTIAL and not incidents.is_outage(incident.level, incident.severity):
+        # That the other voters are missing makes nothing worse that was reported already.
+        is_known = course.conditions.get(DOWN_FOR_SOME) == 0 or not _probed(subject, context.settings)
+        now = severity(subject, level, context.settings) if is_known else now
+    if not incidents.is_outage(level, now):
+        return Status(level=level, severity=now, conditions=conditions(context, subject, level, course))
+    since_wall = held.verdict.down_wall or held.verdict.since_wall
+    # The trouble of a channel or a peer may date from before it got worse.
+    is_own = incident.opened_wall < since_wall <= context.now.wall
+    return Status(level=level, severity=now, since_wall=since_wall if is_own else 0.0)
+
+
+def conditions(context: Context, subject: str, level: Level, course: Course) -> frozenset[str]:
+    """The conditions that fail for a majority of the voters, or for any during a partial outage."""
+    state, service = context.state, _probed(subject, context.settings)
+    if service is None:
+        return frozenset()
+    seen = evaluate.evidence(service, state, context.view, context.now)
+    votes = [placement.vote(state, one.peer, service) for one in seen if one.opinion in _FAILING]
+    counts = Counter(name for vote in votes for name in vote.conditions or ())
+    failing = {name for name, count in counts.items() if level is Level.PARTIAL or 2 * count > len(seen)}
+    outage = course.outage or next(reversed(course.ended), None)
+    ended_wall = (outage.well_wall or context.now.wall) if outage else 0.0
+    down = (vote for vote in votes if vote.opinion is Opinion.DOWN)
+    down_walls = (
+        quorum.counts_from_wall(vote, ended_wall, evaluate.probed_within_s(service)) for vote in down
+    )
+    if any(context.now.wall - wall >= service.confirm.partial_after_s for wall in down_walls):
+        failing.add(DOWN_FOR_SOME)
+    return frozenset(failing)
+
+
+# The next course
+
+
+def first(context: Context, incident: Incident) -> Course:
+    """The course of an incident that is about to open."""
+    status = Status(level=incident.level, severity=incident.severity, since_wall=incident.since_wall)
+    if not status.is_outage:
+        status = replace(status, conditions=conditions(context, incident.service, incident.level, Course()))
+    return following(context, replace(incident, course=Course()), status)
+
+
+def following(context: Context, incident: Incident, status: Status) -> Course:
+    """The incident's course with that status. A problem whose wait is over is still open in it."""
+    course = incident.course or Course()
+    if status.is_outage:
+        outage = course.outage or _begun(context, incident, status, course.ended_count + 1)
+        return replace(course, outage=_failing(context, incident, outage, status))
+    if course.outage:
+        return replace(course, outage=_well(context, incident, course.outage, status))
+    if status.level is Level.UP and course.warning:
+        warning = _well(context, incident, course.warning, status)
+    else:
+        warning = _failing(context, incident, course.warning or _begun(context, incident, status, 0), status)
+    return _with_conditions(context, incident.service, replace(course, warning=warning), status)
+
+
+def has_ended(problem: Problem, now_wall: float) -> bool:
+    """True if the problem's wait is over."""
+    return 0 < problem.ends_wall <= now_wall
+
+
+def after_outage(context: Context, incident: Incident, outage: Problem, status: Status) -> Course:
+    """The course once its `outage` has ended, and the warning with that status remains."""
+    course, now_wall = incident.course or Course(), context.now.wall
+    ended = (*course.ended, replace(outage, ends_wall=now_wall))
+    earlier_s = course.earlier_s + sum(one.failing_s(now_wall) for one in ended[:-ENDED_KEPT])
+    course = replace(course, outage=None, ended=ended[-ENDED_KEPT:], earlier_s=earlier_s)
+    status = replace(status, since_wall=outage.well_wall)
+    return following(context, replace(incident, course=course), status)
+
+
+def settles_wall(subject: str, problem: Problem, settings: Settings) -> float:
+    """When the present failure of a flapping problem has lasted; infinite if that changes nothing."""
+    counts = problem.flapping is Flapping.RELAPSED or (
+        problem.flapping is Flapping.BEGUN and settings.alerting.flap
+    )
+    if problem.well_wall or not counts:
+        return math.inf
+    return problem.failed_wall + max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(subject, settings))
+
+
+def _begun(context: Context, incident: Incident, status: Status, number: int) -> Problem:
+    earlier = _earlier_failures(context, incident.service, number)
+    # A vote may be left over from the previous failure.
+    since_wall = max([status.since_wall or context.now.wall, *(ended_wall for _, ended_wall in earlier)])
+    problem = Problem(
+        number=number,
+        level=status.level,
+        severity=status.severity,
+        since_wall=since_wall,
+        failed_wall=since_wall,
+        is_experiment=_is_experiment_running(context),
+    )
+    memory_s = _memory_s(incident.service, context.settings)
+    recent = [failure for failure in earlier if since_wall - failure[0] <= memory_s] or earlier[-1:]
+    if problem.is_experiment or not _keeps_failing(context, incident, problem, recent):
+        return problem
+    # Withholding the messages that feed a dead man's switch would make it fire.
+    failing = replace(incident, level=status.level, severity=status.severity)
+    if any(map(context.settings.is_switch, routing.channels(context, failing))):
+        return problem
+    starts = [*(began_wall for began_wall, _ in recent[1:]), since_wall]
+    gaps_s = (start - ended_wall for start, (_, ended_wall) in zip(starts, recent, strict=False))
+    return replace(problem, flapping=Flapping.BEGUN, gap_s=max(gaps_s, default=0.0))
+
+
+def _keeps_failing(
+    context: Context, incident: Incident, problem: Problem, recent: list[tuple[float, float]]
+) -> bool:
+    """True if the problem is flapping from its start, after the `recent` failures."""
+    subject, settings = incident.service, context.settings
+    if flap := settings.alerting.flap:
+        return len(_changes(context, subject, problem)) >= flap.high * flap.window
+    if not recent:
+        return False
+    # The end of an outage that leaves a warning is announced later.
+    ended = incident.course.ended[-1:] if incident.course and problem.number else ()
+    recovered_wall = max([recent[-1][1], *(outage.ends_wall for outage in ended)])
+    return len(recent) >= 2 or problem.since_wall - recovered_wall <= interval_s(subject, settings)
+
+
+def _earlier_failures(context: Context, subject: str, number: int) -> list[tuple[float, float]]:
+    """The start and end of the failures of that kind, except those that a wrong clock put in the future."""
+    row = context.state.service(subject)
+    failures = row.outages if number else row.warnings
+    return [failure for failure in failures or () if failure[1] <= context.now.wall]
+
+
+def _changes(context: Context, subject: str, problem: Problem) -> list[float]:
+    """The starts and ends of failures that `alerting.flap` counts now, with those of the problem's latest."""
+    walls = [wall for failure in _earlier_failures(context, subject, problem.number) for wall in failure]
+    if problem.well_wall not in walls:
+        walls += filter(None, (problem.failed_wall, problem.well_wall))
+    since_wall = context.now.wall - flapping.flap_window_s(subject, context.settings)
+    return sorted(wall for wall in walls if wall > since_wall)
+
+
+def _is_experiment_running(context: Context) -> bool:
+    return any(
+        run.outcome is RunOutcome.RUNNING or 0 <= context.now.wall - run.ended_wall < AFTER_EXPERIMENT_S
+        for run in context.state.runs or ()
+    )
+
+
+def _failing(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
+    now_wall = context.now.wall
+    if problem.well_wall:
+        problem = _relapsed(context, incident, problem, status)
+    if incidents.move(problem.level, status.level) is Move.WORSENED:
+        problem = replace(problem, level=status.level, severity=status.severity)
+    if problem.failed_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
+        problem = replace(problem, failed_wall=now_wall)
+    if now_wall < settles_wall(incident.service, problem, context.settings):
+        return problem
+    was_relapse = problem.flapping is Flapping.RELAPSED
+    return replace(problem, flapping=Flapping.SETTLED if was_relapse else None, paused_s=0.0)
+
+
+def _relapsed(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
+    failed_wall = max(status.since_wall or context.now.wall, problem.well_wall)
+    gap_s = failed_wall - problem.well_wall
+    items = (item for item in notifications_of(context, incident) if item.about[1] == problem.number)
+    is_escalating = any(outbox.announces(context.state, item) for item in items)
+    return replace(
+        problem,
+        failed_wall=failed_wall,
+        well_wall=0.0,
+        ends_wall=0.0,
+        cause="",
+        failures=problem.failures + 1,
+        well_s=problem.well_s + gap_s,
+        paused_s=problem.paused_s + gap_s if is_escalating else 0.0,
+        flapping=Flapping.RELAPSED if problem.flapping is Flapping.BEGUN else problem.flapping,
+        gap_s=max(problem.gap_s, gap_s),
+    )
+
+
+def _well(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
+    now_wall = context.now.wall
+    if not problem.well_wall:
+        problem = replace(problem, well_wall=now_wall, cause=cause_of(incident))
+    elif problem.well_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
+        problem = replace(problem, well_wall=now_wall)
+    if problem.flapping is Flapping.SETTLED and not context.settings.alerting.flap:
+        problem = replace(problem, flapping=Flapping.RESUMED)
+    return replace(problem, ends_wall=problem.well_wall + _wait_s(context, incident, problem, status))
+
+
+def cause_of(incident: Incident) -> str:
+    """What most of the peers see that agree with the incident's status, or else its reason."""
+    wanted = _FAILING if incident.level is Level.PARTIAL else (Opinion(incident.level),)
+    texts = Counter(one.text for one in incident.evidence if one.opinion in wanted and one.text)
+    return texts.most_common(1)[0][0] if texts else incident.reason
+
+
+def _wait_s(context: Context, incident: Incident, problem: Problem, status: Status) -> float:
+    subject, settings = incident.service, context.settings
+    usual_s = 0.0
+    if status.level is not Level.UP:
+        items = (item for item in notifications_of(context, incident) if item.notice.outage)
+        usual_s = interval_s(subject, settings) * any(outbox.has_left(context.state, item) for item in items)
+    if not problem.is_flapping:
+        return usual_s
+    if flap := settings.alerting.flap:
+        changes, calm_count = _changes(context, subject, problem), math.ceil(flap.low * flap.window)
+        if len(changes) < calm_count:
+            return usual_s
+        return max(
+            usual_s, changes[-calm_count] + flapping.flap_window_s(subject, settings) - problem.well_wall
+        )
+    return flapping_wait_s(subject, problem, settings)
+
+
+def flapping_wait_s(subject: str, problem: Problem, settings: Settings) -> float:
+    """How long a flapping problem must not fail before it has ended, unless `alerting.flap` is set."""
+    return min(max(2 * problem.gap_s, WAIT_MIN_INTERVALS * interval_s(subject, settings)), WAIT_MAX_S)
+
+
+def _with_conditions(context: Context, subject: str, course: Course, status: Status) -> Course:
+    """Record which conditions fail. One is an addition unless it has been reported, and failed recently."""
+    known, now_wall, warning = course.conditions, context.now.wall, course.warning
+    if warning is None or status.conditions == {name for name, ended_wall in known.items() if not ended_wall}:
+        return course
+    since_wall = now_wall - _memory_s(subject, context.settings)
+    covered = {
+        name: ended_wall or now_wall for name, ended_wall in known.items() if not 0 < ended_wall < since_wall
+    }
+    # If none is known, the first alert was sent before a majority agreed on any.
+    if known and status.conditions - covered.keys():
+        warning = replace(warning, additions=warning.additions + 1)
+    return replace(
+        course, warning=warning, conditions=covered | dict.fromkeys(sorted(status.conditions), 0.0)
+    )
+
+
+# Incidents of earlier command versions
+
+
+def adopted(context: Context, incident: Incident) -> Course:
+    """The course that the timeline and the alerts of an incident show."""
+    state = context.state
+    alerts = [item for item in notifications_of(context, incident) if outbox.announces(state, item)]
+    of_outage = [item for item in alerts if incidents.is_outage(item.notice.level, item.notice.severity)]
+    is_down = incidents.is_outage(incident.level, incident.severity)
+    periods = down_periods(incident)
+    last_wall = incident.timeline[-1].at_wall if incident.timeline else incident.opened_wall
+
+    outage = None
+    if is_down or of_outage:
+        worst = incidents.worst_of(incident)
+        since_wall, until_wall = periods[-1] if periods else (incident.since_wall, 0.0)
+        outage = Problem(
+            number=1,
+            level=Level.DOWN if worst.level is Level.DOWN else Level.PARTIAL,
+            severity=worst.severity,
+            since_wall=since_wall,
+            failed_wall=since_wall,
+            well_wall=0.0 if is_down else until_wall or last_wall,
+            cause="" if is_down else cause_of(replace(incident, level=worst.level, evidence=worst.evidence)),
+        )
+    warning = None
+    if outage is None or len(alerts) > len(of_outage):
+        mild = [step.level for step in incident.timeline if step.level in (Level.DEGRADED, Level.PARTIAL)]
+        level = Level.PARTIAL if mild and Level.DEGRADED not in mild else Level.DEGRADED
+        turns = state.service(incident.service).turns
+        turned_wall = turns[-1] if incident.is_flapping and turns else incident.since_wall
+        warning = Problem(
+            level=level,
+            severity=severity(incident.service, level, context.settings),
+            since_wall=incident.since_wall,
+            failed_wall=turned_wall,
+            well_wall=turned_wall if incident.level is Level.UP else 0.0,
+        )
+    # The notice of flapping has covered only the kind of failure during which it was sent.
+    if incident.is_flapping and outage and any(item.kind is NoticeKind.FLAPPING for item in of_outage):
+        outage = _as_flapping(context, incident, outage)
+    elif incident.is_flapping and warning:
+        warning = _as_flapping(context, incident, warning)
+    is_partial = incident.level is Level.PARTIAL and any(
+        one.opinion is Opinion.DOWN for one in incident.evidence
+    )
+    return Course(outage=outage, warning=warning, conditions={DOWN_FOR_SOME: 0.0} if is_partial else {})
+
+
+def _as_flapping(context: Context, incident: Incident, problem: Problem) -> Problem:
+    turns = context.state.service(incident.service).turns
+    since_wall = context.now.wall - flapping.flap_window_s(incident.service, context.settings)
+    recent = [turn for turn in turns if turn > since_wall]
+    gap_s = max((later - earlier for earlier, later in pairwise(recent)), default=0.0)
+    return replace(problem, flapping=Flapping.RELAPSED, gap_s=gap_s)
