@@ -48,10 +48,17 @@ _CLAIMS: Final = {
     Claim.OUTAGE: re.compile(r"DOWN|FIRING"),
     Claim.FAILURE: re.compile(r"(PARTIAL|FLAPPING).*\("),
 }
-_ENDS: Final = {"RECOVERED": Word.UP, "RESOLVED": Word.UP, "EXPIRED": Word.DROPPED, "CLOSED": Word.DROPPED}
+_ENDS: Final = {
+    "OUTAGE ENDED": Word.UP,
+    "RECOVERED": Word.UP,
+    "RESOLVED": Word.UP,
+    "EXPIRED": Word.DROPPED,
+    "CLOSED": Word.DROPPED,
+}
 _NOTICES: Final = ("RATE LIMIT", "CONFIG", "TEST", "AUDIT")
 _HEADINGS: Final = {
     "Recovered": Word.UP,
+    "Outage ended": Word.UP,
     "Expired": Word.DROPPED,
     "No longer monitored": Word.DROPPED,
 }
@@ -97,8 +104,16 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
         return next(filter(begins.search, lines), self.subject if not self.is_summary else "")
 
     def calls_flapping(self, service: str) -> bool:
-        """Whether it says that the service is flapping."""
-        return "FLAPPING" in self.about(service)
+        """Whether it says that the service is flapping, or keeps failing."""
+        line = self.about(service)
+        is_noted = "keeps failing" in line or (line == self.subject and "It keeps failing" in self.text)
+        return is_noted or "FLAPPING" in line
+
+    def leaves_warning(self, service: str) -> bool:
+        """Whether it says that only the outage of the service has ended."""
+        lists = (part for part in self.text.split("\n\n") if part.startswith("Outage ended ("))
+        is_listed = any(name == service for part in lists for name, _ in _listed(part, Word.UP))
+        return is_listed or self.subject.startswith("[OUTAGE ENDED]")
 
     @property
     def is_notice(self) -> bool:
@@ -197,10 +212,18 @@ class Reader:
     def __init__(self) -> None:
         self.last: dict[str, tuple[Word, Delivery]] = {}
         self._confirmed: dict[str, tuple[Word, Delivery]] = {}
+        self._warned: dict[str, tuple[Word, Delivery]] = {}
 
     def take(self, delivery: Delivery) -> None:
         """Read one message. Where a removed peer withdraws its alert, the majority's last word stands."""
         said = {name: (word, delivery) for name, word in read(delivery).items() if word is not Word.PAST}
+        for name, (word, _) in said.items():
+            if word is Word.UP and delivery.leaves_warning(name):  # a warning from before stands again
+                said[name] = self._warned.get(name, said[name])
+            elif word is not Word.DOWN:
+                self._warned.pop(name, None)
+            elif claim_of(delivery, name) is Claim.WARNING or "PARTIAL" in delivery.about(name):
+                self._warned[name] = word, delivery
         self.last |= said
         if delivery.is_confirmed:
             self._confirmed |= said

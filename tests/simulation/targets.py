@@ -149,7 +149,13 @@ class Targets:
             at_wall=began.wall,
             duration_ms=20.0,
             facts={"status": 503.0} if condition == "unready" else {},
+            conditions=self._failing_conditions(service.name, condition)
+            if opinion is Opinion.DEGRADED
+            else (),
         )
+
+    def _failing_conditions(self, service: str, worst: str) -> tuple[str, ...]:
+        return tuple(sorted({worst, *(name for name in WARNINGS if self._troubles[service][name])}))
 
     def _condition(self, me: str, service: Service) -> str:
         if isinstance(service.target, PeerTarget):

@@ -290,6 +290,8 @@ def _remark_on(lead: _Row) -> str:
     sentences = []
     if lead.is_unacknowledged:
         sentences.append(wording.NOBODY)
+    if remark := wording.flapping_remark(lead.item, lead.settings):
+        sentences.append(remark)
     if risk := wording.risk_phrase(lead.facts.lost_redundancy):
         sentences.append(f"It is {risk}.")
     return " ".join(sentences)
@@ -653,6 +655,8 @@ def _line(row: _Row) -> str:
         line += f" ({cause})"
     if failed_probes := wording.failed_probes(item.notice.evidence):
         line += f", {failed_probes}"
+    if item.kind is not NoticeKind.FLAPPING and item.notice.problem and item.notice.problem.flapping:
+        line += ", keeps failing"
     line += wording.unconfirmed(item.notice)
     if row.is_unacknowledged:
         line += ", not acknowledged"

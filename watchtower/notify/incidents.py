@@ -26,7 +26,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.alerting import problems
 from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
@@ -262,7 +261,11 @@ def _alert(context: _Context, opening: _Opening) -> Message:
     failed_probes = wording.failed_probes(notice.evidence)
     score = failed_probes if context.is_intermittent else wording.score(notice.evidence)
     subject_parts = [title, score + unconfirmed]
-    sentences = (opening.remark, failed_probes and f"{failed_probes}.", _flapping_remark(context))
+    sentences = (
+        opening.remark,
+        failed_probes and f"{failed_probes}.",
+        wording.flapping_remark(facts.item, context.settings),
+    )
     remark = " ".join(filter(None, sentences))
     if risk := wording.risk_phrase(facts.lost_redundancy):
         subject_parts = [f"{title}: {risk}"]
@@ -282,16 +285,6 @@ def _alert(context: _Context, opening: _Opening) -> Message:
         evidence=wording.peer_evidence(notice.evidence, context.settings),
         since_wall=notice.since_wall,
     )
-
-
-def _flapping_remark(context: _Context) -> str:
-    problem = context.notice.problem
-    if not (problem and problem.is_flapping):
-        return ""
-    if context.settings.alerting.flap:
-        return "It keeps failing, so its end will be reported once it is stable."
-    wait = rounded_duration(problems.flapping_wait_s(context.subject, problem, context.settings))
-    return f"It keeps failing, so its end will be reported after {wait} without a failure."
 
 
 def _alert_outline(context: _Context, headline: str, remark: str) -> Outline:

@@ -15,6 +15,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from watchtower.core import phrases
+from watchtower.core.alerting import problems
 from watchtower.core.alerting.incidents import Ending
 from watchtower.core.dependencies.causes import AffectedServices
 from watchtower.core.dependencies.risk import Threat
@@ -27,6 +28,7 @@ from watchtower.core.model import (
     Level,
     Muted,
     Notice,
+    Notification,
     Opinion,
     finding_of,
 )
@@ -261,6 +263,17 @@ def failed_probes(evidence: tuple[Evidence, ...]) -> str:
     counts = (item.failed_probes for item in evidence if item.failed_probes and item.opinion is Opinion.DOWN)
     counted = max(counts, default=None)
     return failed_probes_text(counted) if counted else ""
+
+
+def flapping_remark(alert: Notification, settings: Settings) -> str:
+    """The note on an alert whose end will wait because its problem is flapping; or ""."""
+    problem = alert.notice.problem
+    if not (problem and problem.flapping):
+        return ""
+    if settings.alerting.flap:
+        return "It keeps failing, so its end will be reported once it is stable." * problem.is_flapping
+    wait = rounded_duration(problems.flapping_wait_s(alert.service, problem, settings))
+    return f"It keeps failing, so its end will be reported after {wait} without a failure."
 
 
 def still_muted(why: Muted | None) -> str:

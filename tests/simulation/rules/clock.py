@@ -12,9 +12,12 @@ from typing import Final
 
 from simulation import audience, placement
 from simulation.audience import Promise
+from simulation.plans import PODS
 from simulation.receivers import OWN, Delivery
 from simulation.rules.facts import Facts, Seconds, periods
 from simulation.targets import NAMED
+
+from watchtower.core.settings import DEFAULT_INTERVAL_S, Flap
 
 CALM_S: Final = 15
 """From the detection to the receiver, while nothing is broken."""
@@ -31,6 +34,11 @@ CRASH_LOOP_S: Final = 600
 """A peer that has started so often is reported as crashing for this long."""
 LEARNED_S: Final = 4
 """A peer may not know of an alert from the last seconds with a majority."""
+INTERVAL_MAX_S: Final = 60
+FLAPPING_WAIT_MAX_S: Final = 1_800
+FLAPPING_MEMORY_INTERVALS: Final = 60
+FLAPPING_INTERVALS: Final = 4
+"""The numbers of docs/reference/muting.md#flapping."""
 ASKED_S: Final = 10
 """Peers without a majority learn within this time what the others have sent."""
 _SEEN_BY: Final = re.compile(r"(\d+)/\d+ peers")
@@ -108,10 +116,64 @@ def _silenced(facts: Facts, service: str) -> Seconds:
 
 
 def _acknowledged(facts: Facts, service: str) -> Seconds:
-    """From each acknowledgement until the peers can have seen the end of that outage."""
-    failures = list(periods(_believed(facts, service, facts.broken(service))))
-    given = (round(at) for at, _ in facts.spans("acknowledged", service))
-    return facts.during((at, failure[-1]) for at in given for failure in failures if at in failure)
+    """From each acknowledgement until that outage can have ended for people, or its flapping has settled."""
+    believed = _believed(facts, service, facts.broken(service) | awaited(facts, service, is_warning=False))
+    stopped = set[int]()
+    for at in (round(at) for at, _ in facts.spans("acknowledged", service)):
+        lasted_at = at + lasting_s(facts, service) + found_s(facts, service)
+        settled = [settled_at for settled_at in facts.settled(service) if settled_at > lasted_at]
+        stopped |= facts.during(
+            (at, min([outage[-1], *settled])) for outage in periods(believed) if at in outage
+        )
+    return stopped
+
+
+def interval_s(facts: Facts, name: str) -> float:
+    """The interval by which the waits of a service are measured."""
+    service = facts.settings.services.get(name)
+    is_probed = service is not None and not audience.is_job(facts.shape, name)
+    return min(service.interval_s, INTERVAL_MAX_S) if is_probed else DEFAULT_INTERVAL_S
+
+
+def lasting_s(facts: Facts, name: str) -> float:
+    """A failure that lasts this long is more than flapping."""
+    return max(60, FLAPPING_INTERVALS * interval_s(facts, name))
+
+
+def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
+    """Guarantee 26: when the end of a failure is not yet to be announced.
+
+    An outage that leaves a warning waits for one interval. A problem that people were told keeps coming waits
+    for twice the longest gap between its failures.
+    """
+    failing = facts.failing[name] if is_warning else facts.broken(name)
+    called = facts.called_flapping(name, is_warning=is_warning)
+    eased = facts.longer(facts.broken(name), interval_s(facts, name)) & facts.longer(
+        facts.warned(name), found_s(facts, name)
+    )
+    stopped = set() if is_warning else eased
+    if facts.settings.alerting.flap or name in PODS:
+        window = (facts.settings.alerting.flap or Flap()).window
+        service = facts.settings.services.get(name)
+        window_s = max(MILD_S, window * (service.interval_s if service else DEFAULT_INTERVAL_S))
+        return stopped | (called & facts.longer(facts.failing[name], window_s))
+    # The peers cannot have missed these failures, so no gap that they have seen spans one.
+    steady = facts.warned(name) if is_warning else facts.down[name]
+    seen = set().union(*(period for period in periods(steady) if len(period) > found_alone_s(facts, name)))
+    memory_s = max(MILD_S, FLAPPING_MEMORY_INTERVALS * interval_s(facts, name)) + found_s(facts, name)
+    for told in periods(called):
+        failures = [
+            failure
+            for failure in periods(failing)
+            if told[0] - memory_s <= failure[-1] and failure[0] <= told[-1]
+        ]
+        for failure in failures:
+            gap_s = max(map(len, periods(set(range(failures[0][0], failure[-1])) - seen)), default=0)
+            wait_s = max(2 * (gap_s + found_s(facts, name)), FLAPPING_INTERVALS * interval_s(facts, name))
+            stopped |= facts.during(
+                [(failure[-1], failure[-1])], min(wait_s, FLAPPING_WAIT_MAX_S)
+            ).intersection(told)
+    return stopped
 
 
 def _believed(facts: Facts, service: str, failing: Seconds | None = None) -> Seconds:
@@ -222,4 +284,8 @@ def own_trouble(facts: Facts) -> Seconds:
     errors = [error for channel in channels for error in facts.permanent_errors(channel)]
     crashing = [(at, at) for peer in facts.peers for at in facts.starts(peer)[CRASH_LOOP_STARTS - 1 :]]
     seconds = troubled(facts, channels) | facts.during(errors, MILD_S) | facts.during(crashing, CRASH_LOOP_S)
-    return seconds | facts.during(facts.spans("experiment"), facts.end) | facts.called_flapping(OWN)
+    return (
+        seconds
+        | facts.during(facts.spans("experiment"), facts.end)
+        | facts.called_flapping(OWN, is_warning=True)
+    )

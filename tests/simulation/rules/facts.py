@@ -15,7 +15,7 @@ from itertools import combinations, groupby, pairwise, permutations
 from msgspec import Struct
 from simulation import audience, configuration
 from simulation.history import History, Second
-from simulation.receivers import Claim, Delivery, Pager, Reader, Word, read
+from simulation.receivers import Claim, Delivery, Pager, Reader, Word, claim_of, read
 from simulation.targets import WARNINGS
 
 Seconds = set[int]
@@ -214,12 +214,21 @@ class Facts:
         shown = (one for channel in channels for one in self.shown[channel])
         return set().union(*(one.seconds for one in shown if one.claims.get(service) in claims))
 
-    def called_flapping(self, service: str) -> Seconds:
-        """From each message that says that the service is flapping, until one gives its status."""
+    def called_flapping(self, service: str, *, is_warning: bool = False) -> Seconds:
+        """From each message that says that it keeps failing, until the end. Warnings do not delay outages."""
         flapping = set[int]()
         for delivery, word in self.statements(service):
             if word is Word.DOWN and delivery.calls_flapping(service):
-                flapping |= self.since(delivery.at)
-            elif word is not Word.PAST and delivery.is_confirmed:
+                if is_warning or claim_of(delivery, service) is not Claim.WARNING:
+                    flapping |= self.since(delivery.at)
+            elif (
+                word is Word.UP
+                and delivery.is_confirmed
+                and not (is_warning and delivery.leaves_warning(service))
+            ):
                 flapping -= self.since(delivery.at + 1)
         return flapping
+
+    def settled(self, service: str) -> list[float]:
+        """When a message said that the service has stopped flapping, and fails for good."""
+        return [one.at for one, _ in self.statements(service) if "[SETTLED]" in one.about(service)]

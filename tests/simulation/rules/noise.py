@@ -17,8 +17,6 @@ from simulation.rules import clock
 from simulation.rules.facts import Facts, periods
 from simulation.rules.safety import Breach
 
-from watchtower.core.settings import Flap
-
 BUDGET_PER_PEER: Final = 2
 ALERTS_MAX: Final = 3
 """A service that keeps failing gets no more alerts than this, unless the file sets `alerting.flap`."""
@@ -108,7 +106,7 @@ class Noise:
     def _repeated(self, delivery: Delivery, name: str) -> float:
         """The reader's last message has the same status, and this one is no reminder or escalation."""
         status, earlier = self._last.get((delivery.channel, name), (None, delivery))
-        is_follow_up = _FOLLOW_UP.search(delivery.about(name)) or delivery.calls_flapping(name)
+        is_follow_up = _FOLLOW_UP.search(delivery.about(name)) or "FLAPPING" in delivery.about(name)
         return earlier.at if status == _status(delivery, name) and not is_follow_up else 0.0
 
     def _acknowledged(self, delivery: Delivery, name: str) -> float:
@@ -141,7 +139,7 @@ class Noise:
         facts = self._facts
         (word, _), _ = self._last.get((delivery.channel, name), ((Word.UP, None), delivery))
         is_alert = read(delivery)[name] is Word.DOWN and word is not Word.DOWN
-        if not is_alert or facts.settings.alerting.flap != Flap():
+        if not is_alert or facts.settings.alerting.flap:
             return 0.0
         failing = facts.failing[name] if claim_of(delivery, name) is Claim.WARNING else facts.broken(name)
         problem = _period_at(facts.longer(failing, RELAPSE_S), round(delivery.at))
@@ -169,6 +167,8 @@ class Noise:
 
 def _status(delivery: Delivery, name: str) -> _Status:
     word = read(delivery)[name]
+    if word is Word.UP and delivery.leaves_warning(name):
+        return word, Claim.WARNING
     return word, claim_of(delivery, name) if word is Word.DOWN else None
 
 

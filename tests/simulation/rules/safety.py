@@ -15,8 +15,6 @@ from simulation.rules import clock
 from simulation.rules.facts import Facts, Seconds, Shown, periods
 from simulation.targets import OUTAGES, PARTLY, TROUBLES, WARNINGS
 
-from watchtower.core.settings import DEFAULT_INTERVAL_S
-
 OF_OUTAGE: Final = (Claim.OUTAGE, Claim.FAILURE, Claim.UNSTATED)
 """The claims that tell a reader of an outage. A warning does not."""
 SAMPLED_S: Final = 2
@@ -65,6 +63,7 @@ def _unshown(facts: Facts, promise: Promise) -> Seconds:
     failing = facts.down[name]
     if promise.is_step:  # an escalation goes on while the first recipients have had no recovery
         failing = failing | facts.showing(name, audience.first_listeners(facts.shape, name), Claim.OUTAGE)
+        failing -= {round(at) for at in facts.settled(name)}  # then it starts over
     return failing - facts.showing(name, promise.channels, *OF_OUTAGE)
 
 
@@ -115,8 +114,10 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
         return
     stopped = clock.undeliverable(facts, channels) | clock.unknown(facts, by) | clock.too_few(facts, by)
     stopped |= clock.paging(facts, by.channel, facts.spans("slow channel", by.channel))
-    for name in names:
-        stopped |= clock.unprobed(facts, name) | _settling(facts, name)
+    for name, claim in shown.claims.items():
+        stopped |= clock.unprobed(facts, name) | clock.awaited(facts, name, is_warning=False)
+        if claim is not Claim.OUTAGE:
+            stopped |= clock.awaited(facts, name, is_warning=True)
     is_critical = set(shown.claims.values()) == {Claim.OUTAGE}
     if not is_critical:
         stopped |= facts.without_majority
@@ -141,13 +142,6 @@ def _true(facts: Facts, name: str, claim: Claim) -> Seconds:
     if name == OWN:
         return clock.own_trouble(facts)
     return facts.broken(name) if claim >= Claim.FAILURE else facts.failing[name]
-
-
-def _settling(facts: Facts, name: str) -> Seconds:
-    """People were told that the service is flapping, so its recovery waits for `alerting.flap.window`."""
-    service, probes = facts.settings.services.get(name), facts.settings.alerting.flap.window
-    window_s = max(clock.MILD_S, probes * (service.interval_s if service else DEFAULT_INTERVAL_S))
-    return facts.called_flapping(name) & facts.longer(facts.failing[name], window_s)
 
 
 def truthful(facts: Facts) -> Iterator[Breach]:
