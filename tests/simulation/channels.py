@@ -257,7 +257,7 @@ class SimTransport:
                 delivery_id=message.delivery_id,
                 incident=message.incident,
                 is_reply=is_reply,
-                is_green=message.tone is Tone.SUCCESS,
+                is_green=message.is_resolved,
                 notes=message.notes,
                 page=page,
             )
@@ -406,7 +406,7 @@ def _pager() -> NotifyBase:
 
 def _about(message: Message) -> tuple[tuple[str, str], ...]:
     # A digest begins with what is most urgent; here the latest message on a service comes last.
-    ordered = sorted(message.members, key=lambda one: (one.incident, one.kind == NoticeKind.RESOLVED))
+    ordered = sorted(message.members, key=lambda one: (one.incident, one.has_ended))
     about = tuple((one.service, one.kind) for one in ordered if one.kind != NoticeKind.MISSED)
     if "MONITORING IS BLIND" in message.subject:
         about += ((CLUSTER_SUBJECT, NoticeKind.FIRING),)

@@ -33,7 +33,7 @@ from watchtower.core.commands import (
 )
 from watchtower.core.ledger.acknowledgements import members_of
 from watchtower.core.ledger.revisions import proposal_refusal
-from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind, Stage
+from watchtower.core.model import Acknowledgement, Incident, Matcher, Silence, SilenceKind, Stage
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.oncall import Swap
 from watchtower.core.records.revisions import Share, base_of
@@ -430,7 +430,7 @@ class Injector:
         process.propose(Acknowledge(incident=meant[0].number, ack=ack, by="ops", at_wall=now_wall))
         if ack:
             self._world.history.begin("acknowledged", who[0])
-            self._end_acknowledgement(meant[0].number, who[0])
+            self._end_acknowledgement(meant[0], who[0])
         else:
             self._spell("withdrawn", who[0], 0.0)
         return ""
@@ -457,16 +457,16 @@ class Injector:
         for one in members_of(process.state, digest).unacknowledged:
             name = one.alert.labels.get("pod", one.service) if one.alert else one.service
             self._world.history.begin("acknowledged", name)
-            self._end_acknowledgement(one.number, name)
+            self._end_acknowledgement(one, name)
         return ""
 
-    def _end_acknowledgement(self, number: int, name: str) -> None:
+    def _end_acknowledgement(self, acknowledged: Incident, name: str) -> None:
         newest = self._world.newest()
-        incident = newest.state.incidents.get(number) if newest else None
-        if incident is not None and not incident.is_open:
+        incident = newest.state.incidents.get(acknowledged.number) if newest else None
+        if incident is not None and (not incident.is_open or _phase(incident) != _phase(acknowledged)):
             self._world.history.end("acknowledged", name)
         else:
-            self._world.time.after(1.0, self._end_acknowledgement, number, name)
+            self._world.time.after(1.0, self._end_acknowledgement, acknowledged, name)
 
     def swap(self, fault: Fault, who: tuple[str, ...]) -> str:
         """A pager is on call for a while, whoever's turn it is."""
@@ -907,3 +907,8 @@ class Injector:
 def pairs(names: tuple[str, ...]) -> list[Way]:
     """All ordered pairs of these peers."""
     return [(one, other) for one in names for other in names if one != other]
+
+
+def _phase(incident: Incident) -> tuple[int, bool]:
+    """What an acknowledgement is given for."""
+    return incident.outage_number, bool(incident.problem and incident.problem.has_settled)

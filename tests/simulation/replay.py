@@ -6,6 +6,7 @@ time, and who claimed and settled each notification.
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 import msgspec
@@ -83,6 +84,7 @@ class Item(Struct, frozen=True, kw_only=True):
     step: int
     group: str = ""
     members: tuple[str, ...] = ()
+    outage: int = 0
 
 
 class Claimed(Struct, frozen=True, kw_only=True):
@@ -159,6 +161,11 @@ class Replay:
         versions = self.versions[number]
         earlier = [one for at, one in versions if at <= since]
         return earlier[-1:] + [one for at, one in versions if since < at <= until]
+
+    def ended_at(self, number: int, outage: int) -> float:
+        """When an incident was closed, or its outage has ended before; infinite if neither has happened."""
+        versions = self.versions[number]
+        return next((at for at, incident in versions if not is_open(incident, outage)), math.inf)
 
     def parts(self, id_: str) -> list[Item]:
         """The notification, or those that a digest or a summary stands for."""
@@ -348,7 +355,13 @@ class Replay:
                     instead_of=item.notice.instead_of,
                     group=item.notice.group or "",
                     members=item.members,
+                    outage=item.notice.outage or 0,
                 )
+
+
+def is_open(incident: Incident, outage: int) -> bool:
+    """Whether the alerts about that outage of the incident, or with 0 the others, still hold."""
+    return incident.is_open and not (incident.course and 0 < outage <= incident.course.ended_count)
 
 
 def members(command: c.Command) -> tuple[c.Command, ...]:

@@ -30,6 +30,7 @@ def alert_group(facts: AlertGroupFacts, settings: Settings) -> AlertGroup:
     """The group that a notification is about."""
     alerts = [alert_of(incident, posted, settings) for incident, posted in facts.incidents]
     alerts += [_of_eased(incident, outage, settings) for incident, outage in facts.eased]
+    alerts += [alert for incident, _ in facts.incidents for alert in _warning_behind(incident, settings)]
     return group_of(facts.key, alerts, settings)
 
 
@@ -64,9 +65,15 @@ def alert_of(incident: Incident, alert: Alert | None, settings: Settings) -> Gro
 
 def _of_eased(incident: Incident, outage: Problem, settings: Settings) -> GroupedAlert:
     """The alert of an outage as it was sent, and resolved."""
-    earlier = (replace(outage, number=outage.number - 1),) if outage.number > 1 else ()
-    closed = replace(incident, course=Course(outage=outage, ended=earlier), closed_wall=outage.well_wall)
-    return _of_probe(closed, settings)
+    return _of_probe(replace(incident, course=Course(outage=outage), closed_wall=outage.well_wall), settings)
+
+
+def _warning_behind(incident: Incident, settings: Settings) -> list[GroupedAlert]:
+    """The warning from between two outages, if the incident has closed with the later one."""
+    course = incident.course
+    if incident.is_open or not (course and course.outage and course.ended):
+        return []
+    return [_of_probe(replace(incident, course=replace(course, outage=None)), settings)]
 
 
 def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
@@ -74,7 +81,7 @@ def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
     worst = problem or worst_of(incident)
     if problem and problem.well_wall:
         incident = replace(incident, level=problem.level, reason=problem.cause, evidence=())
-    ended_count = incident.course.ended_count if incident.course else 0
+    follows_outage = incident.course and incident.course.ended and not incident.outage_number
     service = settings.services.get(subject)
     links = wording.links(subject, settings)
     is_of_service = service is not None and settings.is_monitored(subject)
@@ -97,7 +104,7 @@ def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
         # The warning after an outage is another alert, as the two are in one message.
         fingerprint=fingerprint(
             {"cluster": settings.cluster.name, "service": subject}
-            | ({"after": str(ended_count)} if ended_count else {})
+            | ({"after": "outage"} if follows_outage else {})
         ),
     )
 

@@ -622,10 +622,18 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
         for number in numbers
         if number not in unalerted
     }
+    # An outage has the identity of the one before it, so that must not be listed as resolved beside it.
+    again = {
+        incident.service for incident in latest.values() if incident.outage_number or not incident.course
+    }
     return AlertGroupFacts(
         key=key,
         incidents=tuple((incident, state.alert_of(incident)) for incident in latest.values()),
-        eased=tuple(eased.values()),
+        eased=tuple(
+            {
+                one.service: (one, outage) for one, outage in eased.values() if one.service not in again
+            }.values()
+        ),
     )
 
 

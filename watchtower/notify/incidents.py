@@ -534,6 +534,7 @@ def _end_of_outage(context: _Context) -> Message:
     remains = context.phrase("still")
     headline = context.sentence(f"is no longer down, but {remains}")
     title = f"[{OUTAGE_ENDED}] {context.name} after {context.lasted}, still {notice.level.value}"
+    lasted = f" The outage lasted {context.lasted}." if context.began_wall else ""
     cause = wording.headline_cause(notice.evidence, context.cause)
     muted = wording.still_muted(context.facts.still_muted)
     facts = filled(
@@ -545,7 +546,7 @@ def _end_of_outage(context: _Context) -> Message:
         state=OUTAGE_ENDED,
         tone=Tone.INFO,
         subject=subject_line([title, cause and f"({cause})"], context.settings),
-        summary=clean(f"{headline}. The outage lasted {context.lasted}. {_muted_remark(muted)}", LINE_MAX),
+        summary=clean(f"{headline}.{lasted} {_muted_remark(muted)}", LINE_MAX),
         outline=Outline(
             headline=headline,
             address=wording.address_of(context.subject, context.settings),

@@ -28,6 +28,7 @@ from watchtower.notify.message import (
     LINE_MAX,
     NOTICE,
     OTHER_PEERS_NOTE,
+    OUTAGE_ENDED,
     SUBJECT_MAX,
     UNCONFIRMED,
     UNSEEN_ACKS,
@@ -45,7 +46,7 @@ from watchtower.notify.message import (
     filled,
     marked,
 )
-from watchtower.notify.quorum_loss_body import MEMBERS_MAX, body_of
+from watchtower.notify.quorum_loss_body import MEMBERS_MAX, body_of, leaves_warning
 from watchtower.notify.render import UNDELIVERED_NOTE, fallback_note
 from watchtower.notify.wording import (
     NAMED_MAX,
@@ -454,10 +455,12 @@ def _down(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
 def _resolved(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
     """The recovery of services, perhaps with the majority. A removed or paused service is only closed."""
     ended = [incident.service for incident in outgoing.incidents]
-    up = [subject for subject in ended if subject in settings.services]
+    eased = [incident.service for incident in outgoing.incidents if leaves_warning(incident)]
+    up = [subject for subject in ended if subject in settings.services and subject not in eased]
     gone = [subject for subject in ended if subject not in settings.services]
     lists = (
         *_list_of_names("Up again", up, settings),
+        *_list_of_names("Outage ended", eased, settings),
         *_list_of_names("No longer monitored", gone, settings),
     )
     if CLUSTER_SUBJECT in outgoing.subjects:
@@ -465,6 +468,9 @@ def _resolved(outgoing: Outgoing, body: Message, settings: Settings) -> Message:
         return replace(_majority_is_back(settings, ended_groups), groups=lists)
 
     body = _with_webhook_parts(body, (), lists if len(ended) > 1 else ())
+    if eased and not up:
+        message = _ended(OUTAGE_ENDED, eased, _with_witness(body, outgoing, settings), outgoing, settings)
+        return replace(message, level=Level.DEGRADED.value, severity=Severity.INFO.value)
     if up:
         return _ended("RECOVERED", up, _with_witness(body, outgoing, settings), outgoing, settings)
     return _ended("CLOSED", gone, body, outgoing, settings)
@@ -480,7 +486,7 @@ def _ended(state: str, subjects: list[str], body: Message, outgoing: Outgoing, s
     title = f"[{state}] {name_of(first, settings)}"
     if others:
         title += f" and {len(others)} more"
-    if state == "RECOVERED" and not outgoing.is_confirmed:
+    if state != "CLOSED" and not outgoing.is_confirmed:
         title += ", " if others else " "
         title += _unconfirmed(first, settings)
     return replace(body, state=state, subject=subject_line([title], settings), level=Level.UP.value)
@@ -634,6 +640,8 @@ def _seen_by(outgoing: Outgoing, settings: Settings) -> str:
 def _state(incident: Incident, settings: Settings) -> str:
     if incident.is_open:
         return level_word(incident.service, incident.level)
+    if leaves_warning(incident):
+        return OUTAGE_ENDED
     state, _ = ending(incident.service, incident.timeline[-1].reason, settings)
     return "CLOSED" if state == "ENDED" else state
 
@@ -662,6 +670,10 @@ def _members(outgoing: Outgoing, body: Message, settings: Settings) -> tuple[Mem
             state=_state(incident, settings),
             labels=labels,
         )
+        if leaves_warning(incident):
+            member = replace(
+                member, kind=NoticeKind.EASED.value, level=Level.DEGRADED.value, severity=Severity.INFO.value
+            )
         members.append(member)
     return tuple(members)
 

@@ -129,14 +129,19 @@ def _notification(
         channel=outgoing.channels[0],
         lane="",
         sender=settings.me,
-        notice=_recovery(notice, incident, outgoing, settings) if kind is NoticeKind.RESOLVED else notice,
+        notice=_recovery(notice, incident, outgoing, settings) if kind.is_end else notice,
         stage=Stage.DIGESTED,
     )
 
 
+def leaves_warning(incident: Incident) -> bool:
+    """True for an outage that has ended while its service is degraded."""
+    return not incident.is_open and bool(incident.timeline) and incident.timeline[-1].level is Level.DEGRADED
+
+
 def _kind(incident: Incident, outgoing: Outgoing) -> NoticeKind:
     if outgoing.content is Content.RESOLVED and not incident.is_open:
-        return NoticeKind.RESOLVED
+        return NoticeKind.EASED if leaves_warning(incident) else NoticeKind.RESOLVED
     if outgoing.is_escalation:
         return NoticeKind.ESCALATION
     if incident.is_flapping:
@@ -149,6 +154,10 @@ def _recovery(alert: Notice, incident: Incident, outgoing: Outgoing, settings: S
     reason = incident.timeline[-1].reason
     notice = replace(alert, level=Level.UP, reason=reason, at_wall=incident.closed_wall, evidence=())
     service = settings.services.get(incident.service)
+    if leaves_warning(incident):
+        peer = outgoing.seen_by.get(incident.service, settings.me)
+        seen = Evidence(peer=peer, opinion=Opinion.DEGRADED, text=reason)
+        return replace(notice, level=Level.DEGRADED, evidence=(seen,))
     if service is None or outgoing.is_confirmed:
         return notice
     seen = Evidence(peer=outgoing.seen_by.get(service.name, settings.me), opinion=Opinion.UP)

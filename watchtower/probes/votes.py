@@ -25,6 +25,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from watchtower.core.alerting.problems import interval_s
 from watchtower.core.changes import changed
 from watchtower.core.commands import Report
 from watchtower.core.ledger.peers import may_keep_votes
@@ -304,19 +305,35 @@ class Vantage:
         graph = self._settings.graph
         related = (name for name in self._notable if name in graph.needs or name in graph.dependents)
         suspects = frozenset(name for name in related if self._is_suspect(name, own, now))
-        return replace(own, suspects=suspects, unhealthy_reason=unhealthy_reason)
+        return replace(own, warned=self._warned(now), suspects=suspects, unhealthy_reason=unhealthy_reason)
+
+    def _warned(self, now: Instant) -> dict[str, Vote]:
+        """The votes for `OwnVotes.warned`."""
+        tracks = (self._tracks[name] for name in self._notable)
+        votes = {
+            track.service.name: track.vote(now.boot)
+            for track in tracks
+            if track.opinion is Opinion.DEGRADED and not isinstance(track.service.target, PeerTarget)
+            if now.boot - track.failing_since_boot >= interval_s(track.service.name, self._settings)
+        }
+        return {
+            name: vote
+            for name, vote in votes.items()
+            if vote.opinion is Opinion.DEGRADED and not vote.suspect
+        }
 
     def without_older_successes(self, own: OwnVotes, alerted_boot: Mapping[str, float]) -> OwnVotes:
         """A success from before another peer's alert shows no recovery, so the service is probed again."""
         older = [
             name
             for name, boot in alerted_boot.items()
-            if name in own.up and self._tracks[name].probed_boot < boot
+            if (name in own.up or name in own.warned) and self._tracks[name].probed_boot < boot
         ]
         if not older:
             return own
         again = (*own.probe_again, *older[:UNPROVABLE_PROBES])
-        return replace(own, up=own.up.difference(older), probe_again=again)
+        warned = {name: own.warned[name] for name in own.warned.keys() - older}
+        return replace(own, up=own.up.difference(older), warned=warned, probe_again=again)
 
     def _is_suspect(self, name: str, own: OwnVotes, now: Instant) -> bool:
         track = self._tracks[name]

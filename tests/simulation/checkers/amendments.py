@@ -16,7 +16,7 @@ from simulation.clocks import WALL_S
 from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemption
 from simulation.history import History
-from simulation.replay import Replay
+from simulation.replay import Replay, is_open
 
 from watchtower.core.model import Incident, MuteReason, Notification, Stage
 
@@ -43,12 +43,10 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         for number, incident in replay.state.incidents.items()
         if incident.ack
     }
-    begun: set[tuple[int, str]] = set()
     for item in sorted(replay.state.notifications.values(), key=lambda item: item.order):
-        places = {(number, item.channel) for number in _incidents(item, replay)}
-        if item.stage is not Stage.DELIVERED or not item.receipt or places <= begun:
+        places = {(number, item.channel) for number, _ in _problems(item, replay)}
+        if item.stage is not Stage.DELIVERED or not item.receipt or not places:
             continue
-        begun |= places
         sent_at = max(one.at for one in replay.settles if one.id == item.id)
         yield from _outdated(history, replay, item, sent_at)
         ended_at = max(_ended_at(item, replay), sent_at)
@@ -73,21 +71,26 @@ def _subjects(reply: Amended, replay: Replay) -> set[int]:
 
 
 def _calm_moments(
-    history: History, replay: Replay, numbers: set[int], channel: str, since: float
+    history: History, replay: Replay, problems: set[tuple[int, int]], channel: str, since: float
 ) -> Iterator[tuple[float, list[Incident]]]:
     """The last moment of each calm period in which these incidents did not change, with the open ones."""
-    changes = sorted({since, *(at for one in numbers for at, _ in replay.versions[one] if at > since)})
+    changes = sorted({since, *(at for one, _ in problems for at, _ in replay.versions[one] if at > since)})
     faults = history.hindrances(channel)
     for begin, end in pairwise([*changes, history.ended_at]):
         needed_s = WITHIN_S if any(at < end and begin - WITHIN_S < until for at, until in faults) else CALM_S
         calm_from = max(begin, history.healed_at) if faults else begin
-        incidents = [one for number in numbers for one in replay.during(number, begin, begin) if one.is_open]
+        incidents = [
+            one
+            for number, outage in problems
+            for one in replay.during(number, begin, begin)
+            if is_open(one, outage)
+        ]
         if incidents and end - calm_from > needed_s:
             yield end, incidents
 
 
 def _outdated(history: History, replay: Replay, item: Notification, sent_at: float) -> Iterator[str]:
-    for at, incidents in _calm_moments(history, replay, _incidents(item, replay), item.channel, sent_at):
+    for at, incidents in _calm_moments(history, replay, _problems(item, replay), item.channel, sent_at):
         earlier = [one for one in history.amended if one.at < at and not one.page]
         edits = [one for one in earlier if one.first_id == item.id and not one.is_reply]
         text = " ".join(edits[-1].notes).lower() if edits else ""
@@ -102,13 +105,13 @@ def _outdated(history: History, replay: Replay, item: Notification, sent_at: flo
             yield f"{at:.2f} {item.id} in {item.channel} shows an outdated state: {text!r}"
 
 
-def _joined(history: History, replay: Replay) -> dict[tuple[str, str], dict[int, float]]:
-    """By channel and key, when each incident came to the page."""
-    joined: dict[tuple[str, str], dict[int, float]] = {}
+def _joined(history: History, replay: Replay) -> dict[tuple[str, str], dict[tuple[int, int], float]]:
+    """By channel and key, when each incident and outage came to the page."""
+    joined: dict[tuple[str, str], dict[tuple[int, int], float]] = {}
     for one in history.deliveries:
         for part in replay.parts(one.id) if one.key and not one.closes and one.id in replay.items else ():
             if part.incident and part.id not in replay.retracted:
-                joined.setdefault((one.channel, one.key), {}).setdefault(part.incident, one.at)
+                joined.setdefault((one.channel, one.key), {}).setdefault((part.incident, part.outage), one.at)
     return joined
 
 
@@ -117,9 +120,9 @@ def _pages(history: History, replay: Replay) -> Iterator[str]:
     acked_at: dict[tuple[str, str], float] = {}
     for ack in (one for one in history.amended if one.page):
         acked_at.setdefault((ack.channel, ack.page), ack.at)
-        for number, at in joined.get((ack.channel, ack.page), {}).items():
+        for (number, outage), at in joined.get((ack.channel, ack.page), {}).items():
             versions = replay.during(number, ack.at - LAG_S, max(at, ack.at))
-            if all(one.is_open and not one.ack for one in versions):
+            if all(is_open(one, outage) and not one.ack for one in versions):
                 yield f"{ack.at:.2f} page {ack.page} is acknowledged, but its incident {number} is not"
     for (channel, key), members in joined.items():
         for at, incidents in _calm_moments(history, replay, set(members), channel, max(members.values())):
@@ -127,14 +130,17 @@ def _pages(history: History, replay: Replay) -> Iterator[str]:
                 number
                 for page, some in joined.items()
                 if acked_at.get(page, at) >= at
-                for number in some
-                if some[number] < at
+                for (number, _), joined_at in some.items()
+                if joined_at < at
             }
             is_acked = acked_at.get((channel, key), at) < at
-            if not is_acked and all(one.ack for one in incidents):
+            # The acknowledgement of an outage is not that of the warning behind it.
+            if not is_acked and all(
+                one.ack and (one.number, one.outage_number) in members for one in incidents
+            ):
                 yield f"{at:.2f} page {key} still escalates"
             for one in incidents:
-                if not (one.ack or one.muted or one.number in ringing):
+                if not (one.ack or one.muted or one.awaits_end or one.number in ringing):
                     yield f"{at:.2f} nobody is paged again for incident {one.number}"
 
 
@@ -178,12 +184,11 @@ def _wrong(history: History, replay: Replay) -> Iterator[str]:
             yield f"{one.at:.2f} {one.first_id} turns green before its end"
 
 
-def _incidents(item: Notification, replay: Replay) -> set[int]:
+def _problems(item: Notification, replay: Replay) -> set[tuple[int, int]]:
     # Not from the final state: the ledger prunes a reminder once the next one has been sent.
     members = [replay.items[name] for name in item.members if replay.digest_of.get(name) == item.id]
-    return {one.incident for one in (item, *members) if one.kind.is_alert}
+    return {(one.incident, one.outage) for one in (replay.items[item.id], *members) if one.kind.is_alert}
 
 
 def _ended_at(item: Notification, replay: Replay) -> float:
-    ends = (replay.closed.get(number) for number in _incidents(item, replay))
-    return max((end.at if end else float("inf") for end in ends), default=0.0)
+    return max((replay.ended_at(*problem) for problem in _problems(item, replay)), default=0.0)

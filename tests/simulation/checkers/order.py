@@ -37,7 +37,7 @@ def _ends_without_alert(history: History) -> Iterator[Delivery]:
                 is_ended = delivery.is_confirmed and ended_by.get(lane) not in ("", delivery.id)
                 if is_ended or lane not in ended_by:
                     yield delivery
-                elif delivery.is_confirmed:
+                elif delivery.is_confirmed and not delivery.leaves_warning(name):
                     ended_by[lane] = delivery.id
 
 

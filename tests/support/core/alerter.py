@@ -43,6 +43,8 @@ class Alerter:
         self.annotations: dict[str, str] = {}
         self.down: set[str] = set()
         self.votes: dict[str, Vote] = {}
+        self.votes_of: dict[str, dict[str, Vote]] = {}
+        """By peer, where its votes differ."""
         self.view, self.observer, self.agenda = (
             View(me="a", started_boot=0.0),
             CheckedObserver(),
@@ -89,7 +91,7 @@ class Alerter:
             now = Instant(wall=WALL + self.now_s, boot=self.now_s)
             votes = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
             for peer in PEERS:
-                book.report(peer, votes | self.votes, at_wall=now.wall)
+                book.report(peer, votes | self.votes | self.votes_of.get(peer, {}), at_wall=now.wall)
             view = listen(self.view, book.state, now)
             self.view = replace(
                 view, held_verdicts=self.observer.observe(book.state, self.settings, view, now)

@@ -16,6 +16,7 @@ from watchtower.core.model import (
     PeerRow,
     State,
     Verdict,
+    Vote,
 )
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings, WithoutQuorum
@@ -79,6 +80,7 @@ class Peer:
         status: ClusterStatus = ALONE,
         *fails: str,
         up: tuple[str, ...] = (),
+        warned: tuple[str, ...] = (),
         is_cut_off: bool = False,
         proven: tuple[str, ...] = (),
     ) -> Any:
@@ -95,6 +97,7 @@ class Peer:
             down={name: down(self.failed_wall) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off
         )
         own = replace(own, unhealthy_reason=self.unhealthy_reason, proven=frozenset(proven))
+        own = replace(own, warned=dict.fromkeys(warned, Vote(opinion=Opinion.DEGRADED, text="slow")))
         for _ in range(seconds):
             self.now += 1
             now = replace(instant(self.now), wall=instant(self.now).wall + self.ahead_s)

@@ -363,9 +363,9 @@ def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.M
     book.claim(digest)
     book.settle(digest, Outcome.ACCEPTED)
     transaction = Transaction(book.state)
-    assert pagers.stays_open(transaction, 1, "chat")
+    assert pagers.stays_open(transaction, (1, 0), "chat")
     searches = dict(transaction.open_on_page)
-    assert pagers.stays_open(transaction, 1, "chat")
+    assert pagers.stays_open(transaction, (1, 0), "chat")
     assert transaction.open_on_page == searches, "asking again must not make the search longer"
     monkeypatch.setattr(outbox, "is_open", lambda state, item: asked.append(item) or is_open(state, item))
     book.must("a", c.Batch(commands=tuple(map(book.closing, names(50)))))

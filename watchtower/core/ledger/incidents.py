@@ -167,7 +167,7 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
 def _is_worse(old: Problem, new: Problem, incident: Incident) -> bool:
     """True if `new` is more than what was acknowledged while the incident had the problem `old`."""
     if new.has_settled and not old.has_settled:
-        return incident.ack is None or incident.ack.at_wall < new.failed_wall
+        return incident.ack is None or incident.ack.at_wall <= new.failed_wall
     return (new.number, new.level, new.additions) != (old.number, old.level, old.additions)
 
 

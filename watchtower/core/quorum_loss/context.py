@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
 from watchtower.core.alerting.missed import READ_LATER
+from watchtower.core.alerting.problems import cause_of
 from watchtower.core.model import (
     Incident,
     Level,
@@ -102,10 +103,10 @@ class StepContext(Struct, frozen=True, kw_only=True):
     def is_failing(self, subject: str) -> bool:
         """True if this peer sees the subject down, or its majority has an open incident."""
         is_confirmed = self.status.has_quorum and self.context.state.service(subject).open
-        return is_confirmed or subject in self.own.down
+        return (is_confirmed and self.warning(subject) is None) or subject in self.own.down
 
     def is_agreed_up(self, subject: str) -> bool:
-        """True if the majority sees the subject up, unless a buffered resend says that it still fires."""
+        """True if the majority sees no outage, unless a buffered resend says that it still fires."""
         if subject == CLUSTER_SUBJECT or (is_posted(subject) and subject in self.own.down):
             return False
         held = self.context.view.held_verdicts.get(subject)
@@ -113,7 +114,21 @@ class StepContext(Struct, frozen=True, kw_only=True):
             return is_posted(subject) and subject in self.own.up
         if not is_posted(subject) and are_votes_arriving(self.context.view, self.context.now):
             return False
-        return held.level is held.verdict.level is Level.UP and not self._awaits_confirmation(subject)
+        has_ended = held.level is held.verdict.level is Level.UP or self.warning(subject) is not None
+        return has_ended and not self._awaits_confirmation(subject)
+
+    def warning(self, subject: str) -> str | None:
+        """What is wrong with a service that is degraded, and has no outage."""
+        if not self.status.has_quorum:
+            return self.own.warned[subject].text if subject in self.own.warned else None
+        held, incident = (
+            self.context.view.held_verdicts.get(subject),
+            self.context.state.open_incident(subject),
+        )
+        if held is None or incident is None or incident.alert or incident.outage_number:
+            return None
+        is_degraded = held.verdict.level is incident.level is Level.DEGRADED
+        return cause_of(incident) if is_degraded and not held.verdict.counts.get(Opinion.DOWN) else None
 
     def _awaits_confirmation(self, subject: str) -> bool:
         """True if a peer may see the service down, and those that have just returned may yet confirm it.
@@ -144,7 +159,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
         return is_older and not self.is_back and alert.by in self.turns.others.present(self.boot)
 
     def is_resolved(self, subject: str) -> bool:
-        """True if the subject has recovered or was deleted.
+        """True if the subject has recovered, has only a warning left, or was deleted.
 
         A stable majority decides this. Without a majority, this peer's own probes do. A peer that was
         removed from the cluster has nothing left to follow.
@@ -158,7 +173,9 @@ class StepContext(Struct, frozen=True, kw_only=True):
             is_deleted = subject not in self.context.view.held_verdicts and not is_kept
             return self.is_back and (is_deleted or self.is_agreed_up(subject))
         is_deleted = subject not in self.settings.services and not is_posted(subject)
-        is_up = subject in self.own.up and not self.incidents.is_open(subject)
+        incident = self.incidents.opened(subject)
+        is_up = subject in self.own.up and incident is None
+        is_up |= subject in self.own.warned and not (incident and incident.level is Level.DOWN)
         return is_deleted or (is_up and self.scope.covers(subject))
 
     def is_taken_over(self, subject: str, alert: UnconfirmedAlert) -> bool:

@@ -86,14 +86,19 @@ def _as_open(step: StepContext, subject: str, seen: Incident | None) -> Incident
 
 
 def _as_closed(step: StepContext, subject: str, seen: Incident | None) -> Incident:
-    """Its start is unknown unless this peer has seen the outage, or has the alert from Prometheus."""
+    """Its start is unknown unless this peer has seen the outage, or has the alert from Prometheus.
+
+    Its last step has the warning that remains, if any.
+    """
     incident = _as_open(step, subject, seen)
     closed_wall = seen.closed_wall if seen and not seen.is_open else step.context.now.wall
+    warning = step.warning(subject)
+    end = Step(at_wall=closed_wall, level=Level.UP, reason=_end_reason(step, incident))
     return replace(
         incident,
         since_wall=incident.since_wall if seen or incident.alert else 0.0,
         closed_wall=closed_wall,
-        timeline=(Step(at_wall=closed_wall, level=Level.UP, reason=_end_reason(step, incident)),),
+        timeline=(end if warning is None else replace(end, level=Level.DEGRADED, reason=warning),),
     )
 
 

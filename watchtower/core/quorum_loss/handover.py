@@ -39,7 +39,7 @@ from watchtower.core.quorum_loss.states import OPEN, subjects_in
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
-from watchtower.core.status import Notified, UnconfirmedAlert
+from watchtower.core.status import Notified, OwnVotes, UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 REEVALUATE_S: Final = 2.0
@@ -235,10 +235,14 @@ def _have_ended(step: StepContext, items: list[Notification]) -> bool:
     state, own, me = step.context.state, step.own, step.settings.me
     opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
     return (
-        all(item.service in own.up and step.is_resolved(item.service) for item in items)
+        all(_is_seen_to_end(own, item) and step.is_resolved(item.service) for item in items)
         and any(step.wants_recovery(item.service, item.channel) for item in items)
         and all(
             step.incidents.has_seen_failing(incident, state, own.seen_by.get(incident.service, me))
             for incident in opened
         )
     )
+
+
+def _is_seen_to_end(own: OwnVotes, alert: Notification) -> bool:
+    return alert.service in own.up or (alert.service in own.warned and bool(alert.notice.outage))

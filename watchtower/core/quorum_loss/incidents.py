@@ -6,6 +6,7 @@ private copy of the state. A dependency that this peer does not see failing is n
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cached_property
@@ -18,6 +19,7 @@ from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import transitions
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
+from watchtower.core.ledger.incidents import Move
 from watchtower.core.ledger.pagers import Pages
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
@@ -128,7 +130,7 @@ class LocalIncidents:
             if isinstance(command, Close)
             for draft in command.unsent or ()
         ]
-        self._state = _applied(local.state, commands)
+        self._state = _applied(local.state, commands, own)
         local = self._local_context(context)
         muted = {
             number: incidents.with_muting(incident, announce.mute_reason(local, incident), context.now.wall)
@@ -205,6 +207,10 @@ class LocalIncidents:
         view = replace(context.view, held_verdicts=self._held, started_boot=started_boot)
         return Context(state, context.settings, view, context.now, own_votes=self._votes)
 
+    def _is_down(self, subject: str) -> bool:
+        incident = self.opened(subject)
+        return incident is not None and incident.level is Level.DOWN
+
     def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
         """This peer's votes as Verdicts. Repeated probes have confirmed them, so they count at once."""
         opened = {incident.service for incident in self._state.incidents.values() if incident.is_open}
@@ -217,6 +223,8 @@ class LocalIncidents:
                 for name in own.up
                 if name in opened or name in needed
             },
+            # The warning is the ledger's. Here the incident ends with its outage, so that the next is new.
+            **{name: Verdict(level=Level.UP, reason="") for name in own.warned if self._is_down(name)},
             **{
                 name: Verdict(
                     level=levels.get(name, Level.DOWN), reason=vote.text, since_wall=vote.since_wall
@@ -261,7 +269,7 @@ def _has_voted(incident: Incident, state: State, peer: str) -> bool:
     return any(vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in votes)
 
 
-def _applied(state: State, commands: Iterable[Command]) -> State:
+def _applied(state: State, commands: Iterable[Command], own: OwnVotes) -> State:
     """The state after these transitions, without notifications or closed incidents."""
     transaction = Transaction(state)
     for command in commands:
@@ -269,6 +277,16 @@ def _applied(state: State, commands: Iterable[Command]) -> State:
             decisions.transition(transaction, replace(command, notice=None, unsent=()))
         elif isinstance(command, Open | Shift):
             decisions.transition(transaction, replace(command, drafts=()))
+    # An outage during a warning has its own start.
+    for subject, vote in own.down.items():
+        before, after = state.open_incident(subject), transaction.state.open_incident(subject)
+        if (
+            before
+            and after
+            and not after.alert
+            and incidents.move(before.level, after.level) is Move.WORSENED
+        ):
+            transaction.put_incident(replace(after, since_wall=vote.since_wall, grouped=None))
     known = transaction.state.incidents
     return replace(
         transaction.state,
@@ -285,7 +303,8 @@ class LedgerAlerts:
     def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
         self._state = state
         self._left: dict[tuple[outbox.About, str], list[Notification]] = {}
-        self._open: set[tuple[str, str]] = set()
+        self._open: dict[tuple[str, str], float] = {}
+        """By service and channel, up to when an open alert replaces unconfirmed ones."""
         self._steps: dict[tuple[int, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
         for item in state.notifications.values():
@@ -304,7 +323,10 @@ class LedgerAlerts:
         self._left.setdefault((item.about, item.channel), []).append(item)
         if not (outbox.is_open(state, item) and outbox.has_arrived(state, item)):
             return
-        self._open.add((item.service, item.channel))
+        # A warning from before an unconfirmed alert says nothing about that outage.
+        until_wall = math.inf if is_outage(item.service, item.notice.level) else item.created_wall
+        lane = item.service, item.channel
+        self._open[lane] = max(until_wall, self._open.get(lane, until_wall))
         if is_outage(item.service, item.notice.level) and (
             item.notice.outage or item.kind is not NoticeKind.FLAPPING
         ):
@@ -335,7 +357,7 @@ class LedgerAlerts:
     def has_taken_over(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
         ends = self._ends.get((service, alert.taken_by), ())
-        return (service, alert.taken_by) in self._open or any(
+        return self._open.get((service, alert.taken_by), -math.inf) > alert.at_wall or any(
             outbox.has_arrived(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
         )
 

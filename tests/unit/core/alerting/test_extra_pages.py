@@ -17,7 +17,7 @@ from watchtower.core.commands import Retract
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
-from watchtower.core.versions import EXTRA_PAGES_SINCE
+from watchtower.core.versions import EXTRA_PAGES_SINCE, PROBLEMS_SINCE
 from watchtower.notify.acknowledged_pages import LedgerPages
 from watchtower.notify.render import SHARED_NOTE
 
@@ -72,7 +72,7 @@ class OnCall(Alerter):
             if not self.settings.is_pager(channel):
                 continue
             page = self.settings.channels[channel].schema, message.thread
-            if message.kind == NoticeKind.RESOLVED:
+            if message.is_resolved:
                 self.pages.pop(page, None)
             elif page not in self.pages:
                 self.pages[page] = channel
@@ -86,9 +86,9 @@ class OnCall(Alerter):
         self.broken = set()
         assert self.woken(2, degraded=NAMES) == ["web warning"]
 
-    def recover(self) -> None:
+    def recover(self, within_s: float = 8) -> None:
         """All services recover, which wakes nobody and closes every page."""
-        assert (self.woken(8), self.pages, outbox.unfinished(self.book.state)) == ([], {}, [])
+        assert (self.woken(within_s), self.pages, outbox.unfinished(self.book.state)) == ([], {}, [])
 
 
 ONE = NAMES[:1]
@@ -141,14 +141,21 @@ def test_the_step_of_a_digest_is_one_page(notify: str, expected: list[str]) -> N
 
 
 @pytest.mark.parametrize("grouped", ["", GROUPED], ids=["digest", "group"])
-def test_members_that_get_worse_share_a_page_until_the_last_of_them_recovers(grouped: str) -> None:
+def test_outages_during_a_shared_warning_page_as_they_would_without_it(grouped: str) -> None:
+    def outages(it: OnCall, warned: tuple[str, ...]) -> list[object]:
+        before = len(it.pages)
+        return [
+            it.woken(5, down=NAMES[:1], degraded=warned),
+            it.woken(5, down=NAMES[:2], degraded=warned),
+            (it.woken(40, down=NAMES[1:2], degraded=warned), len(it.pages) - before),
+            (it.woken(40, degraded=warned), len(it.pages) - before),
+        ]
+
     it = OnCall(f"notify: web{grouped}")
     it.storm()
-    assert it.woken(down=NAMES[:1], degraded=NAMES) == ["web critical"]
-    assert it.woken(down=NAMES[:2], degraded=NAMES) == []
-    assert (it.woken(4, down=NAMES[1:2], degraded=NAMES[1:]), len(it.pages)) == ([], 2)
-    assert (it.woken(4, degraded=NAMES[2:]), len(it.pages)) == ([], 1)
-    assert it.woken(5, down=NAMES[2:]) == ["web critical"]
+    second = [] if grouped else ["web critical"]
+    assert outages(it, NAMES) == [["web critical"], second, ([], 1), ([], 0)]
+    assert outages(OnCall(f"notify: web{grouped}"), ()) == [["web critical"], second, ([], 1), ([], 0)]
     it.recover()
 
 
@@ -189,7 +196,7 @@ def test_a_new_first_recipient_postpones_and_repeats_no_step(at_s: float) -> Non
 
 
 def test_no_member_joins_an_acknowledged_page() -> None:
-    it = OnCall("notify: web")
+    it = OnCall(f"notify: web{GROUPED}")
     it.storm()
     it.woken(down=ONE, degraded=NAMES)
     it.acknowledge("s1")
@@ -335,12 +342,12 @@ def test_a_withdrawal_pages_nobody_unless_the_channel_acknowledges() -> None:
     assert it.woken(down=ONE) == []
 
 
-def test_each_worsening_after_an_acknowledgement_pages_once() -> None:
+def test_each_outage_after_an_acknowledged_warning_pages_once() -> None:
     it = Acknowledging("notify: web")
+    it.woken(degraded=ONE)
+    it.acknowledge("s1")
     for _ in range(2):
-        it.woken(degraded=ONE)
-        it.acknowledge("s1")
-        assert it.woken(degraded=ONE) == []
+        assert it.woken(70, degraded=ONE) == []
         assert it.escalating() == 0
         assert (it.woken(6, down=ONE), it.escalating()) == (["web critical"], 1)
     it.recover()
@@ -348,7 +355,9 @@ def test_each_worsening_after_an_acknowledgement_pages_once() -> None:
 
 @pytest.mark.parametrize("is_passed_on", [True, False])
 def test_a_worsening_pages_when_the_timeline_has_lost_the_acknowledgement(is_passed_on: bool) -> None:
+    """Before an incident has a course, the timeline is the only record."""
     it = (Acknowledging if is_passed_on else OnCall)("notify: web")
+    it.book.state = replace(it.book.state, gate=PROBLEMS_SINCE - 1)
     it.woken(down=ONE)
     it.acknowledge("s1")
     it.woken(degraded=ONE)
@@ -386,4 +395,4 @@ def test_a_shared_page_is_acknowledged_with_its_last_open_member(grouped: str) -
     assert it.woken(8, degraded=NAMES[1:]) == ["web warning"]
     it.woken(8, degraded=NAMES)
     assert it.messages("web")[-1].thread not in it.acknowledged
-    it.recover()
+    it.recover(130)  # s1 has returned at once, and is flapping

@@ -184,7 +184,7 @@ def notified(kind: NoticeKind, *, ack: bool = False, silences: tuple[Silence, ..
     return muting.unwanted(book.state, CONFIG, item, NOON + 60)
 
 
-FIRING_LIKE = [kind for kind in NoticeKind if kind.is_of_incident and kind is not NoticeKind.RESOLVED]
+FIRING_LIKE = [kind for kind in NoticeKind if kind.is_alert]
 
 
 @pytest.mark.parametrize("kind", FIRING_LIKE)

@@ -168,15 +168,18 @@ def test_the_ledger_takes_over_once_a_majority_has_been_polled(status, must_ask,
 
 
 @pytest.mark.parametrize(
-    ("level", "fails", "is_taken"),
+    ("level", "created_wall", "fails", "is_taken"),
     [
-        (Level.DEGRADED, ["web"], False),
-        (Level.DEGRADED, [], True),
-        (Level.DOWN, ["web"], True),
+        (Level.DEGRADED, 101, ["web"], False),
+        (Level.DEGRADED, 101, [], True),
+        (Level.DEGRADED, 99, [], False),
+        (Level.DOWN, 99, ["web"], True),
     ],
 )
-def test_a_warning_takes_over_no_outage_that_may_yet_be_confirmed(level, fails, is_taken) -> None:
-    warned = ledger(item(notice=replace(item().notice, level=level)))
+def test_only_a_later_warning_takes_over_an_outage_that_has_ended(
+    level, created_wall, fails, is_taken
+) -> None:
+    warned = ledger(item(notice=replace(item().notice, level=level), created_wall=created_wall))
     state = replace(warned, peers=Book().state.peers)
     step = Scene(status=WELL, state=state).step(fails=fails)
     step.turns.must_ask = False

@@ -1,0 +1,465 @@
+"""Outages and warnings as people are told of them, with default timers: an interval is 30 s."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+from msgspec.structs import replace
+from support.core.alerter import Alerter
+from support.core.builders import WALL
+
+from watchtower.core import commands as c
+from watchtower.core.ledger import outbox, pruning
+from watchtower.core.model import Level, Matcher, Opinion, ResultKind, Silence, SilenceKind, Vote
+from watchtower.core.records.chaos import Run
+from watchtower.core.versions import PROBLEMS_SINCE
+from watchtower.notify.message import Tone
+from watchtower.notify.webhook import webhook_body
+
+FILE = """
+notify:
+  chat: json://chat.test
+  phone: json://phone.test
+  pager: jira://key/%23first
+  standby: pagerduty://key@token
+escalation:
+  on-call: [{notify: [chat, phone, pager]}, {after: 5m, notify: standby}]
+services:
+  shop: {url: "http://shop.test", warn: [cert.expires > 21d, time < 1s]}
+  db: "http://db.test"
+  app: {url: "http://app.test", needs: [db]}
+routes: [{match: {severity: critical}, notify: on-call}, {notify: chat}]
+"""
+PAGED_WARNINGS = FILE.replace("{notify: chat}]\n", "{notify: [chat, pager]}]\n")
+VOTES = {
+    "down": Vote(opinion=Opinion.DOWN, kind=ResultKind.STATUS, text="HTTP 503"),
+    "cert": Vote(opinion=Opinion.DEGRADED, text="expires in 12 days", conditions=("cert",)),
+    "slow": Vote(opinion=Opinion.DEGRADED, text="took 2 s", conditions=("time",)),
+    "both": Vote(opinion=Opinion.DEGRADED, text="expires in 12 days; took 2 s", conditions=("cert", "time")),
+}
+BETWEEN = pytest.mark.parametrize("well", ["up", "cert"])
+"""What the service is between its outages."""
+
+
+class Day(Alerter):
+    """An alerter, and the pages of its on-call services."""
+
+    def __init__(self, text: str = FILE) -> None:
+        super().__init__(Path(), text)
+        self.pages: set[tuple[str, str]] = set()
+
+    def load(self, text: str) -> None:
+        """The tests take no `tmp_path`, so that planted faults can call them."""
+        with TemporaryDirectory() as folder:
+            self.path = Path(folder, self.path.name)
+            super().load(text)
+
+    def be(self, status: str, for_s: float, name: str = "shop") -> list[str]:
+        """Let time pass. The kinds of the messages to chat, and what happens to pages."""
+        before, news = len(self.got), []
+        self.votes.pop(name, None)
+        if status != "up":
+            self.votes[name] = replace(VOTES[status], since_wall=WALL + self.now_s)
+        for _, channel, message in self.until(self.now_s + for_s).got[before:]:
+            page = channel, message.thread
+            if message.service.startswith("channel/"):
+                continue
+            if channel == "chat":
+                news.append(message.kind)
+            elif not self.settings.is_pager(channel):
+                continue
+            elif message.is_resolved:
+                self.pages.remove(page)
+                news.append(f"{channel} closes")
+            elif page not in self.pages:
+                self.pages.add(page)
+                news.append(f"{channel} rings")
+        return sorted(news)
+
+    def last(self, channel: str = "chat"):
+        return self.messages(channel)[-1]
+
+    def silence(self, for_s: float) -> None:
+        wall, matchers = WALL + self.now_s, (Matcher(label="service", patterns=("shop",)),)
+        times = {"starts_wall": wall, "ends_wall": wall + for_s, "created_wall": wall}
+        silence = Silence(
+            id="s", kind=SilenceKind.SILENCE, matchers=matchers, author="ops", reason="", **times
+        )
+        self.book.must("a", c.SetSilence(silence=silence))
+
+
+def alert(well: str) -> list[str]:
+    return sorted(["firing" if well == "up" else "worsened", "pager rings"])
+
+
+def end(well: str) -> list[str]:
+    return sorted(["resolved" if well == "up" else "eased", "pager closes"])
+
+
+def flapping(well: str, text: str = FILE) -> Day:
+    """A service whose second outage has followed the end of the first at once, and has had a pause."""
+    day = Day(text)
+    day.be(well, 5)
+    assert day.be("down", 10) == alert(well)
+    assert day.be(well, 10 if well == "up" else 40) == end(well)
+    assert day.be("down", 10) == alert(well)
+    assert day.be(well, 20) == []
+    return day
+
+
+# Nothing hides something worse
+
+
+def test_a_flapping_warning_hides_no_outage() -> None:
+    day = Day()
+    news = [kind for _ in range(8) for kind in day.be("slow", 15) + day.be("up", 15)]
+    assert news == ["firing", "resolved", "firing", "flapping"]
+    day.acknowledge("shop")
+    assert day.be("down", 3) == ["pager rings", "worsened"]
+    assert day.be("down", 300) == ["standby rings"]
+    assert day.be("up", 3) == ["pager closes", "resolved", "standby closes"]
+
+
+def test_another_condition_is_reported_and_ends_the_acknowledgement() -> None:
+    day = Day()
+    day.be("cert", 5)
+    day.acknowledge("shop")
+    assert day.be("both", 5) == ["changed"]
+    assert "took 2 s" in day.last().summary
+    assert day.incident("shop").ack is None
+
+
+def test_a_condition_that_comes_and_goes_is_reported_once_in_half_an_hour() -> None:
+    day = Day(FILE + "alerting: {repeat: never}")
+    day.be("cert", 5)
+    assert [kind for _ in range(5) for kind in day.be("both", 20) + day.be("cert", 20)] == ["changed"]
+    assert day.be("cert", 1_800) + day.be("both", 5) == ["changed"]
+
+
+def test_a_warning_hides_no_outage_that_one_peer_sees() -> None:
+    day = Day()
+    day.be("cert", 5)
+    day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL + 5)}}
+    partial_after_s = day.settings.services["shop"].confirm.partial_after_s
+    assert day.until(4 + partial_after_s).messages("chat")[1:] == []
+    assert day.until(7 + partial_after_s).last().kind == "changed"
+    assert "Peer c sees it down: HTTP 503" in day.last().summary
+
+
+def test_a_warning_hides_no_outage_that_the_only_voter_left_sees() -> None:
+    day = Day()
+    day.be("cert", 5)
+    unknown = {"shop": Vote(opinion=Opinion.UNKNOWN)}
+    day.votes_of = {"a": unknown, "b": unknown}
+    assert day.be("cert", 200) == []
+    assert day.be("down", 5 + day.settings.services["shop"].confirm.partial_after_s) == [
+        "pager rings",
+        "worsened",
+    ]
+    day.votes_of = {}
+    assert day.be("cert", 35) == ["eased", "pager closes"]
+
+
+# An outage is the same with and without a warning
+
+
+@BETWEEN
+def test_each_outage_pages_escalates_and_ends(well: str) -> None:
+    day = Day()
+    for _ in range(2):
+        day.be(well, 100)
+        assert day.be("down", 295) == alert(well)
+        assert day.be("down", 10) == ["standby rings"]
+        assert "for 5 min" in day.last("standby").subject
+        day.acknowledge("shop")
+        assert day.be(well, 35) == [*end(well), "standby closes"]
+        assert re.search("after 5 min [56] s", day.last().subject)
+    assert day.pages == set()
+
+
+def test_a_return_within_one_interval_is_the_same_outage() -> None:
+    day = Day()
+    day.be("slow", 5)
+    day.be("down", 5)
+    day.acknowledge("shop")
+    assert [kind for _ in range(12) for kind in day.be("slow", 25) + day.be("down", 30)] == []
+    assert day.be("slow", 29) == []
+    assert day.be("slow", 3) == ["eased", "pager closes"]
+
+
+def test_what_remains_goes_to_those_who_have_not_had_it() -> None:
+    day = Day(PAGED_WARNINGS)
+    day.be("down", 5)
+    day.acknowledge("shop")
+    assert day.be("cert", 35) == ["eased", "firing", "pager closes", "pager rings"]
+    assert day.incident("shop").ack is None
+    assert day.be("up", 3) == ["pager closes", "resolved"]
+    assert [message.kind for message in day.messages("phone")] == ["firing", "eased"]
+
+
+def test_a_warning_keeps_its_page_and_its_acknowledgement() -> None:
+    day = Day(PAGED_WARNINGS)
+    day.be("cert", 5)
+    day.acknowledge("shop")
+    ack, pages = day.incident("shop").ack, set(day.pages)
+    assert day.be("down", 5) == ["pager rings", "worsened"]
+    assert day.incident("shop").ack is None
+    assert day.be("cert", 35) == ["eased", "pager closes"]
+    assert (day.incident("shop").ack, day.pages) == (ack, pages)
+
+
+def test_a_recovery_closes_both_pages_with_one_message_to_chat() -> None:
+    day = Day(PAGED_WARNINGS)
+    day.be("cert", 600)
+    day.be("down", 20)
+    assert day.be("up", 3) == ["pager closes", "pager closes", "resolved"]
+    assert day.last().subject.startswith("[RECOVERED] shop after 2")
+
+
+def test_the_recovery_of_the_warning_is_not_about_an_outage_that_has_ended() -> None:
+    day = Day()
+    for status, for_s in (("cert", 100), ("down", 20), ("cert", 480), ("up", 3)):
+        day.be(status, for_s)
+    facts = dict(day.last().facts)
+    assert (facts["Was"], facts["Lasted"][:6], day.last().severity) == (
+        "expires in 12 days",
+        "10 min",
+        "warning",
+    )
+
+
+def test_a_program_takes_the_end_of_an_outage_for_neither_an_alert_nor_all_is_well() -> None:
+    day = Day()
+    for status, for_s in (("cert", 100), ("down", 20), ("cert", 35)):
+        day.be(status, for_s)
+    warning, worse, eased = map(webhook_body, day.messages("chat"))
+    assert (eased["kind"], eased["severity"], eased["tone"]) == ("eased", "info", Tone.INFO)
+    assert eased["incident"]["level"] == "degraded"
+    assert warning["incident"]["since"] == worse["incident"]["since"] == eased["incident"]["since"]
+    assert worse["incident"]["since"] < worse["incident"]["outage_since"] == eased["incident"]["outage_since"]
+    assert eased["incident"]["outage_since"] < eased["incident"]["outage_until"] < eased["incident"]["at"]
+    assert "outage_since" not in warning["incident"]
+
+
+@pytest.mark.parametrize("last", ["cert", "down"])
+@pytest.mark.parametrize("grouped", ["", ", group_by: [team], group_wait: 1s, group_interval: 1s"])
+def test_in_the_json_of_alertmanager_the_outage_resolves_as_the_warning_fires(
+    grouped: str, last: str
+) -> None:
+    text = FILE.replace("notify:\n", 'notify:\n  hook: {url: "json://hook.test", format: alertmanager}\n', 1)
+    day = Day(text.replace("notify: on-call}", f"notify: hook{grouped}}}"))
+    for status, for_s in (("cert", 5), ("down", 20), ("cert", 100), (last, 10), ("up", 10)):
+        day.be(status, for_s)
+    alerts = [[(one["status"], one["labels"]["severity"]) for one in body["alerts"]] for body in day.bodies()]
+    assert alerts[:2] == [[("firing", "critical")], [("firing", "warning"), ("resolved", "critical")]]
+    latest = {one["fingerprint"]: one["status"] for body in day.bodies() for one in body["alerts"]}
+    assert list(latest.values()) == ["resolved", "resolved"]
+
+
+def test_an_outage_that_ends_before_its_alert_is_sent_is_summarized() -> None:
+    day = Day()
+    day.be("cert", 5)
+    day.broken = {"chat", "phone", "pager"}
+    day.be("down", 20)
+    day.be("cert", 40)
+    day.broken = set()
+    assert day.be("cert", 60) == ["missed"]
+    (summary,) = (message for message in day.messages("chat") if message.kind == "missed")
+    assert re.fullmatch(r"shop DOWN from .*, 2[01] s \(was: HTTP 503\)", summary.groups[0].lines[0])
+
+
+def test_the_fallback_gets_each_outage() -> None:
+    day = Day(
+        FILE.replace("pager: jira://key/%23first", 'pager: {url: "jira://key/%23a", fallback: standby}')
+    )
+    day.broken = {"pager"}
+    for _ in range(2):
+        day.be("cert", 100)
+        assert "standby rings" in day.be("down", 120)
+        assert "standby closes" in day.be("cert", 35)
+
+
+def test_the_alerts_of_outages_that_have_ended_are_pruned(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pruning, "FINISHED_KEPT", 6)
+    day = Day(FILE + "alerting: {flap: {window: 60, high: 100%}}")
+    day.be("cert", 5)
+    for _ in range(8):
+        assert day.be("down", 5) + day.be("cert", 35) == alert("cert") + end("cert")
+    assert len(day.book.state.notifications) <= 1 + 2 * 6
+    assert len({message.thread for message in day.messages("pager")}) == 8
+    assert day.be("up", 3) == ["resolved"]
+
+
+# A service that keeps failing is one problem
+
+
+@BETWEEN
+def test_a_service_that_keeps_failing_keeps_its_page_and_acknowledgement(well: str) -> None:
+    day = flapping(well)
+    assert "It keeps failing" in day.last().summary
+    day.acknowledge("shop")
+    news = [kind for _ in range(10) for kind in day.be("down", 60) + day.be(well, 70)]
+    assert news == ["flapping"]
+    assert day.incident("shop").level is (Level.UP if well == "up" else Level.DEGRADED)
+    assert day.be(well, 65) == []
+    assert day.be(well, 10) == end(well)
+
+
+@BETWEEN
+def test_the_third_outage_in_half_an_hour_waits_for_twice_the_longest_gap(well: str) -> None:
+    day = Day()
+    day.be(well, 5)
+    for gap_s in (200, 100):
+        assert day.be("down", 10) + day.be(well, gap_s) == alert(well) + end(well)
+    assert day.be("down", 10) + day.be(well, 390) == alert(well)
+    assert day.be(well, 15) == end(well)
+
+
+@BETWEEN
+def test_the_escalation_runs_only_while_the_service_fails(well: str) -> None:
+    day = flapping(well)
+    assert [kind for _ in range(3) for kind in day.be("down", 90) + day.be(well, 35)] == ["flapping"]
+    assert day.be("down", 30) == ["standby rings"]
+
+
+@BETWEEN
+def test_a_failure_that_lasts_settles_the_flapping_once(well: str) -> None:
+    day = flapping(well)
+    day.acknowledge("shop")
+    assert day.be("down", 115) == ["flapping"]
+    assert day.be("down", 10) == ["pager rings", "settled"]
+    assert day.incident("shop").ack is None
+    assert day.be("down", 285) == []
+    assert day.be("down", 15) == ["standby rings"]
+    day.acknowledge("shop")
+    assert day.be(well, 60) + day.be("down", 200) == []
+    assert day.be(well, 130) == sorted([*end(well), "pager closes", "standby closes"])
+
+
+def test_an_acknowledgement_of_the_lasting_failure_holds() -> None:
+    day = flapping("up")
+    day.be("down", 60)
+    day.acknowledge("shop")
+    day.be("down", 70)
+    assert day.incident("shop").ack is not None
+
+
+def test_the_end_of_a_silence_pages_nobody_while_the_service_is_well() -> None:
+    day = Day()
+    day.silence(100)
+    assert [kind for _ in range(4) for kind in day.be("down", 10) + day.be("up", 10)] == []
+    assert day.be("up", 60) == []
+    assert day.be("down", 3) == ["firing", "pager rings"]
+
+
+def test_the_outages_of_an_experiment_do_not_count() -> None:
+    day = Day()
+    day.book.state = replace(day.book.state, runs=(Run(id="r", experiment="own", deadline_s=900),))
+    for _ in range(3):
+        assert day.be("down", 5) + day.be("up", 5) == alert("up") + end("up")
+    day.book.state = replace(day.book.state, runs=())
+    assert day.be("down", 5) + day.be("up", 5) == alert("up") + end("up")
+
+
+def test_a_flapping_cause_that_is_up_mutes_nothing() -> None:
+    day = Day()
+    for _ in range(3):
+        day.be("down", 10, "db")
+        day.be("up", 10, "db")
+    assert day.incident("db").is_open
+    assert day.be("down", 10, "app") == ["firing", "pager rings"]
+
+
+@BETWEEN
+def test_a_file_with_flap_counts_the_changes(well: str) -> None:
+    day = Day(FILE + "alerting: {flap: {window: 10, high: 50%, low: 20%}}")
+    day.be(well, 5)
+    for _ in range(2):
+        assert day.be("down", 5) + day.be(well, 35) == alert(well) + end(well)
+    assert day.be("down", 5) + day.be(well, 35) == alert(well)
+    assert day.be("down", 5) + day.be(well, 290) == ["flapping"]
+    assert day.be(well, 10) == end(well)
+
+
+def test_a_service_that_fails_some_requests_is_described_so() -> None:
+    day = Day()
+    vote = replace(VOTES["down"], since_wall=WALL, failed_probes=(4, 10))
+    day.votes_of = {"c": {"shop": vote}}
+    message = day.until(200).last()
+    assert message.subject == "[PARTIAL] shop (HTTP 503) 4 of the last 10 probes failed - test"
+    assert message.outline.headline == "shop fails some of its requests"
+
+    day = Day()
+    day.votes_of = {"c": {"shop": replace(vote, kind=ResultKind.TIMEOUT, text="timeout")}}
+    assert day.until(200).last().outline.headline == "shop fails from some locations"
+
+
+# What will be muted says so
+
+
+@BETWEEN
+def test_a_recovery_names_the_silence_that_goes_on(well: str) -> None:
+    day = Day()
+    day.be(well, 5)
+    day.be("down", 5)
+    day.silence(3_600)
+    assert day.be(well, 35) == end(well)
+    assert "silenced by ops until" in day.last().outline.text
+
+
+def test_an_alert_keeps_its_evidence_while_the_votes_are_missing() -> None:
+    day = Day()
+    day.silence(20)
+    day.be("down", 19)
+    day.votes["shop"] = Vote(opinion=Opinion.UNKNOWN)
+    assert day.until(25).last().subject == "[DOWN] shop (HTTP 503) 3/3 peers - test"
+
+
+# Incidents that are open at an upgrade
+
+
+def upgraded(*statuses: tuple[str, float], text: str = FILE) -> Day:
+    day = Day(text)
+    day.book.state = replace(day.book.state, gate=PROBLEMS_SINCE - 1)
+    for status, for_s in statuses:
+        day.be(status, for_s)
+    day.book.state = replace(day.book.state, gate=PROBLEMS_SINCE)
+    return day
+
+
+@pytest.mark.parametrize("text", [FILE, PAGED_WARNINGS], ids=["chat", "paged"])
+@pytest.mark.parametrize(
+    "before",
+    [
+        ("down",),
+        ("cert", "down"),
+        ("cert", "down", "cert"),
+        ("down", "cert"),
+        ("cert", "down", "cert", "down"),
+    ],
+    ids="-".join,
+)
+def test_an_outage_from_before_an_upgrade_ends_and_the_next_rings(before: tuple[str, ...], text: str) -> None:
+    day = upgraded(*((status, 50) for status in before), text=text)
+    news = day.be(before[-1], 5) + day.be("cert", 100)
+    assert (news.count("eased"), news.count("pager closes"), news.count("worsened")) == (1, 1, 0)
+    assert day.be("down", 5) == ["pager rings", "worsened"]
+    day.be("up", 5)
+    assert (day.pages, outbox.unfinished(day.book.state)) == (set(), [])
+
+
+@pytest.mark.parametrize("last", ["up", "down"])
+def test_an_incident_that_flaps_at_an_upgrade_ends(last: str) -> None:
+    day = upgraded(*(("down", 10), ("up", 10)) * 7, (last, 5))
+    assert day.be(last, 5) + day.be("up", 60) == []
+    assert day.be("up", 70) == end("up")
+    assert day.pages == set()
+
+
+def test_an_outage_that_a_flapping_warning_hides_at_an_upgrade_rings() -> None:
+    day = upgraded(*(("slow", 10), ("up", 10)) * 7, ("down", 20))
+    assert day.pages == set()
+    assert day.be("down", 5) == ["pager rings", "worsened"]
