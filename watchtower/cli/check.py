@@ -31,10 +31,12 @@ from watchtower.clock import SystemClock
 from watchtower.config import estimate
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.tolerated import IS_PLACEHOLDER
-from watchtower.core.alerting import mentions, routing
+from watchtower.core.alerting import mentions, muting, routing
 from watchtower.core.commands import Answer, Command
 from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.formatting import duration_text, plural
+from watchtower.core.model import Level, State
+from watchtower.core.rules import matching
 from watchtower.core.rules.heartbeat import schedule_text
 from watchtower.core.settings import Channel, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
@@ -193,6 +195,7 @@ def _service_document(service: Service, settings: Settings) -> dict[str, Any]:
             {"channel": step.channel, "after_s": step.after_s} for step in audience.calls if step.after_s
         ],
         "alert_reason": audience.reason,
+        "muted": _maintenance(service, settings),
     }
 
 
@@ -303,7 +306,15 @@ def _recipients(service: Service, settings: Settings) -> str:
     rule = ""
     if parts and settings.routes and routing.by_subject(service.name, settings) is None:
         rule = " (by route)" if any(recipient.route for recipient in audience.calls) else " (no route)"
-    return "; ".join(parts) + rule
+    maintenance = _maintenance(service, settings) if parts else ""
+    return "; ".join(parts) + rule + (f"; muted: {maintenance}" if maintenance else "")
+
+
+def _maintenance(service: Service, settings: Settings) -> str:
+    """The file's maintenance window that would mute an outage now, with its end; "" for none."""
+    facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
+    muted = muting.muting_at(State(), settings, time.time())(facts)
+    return muted.text if muted else ""
 
 
 def _load_row(load: estimate.Load) -> Row:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 import click
+import msgspec
 from msgspec.structs import asdict
 
 from watchtower.cli.client import Client, file_or_client_options
@@ -22,6 +23,7 @@ from watchtower.core.alerting.mentions import mentioned_rotations
 from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.formatting import duration_text, local_time, one_line
+from watchtower.core.model import State
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.errors import ConfigError
 from watchtower.notify.cautions import is_slack
@@ -76,7 +78,7 @@ def route_test(
         note_only_file(path, settings, cluster.why_not)
         when, timezone = _time(at, settings.alerting.timezone)
         try:
-            alert = routed(settings, facts, at=when, swaps=(), can_mention=is_slack, **question)
+            alert = routed(settings, facts, at=when, state=State(), can_mention=is_slack, **question)
         except NoMatcher as error:
             raise ConfigError(str(error)) from None
         if alert.mentions and mentioned_rotations(settings):
@@ -104,6 +106,7 @@ def _document(alert: RoutedAlert) -> dict[str, Any]:
         "facts": alert.labels,
         "at": alert.at.isoformat().replace("+00:00", "Z"),
         "rule": audience.reason,
+        "muted": msgspec.to_builtins(alert.muted),
         "routes": [
             {
                 "number": number,
@@ -162,7 +165,10 @@ def _print_routing(alert: RoutedAlert, timezone: str, *, has_swaps: bool) -> Non
     named = [" ".join(alert.mentions.get(recipient.channel, [])) for recipient in audience.calls]
     if any(named):
         columns, rows = [*columns, "mentions"], [[*row, who] for row, who in zip(rows, named, strict=True)]
-    print_table(f"Notifications ({audience.reason})", columns, rows)
+    if alert.muted:
+        click.echo(f"\nMuted: {one_line(alert.muted.text)}. Nobody is notified before that ends.")
+    title = "Notifications once it is not muted" if alert.muted else "Notifications"
+    print_table(f"{title} ({audience.reason})", columns, rows)
     for channel, group in alert.groups.items():
         later = f"every {duration_text(group.interval_s)}" if group.interval_s else "at once"
         click.echo(

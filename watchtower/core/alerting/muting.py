@@ -11,7 +11,7 @@ never muted.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from functools import cached_property
 from itertools import pairwise
@@ -26,7 +26,6 @@ from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.commands import Command, Sweep
 from watchtower.core.dependencies import causes
 from watchtower.core.dependencies.causes import Causes
-from watchtower.core.formatting import utc
 from watchtower.core.ledger import incidents, outbox, pagers, statuspage
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
@@ -52,7 +51,6 @@ from watchtower.core.rules.matching import Index
 from watchtower.core.settings import Settings
 from watchtower.core.versions import GROUPING_PAUSES_SINCE, GROUPS_SINCE
 
-DAY_S: Final = 86_400.0
 SWEPT_MAX: Final = 200
 """The limit of silences that one command deletes."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
@@ -148,6 +146,22 @@ def muted_if_down(
     ]
 
 
+def muting_at(state: State, settings: Settings, at_wall: float) -> Callable[[matching.Facts], Muted | None]:
+    """A function that names the maintenance, or else the silence, that would mute an alert at that time."""
+    kinds = {MuteReason.MAINTENANCE: SilenceKind.MAINTENANCE, MuteReason.SILENCED: SilenceKind.SILENCE}
+    active = {why: _active_rules(state, settings, kind, at_wall) for why, kind in kinds.items()}
+    indexes = {why: Index(rule.matchers for rule in rules) for why, rules in active.items() if rules}
+
+    def muted(facts: matching.Facts) -> Muted | None:
+        for why, index in indexes.items():
+            if fitting := [active[why][place] for place in index.fitting(facts)]:
+                last = max(fitting, key=lambda rule: (rule.until_wall, rule.text))
+                return Muted(why=why, text=last.text, until_wall=last.until_wall)
+        return None
+
+    return muted
+
+
 def in_maintenance_by_cause(state: State) -> list[Incident]:
     """The open incidents that are muted because their cause is in maintenance."""
     muted = (
@@ -192,15 +206,18 @@ def _reason_suffix(reason: str) -> str:
 
 
 def until_text(until_wall: float, length_s: float, timezone: str) -> str:
-    """Format a time like `14:00 UTC (15:00 Europe/Berlin)`, with the date if `length_s` exceeds a day.
+    """Format an end like `14:00 UTC (15:00 Europe/Berlin)`, with the date where it began on another day.
 
     It does not depend on the current time, so a recorded reason needs no update.
     """
-    shape = "%H:%M" if length_s <= DAY_S else "%Y-%m-%d %H:%M"
-    text = utc(until_wall, shape)
-    if timezone == "UTC":
-        return text
-    return f"{text} ({datetime.fromtimestamp(until_wall, schedules.zone(timezone)):{shape}} {timezone})"
+
+    def in_zone(name: str) -> str:
+        start = datetime.fromtimestamp(until_wall - length_s, schedules.zone(name))
+        end = datetime.fromtimestamp(until_wall, schedules.zone(name))
+        shape = "%H:%M" if start.date() == end.date() else "%Y-%m-%d %H:%M"
+        return f"{end:{shape}} {name}"
+
+    return in_zone("UTC") if timezone == "UTC" else f"{in_zone('UTC')} ({in_zone(timezone)})"
 
 
 def expired_silences(context: Context) -> Iterator[Command]:

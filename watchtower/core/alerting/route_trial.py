@@ -8,11 +8,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.alerting import groups, mentions, routing
+from watchtower.core.alerting import groups, mentions, muting, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.alerting.routing import Audience
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
-from watchtower.core.model import Level, Severity
+from watchtower.core.model import Level, MuteReason, Severity, State
 from watchtower.core.records.oncall import Swaps
 from watchtower.core.records.prometheus import ALERT_PREFIX, Alert, alert_subject, fingerprint
 from watchtower.core.rules import matching, oncall, schedules
@@ -46,11 +46,19 @@ class RoutedGroup(Struct, frozen=True):
     interval_s: float
 
 
+class RoutedMute(Struct, frozen=True):
+    """The maintenance or silence that would mute an alert. `until` is null if it has no end."""
+
+    why: MuteReason
+    text: str
+    until: datetime | None
+
+
 class RoutedAlert(Struct, frozen=True, kw_only=True):
     """A hypothetical alert, all routes in their order, and its recipients.
 
     `mentions`, `groups` and `repeat_s` are by channel. `repeat_s` is given only if reminders are evenly
-    spaced.
+    spaced. While it is `muted`, no recipient is notified.
     """
 
     labels: dict[str, str]
@@ -61,6 +69,7 @@ class RoutedAlert(Struct, frozen=True, kw_only=True):
     notes: list[str]
     groups: dict[str, RoutedGroup] = {}
     repeat_s: dict[str, float] = {}
+    muted: RoutedMute | None = None
 
 
 def routed(
@@ -70,14 +79,18 @@ def routed(
     service: str,
     level: str,
     at: datetime,
-    swaps: Swaps,
+    state: State,
     can_mention: Callable[[Channel], bool],
 ) -> RoutedAlert:
-    """Route an alert of `service`, with the `given` labels like `team=db`. Raises NoMatcher."""
+    """Route an alert of `service`, with the `given` labels like `team=db`. Raises NoMatcher.
+
+    Of `state`, the swaps and the silences count.
+    """
     if at.year in (MINYEAR, MAXYEAR):
         raise NoMatcher("this time is too far from now")
     notes: list[str] = []
     labels, at_wall = _labels(settings, given, service, level, notes), at.timestamp()
+    swaps, muted = state.swaps, muting.muting_at(state, settings, at_wall)(labels)
     own = routing.by_subject(labels.get("service", ""), settings)
     misfits = (
         {} if own else {trial.number: trial.misfit for trial in routing.trials(labels, settings, at_wall)}
@@ -116,6 +129,7 @@ def routed(
             for call in audience.calls
             if call.channel in grouping or settings.is_switch(call.channel)
         },
+        muted=RoutedMute(muted.why, muted.text, to_datetime(muted.until_wall)) if muted else None,
     )
 
 

@@ -59,7 +59,7 @@ class InForceApi(Resource):
 
     @route("POST", CONFIG + "/route-test", Scope.READ, body=RouteTestBody, errors=(409,))
     async def route_test(self, request: web.Request) -> RoutedAlert:
-        """The channels that an alert would go to, taking swaps into account. Nothing is sent."""
+        """The channels that an alert would go to, and what would mute it. Nothing is sent."""
         body, snap = await json_body(request, RouteTestBody), self._current()
         try:
             return await to_thread(
@@ -69,7 +69,7 @@ class InForceApi(Resource):
                 service=body.service,
                 level=body.level,
                 at=body.at or datetime.fromtimestamp(snap.now.wall, UTC),
-                swaps=snap.state.swaps,
+                state=snap.state,
                 can_mention=self._control.can_mention,
             )
         except NoMatcher as error:

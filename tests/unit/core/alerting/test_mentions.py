@@ -12,7 +12,7 @@ from support.notify.builders import BEGAN_WALL, notification, state
 from watchtower.config.mentions import read_mention
 from watchtower.core.alerting import mentions
 from watchtower.core.alerting.route_trial import routed
-from watchtower.core.model import NoticeKind, Severity, Stage
+from watchtower.core.model import NoticeKind, Severity, Stage, State
 from watchtower.core.records.oncall import Swap
 from watchtower.core.records.prometheus import Alert
 from watchtower.errors import ConfigError
@@ -205,7 +205,13 @@ def test_a_rotation_without_a_majority(on_call, channel):
 def test_route_test_knows_the_swaps(on_call, person, expected, noted):
     at = datetime.fromtimestamp(BEGAN_WALL, UTC)
     alert = routed(
-        on_call, (), service="shop", level="", at=at, swaps=swapped(person), can_mention=cautions.is_slack
+        on_call,
+        (),
+        service="shop",
+        level="",
+        at=at,
+        state=State(swaps=swapped(person)),
+        can_mention=cautions.is_slack,
     )
     assert alert.mentions.get("chat") == expected
     assert [note.partition(" is on call")[0] for note in alert.notes] == noted

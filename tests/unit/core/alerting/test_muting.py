@@ -100,6 +100,22 @@ def test_an_end_after_more_than_a_day_has_its_date() -> None:
     assert texts == {"silenced by ops-lead until 2026-12-05 12:00 UTC: deploying"}
 
 
+@pytest.mark.parametrize(
+    ("start_h", "length_h", "timezone", "text"),
+    [
+        (12, 4, "UTC", "16:00 UTC"),
+        (12, 24, "UTC", "2026-12-03 12:00 UTC"),
+        (22, 4, "UTC", "2026-12-03 02:00 UTC"),
+        (20, 4, "UTC", "2026-12-03 00:00 UTC"),
+        (22, 1, "Europe/Berlin", "23:00 UTC (2026-12-03 00:00 Europe/Berlin)"),
+        (22, 4, "America/New_York", "2026-12-03 02:00 UTC (21:00 America/New_York)"),
+    ],
+)
+def test_an_end_on_another_day_has_its_date(start_h: int, length_h: int, timezone: str, text: str) -> None:
+    until_wall = NOON + (start_h - 12 + length_h) * 3600
+    assert muting.until_text(until_wall, length_h * 3600, timezone) == text
+
+
 @pytest.mark.parametrize(("after_s", "is_on"), [(-1, False), (0, True), (3599, True), (3600, False)])
 def test_it_holds_from_its_start_to_its_end(after_s: float, is_on: bool) -> None:
     """The end is exclusive."""
