@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from itertools import groupby
+from operator import attrgetter
 from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.model import Incident, Level
+from watchtower.core.model import Incident, Level, Problem
 
 _MILDER: Final = (Level.DEGRADED, Level.PARTIAL)
 
@@ -33,10 +35,10 @@ def downtime(incident: Incident, now_wall: float) -> Downtime | None:
         if not periods:
             return None
         down_s = sum(max(0.0, (until_wall or end_wall) - since_wall) for since_wall, until_wall in periods)
-        return Downtime(
-            since_wall=periods[-1][0], until_wall=periods[-1][1], down_s=down_s, count=len(periods)
-        )
-    outages = (*course.ended, course.outage) if course.outage else course.ended
+        since_wall, until_wall = periods[-1]
+        until_wall = until_wall or incident.closed_wall
+        return Downtime(since_wall=since_wall, until_wall=until_wall, down_s=down_s, count=len(periods))
+    outages = _outages(incident)
     if not outages:
         return None
     return Downtime(
@@ -60,6 +62,46 @@ def status_since_wall(incident: Incident) -> float:
         )
     periods = down_periods(incident) if incident.level is Level.DOWN else []
     return periods[-1][0] if periods else incident.since_wall
+
+
+def last_period(incident: Incident, level: Level) -> tuple[float, float] | None:
+    """The start and end of the latest unbroken time with that status. The end is 0 while it lasts.
+
+    Unlike the problem that people are notified of, it does not span the failures of a flapping service.
+    """
+    outages, closed_wall = _outages(incident), incident.closed_wall
+    if level is Level.DOWN:
+        if outages:
+            return outages[-1].failed_wall, outages[-1].well_wall or closed_wall
+        periods = down_periods(incident)
+        return (periods[-1][0], periods[-1][1] or closed_wall) if periods else None
+    steps = incident.timeline
+    changes = [next(same) for _, same in groupby(steps, key=attrgetter("level"))]
+    ends = [*(step.at_wall for step in changes[1:]), closed_wall]
+    for place in reversed(range(len(changes))):
+        if changes[place].level is not level:
+            continue
+        if place:
+            return changes[place].at_wall, ends[place]
+        # The timeline may have lost its first lines, and an outage with them.
+        lost = (outage.well_wall for outage in outages if outage.well_wall <= steps[0].at_wall)
+        return max((incident.since_wall, *lost)), ends[place]
+    return None
+
+
+def level_since_wall(incident: Incident) -> float:
+    """When an open incident got its present status, or when a closed one stopped failing."""
+    period = last_period(incident, incident.level if incident.is_open else Level.UP)
+    if incident.is_open:
+        return period[0] if period else incident.since_wall
+    return period[0] if period and period[1] == incident.closed_wall else incident.closed_wall
+
+
+def _outages(incident: Incident) -> tuple[Problem, ...]:
+    course = incident.course
+    if not course:
+        return ()
+    return (*course.ended, course.outage) if course.outage else course.ended
 
 
 def down_periods(incident: Incident) -> list[tuple[float, float]]:
