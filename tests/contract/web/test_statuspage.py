@@ -190,15 +190,12 @@ def _feed(made: World) -> list[tuple[str | None, ...]]:
     return [tuple(one.findtext(f"{{*}}{tag}") for tag in ("id", "title", "content")) for one in entries]
 
 
-def test_adjoining_periods_are_one_outage() -> None:
+def test_adjoining_milder_periods_are_one_entry() -> None:
     """It has the worst status and the feed id of the first period, however many periods there are."""
-    turns = [
-        (Status.DOWN if n == 1 else Status.DEGRADED if n % 2 else Status.PARTIAL, n, n + 1)
-        for n in range(110)
-    ]
+    turns = [(Status.DEGRADED if n % 2 else Status.PARTIAL, n, n + 1) for n in range(110)]
     ((first_id, _, _),) = _feed(_with_history(turns[0]))
     assert [one[:2] for one in _feed(_with_history(*turns))] == [
-        (first_id, "Checkout: outage, ended after 110 s")
+        (first_id, "Checkout: degraded, ended after 110 s")
     ]
     assert ask(_with_history(*turns), PAGE)[2].count(", lasted ") == 1
 

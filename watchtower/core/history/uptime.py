@@ -13,7 +13,7 @@ from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.rules.schedules import zone
@@ -23,6 +23,8 @@ DAYS_MAX: Final = 90
 WINDOW_MAX_S: Final = DAYS_MAX * DAY_S
 BRIDGED_S: Final = 300
 """An outage that continues after its service was paused for at most this long is still the same outage."""
+BRIEF_S: Final = 30
+"""Peers see an outage begin and end at different times. A milder status this brief beside it is no news."""
 _VOTE_S: Final = 5
 """Time for a vote to reach the history."""
 _HOUR_S: Final = 3_600
@@ -118,14 +120,17 @@ class Outage(Struct, frozen=True):
 
 
 class MergedOutage(Outage, frozen=True):
-    """Failures without a recovery between them, with the worst of their statuses.
+    """A time of being down, or one of being degraded or partial, without a recovery in it.
 
-    `unrecovered`: the services that have not been up since. If there are none, all had recovered by
-    `recovered_wall`.
+    `unrecovered`: the services that have not been seen better since. If there are none, all were by
+    `recovered_wall`. `has_worsened`: it ended because an outage began. `lead_s`: the length of a milder
+    status just before it that is too brief to be listed.
     """
 
     recovered_wall: int
     unrecovered: tuple[str, ...]
+    has_worsened: bool = False
+    lead_s: int = 0
 
 
 class Budget(Struct, frozen=True):
@@ -229,19 +234,28 @@ class Uptime:
     def merged_outages(
         self, services: Iterable[Service], window_s: float, limit: int
     ) -> tuple[MergedOutage, ...]:
-        """Like `outages`, but merged where they adjoin or where a service was never up in between."""
+        """Like `outages`, but merged where they adjoin or where a service was never better in between.
+
+        Being down is never merged with a milder status. Each of the two has its own `limit`, so that
+        warnings displace no outage.
+        """
         axis = self._window_axis(window_s)
-        parts = (one for service in services for one in self._failures(service, axis))
-        runs, until = list[list[MergedOutage]](), -1
-        for part in sorted(parts, key=lambda one: one.from_wall):
-            if part.from_wall > until:
-                runs.append([])
-            runs[-1].append(part)
-            until = max(until, part.to_wall)
-        return tuple(map(_merged, reversed(runs[-limit:])))
+        parts = [one for service in services for one in self._failures(service, axis)]
+        down = _joined(one for one in parts if one.status is Status.DOWN)
+        milder = _outside(_joined(one for one in parts if one.status is not Status.DOWN), down)
+        starts, ends = {one.from_wall for one in down}, {one.to_wall for one in down}
+        listed, leads_s = list[MergedOutage](), dict[int, int]()
+        for one in milder:
+            length_s, has_worsened = one.to_wall - one.from_wall, one.to_wall in starts
+            if length_s < BRIEF_S and not one.unrecovered and (has_worsened or one.from_wall in ends):
+                leads_s[one.to_wall] = length_s
+            else:
+                listed.append(replace(one, has_worsened=has_worsened))
+        outages = [replace(one, lead_s=leads_s.get(one.from_wall, 0)) for one in down[-limit:]]
+        return tuple(sorted((*outages, *listed[-limit:]), key=lambda one: one.from_wall, reverse=True))
 
     def _failures(self, service: Service, axis: _Axis) -> Iterator[MergedOutage]:
-        """The failing spans of one service. Each extends to the next one if that is the same outage."""
+        """The failing spans of one service. Each extends to the next one if that continues it."""
         name = service.name
         recorded = ((LAYERS[status], one) for status in _FAILING for one in self._recorded_as(name))
         if not any(self._spans.within(layer, one, axis.edges[0]) for layer, one in recorded):
@@ -250,15 +264,21 @@ class Uptime:
         failing = sorted((span, status) for status in _FAILING for span in by_status[status])
         _, paused = split(axis.watched, union(span for spans in by_status.values() for span in spans))
         ups = sorted(self._recoveries(service, axis))
+        not_down = sorted((*ups, *(span[0] for span, status in failing if status is not Status.DOWN)))
         for place, ((start, end), status) in enumerate(failing, 1):
-            after = bisect_left(ups, end)
-            up_wall = ups[after] if after < len(ups) else 0
-            until = failing[place][0][0] if place < len(failing) else end
-            if 0 < up_wall < until or sum(b - a for a, b in split([(end, until)], paused)[0]) > BRIDGED_S:
-                until = end
-            yield MergedOutage(
-                start, until, status, end == self.as_of_wall, up_wall, () if up_wall else (name,)
-            )
+            better = not_down if status is Status.DOWN else ups
+            after = bisect_left(better, end)
+            better_wall = better[after] if after < len(better) else 0
+            until, following = end, None
+            if place < len(failing):
+                (next_start, _), next_status = failing[place]
+                paused_s = sum(b - a for a, b in split([(end, next_start)], paused)[0])
+                if not 0 < better_wall <= next_start and paused_s <= BRIDGED_S:
+                    until, following = next_start, next_status
+            if following is Status.DOWN and status is not Status.DOWN:
+                better_wall = until  # from here on, the outage says whether the service has recovered
+            unrecovered = () if better_wall else (name,)
+            yield MergedOutage(start, until, status, end == self.as_of_wall, better_wall, unrecovered)
 
     def _recoveries(self, service: Service, axis: _Axis) -> Iterator[int]:
         """When the service began to be up.
@@ -355,6 +375,29 @@ def detection_s(service: Service) -> float:
     """The longest time from a failure until the history shows it."""
     confirm = service.confirm
     return service.interval_s + confirm.failures * (service.timeout_s + confirm.recheck_s) + _VOTE_S
+
+
+def _joined(parts: Iterable[MergedOutage]) -> list[MergedOutage]:
+    """The parts, merged where they overlap or adjoin, oldest first."""
+    runs, until = list[list[MergedOutage]](), -1
+    for part in sorted(parts, key=lambda one: one.from_wall):
+        if part.from_wall > until:
+            runs.append([])
+        runs[-1].append(part)
+        until = max(until, part.to_wall)
+    return [_merged(run) for run in runs]
+
+
+def _outside(milder: Sequence[MergedOutage], down: Sequence[MergedOutage]) -> Iterator[MergedOutage]:
+    """The parts of `milder` in which no other service was down. Both are in order, and without overlaps."""
+    starts = [one.from_wall for one in milder]
+    spans = [(one.from_wall, one.to_wall) for one in milder]
+    for start, end in split(spans, [(one.from_wall, one.to_wall) for one in down])[1]:
+        whole = milder[bisect_right(starts, start) - 1]
+        if end == whole.to_wall:
+            yield replace(whole, from_wall=start)
+        else:
+            yield MergedOutage(start, end, whole.status, is_ongoing=False, recovered_wall=end, unrecovered=())
 
 
 def _merged(parts: Sequence[MergedOutage]) -> MergedOutage:

@@ -123,7 +123,9 @@ class PublicIncident(Struct, frozen=True, kw_only=True):
 class PublicOutage(Struct, frozen=True, kw_only=True):
     """A period in which monitoring saw a component fail. `ended_at` is null until it has been seen to work.
 
-    Once it has ended, `status` is its worst, and `incident` the posted incident that it is part of, if any.
+    An `outage` is only the time that it was down. A milder period before or after it is another entry, and
+    one that ended because an outage began has `worsened`. `incident` is the posted incident that an ended
+    period is part of, if any.
     Maintenance, a pause or a gap in the data hides an outage from `last_seen_at` on. If the component works
     after that, this time becomes `ended_at`, and `recovered_at` is later.
     """
@@ -136,6 +138,7 @@ class PublicOutage(Struct, frozen=True, kw_only=True):
     incident: _Slug | None = None
     last_seen_at: datetime | None = None
     recovered_at: datetime | None = None
+    worsened: bool = False
 
 
 class PublicMaintenance(Struct, frozen=True, kw_only=True):

@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator, Sequence
 
-from watchtower.core.history.uptime import BRIDGED_S, MergedOutage
-from watchtower.core.model import Incident
+from watchtower.core.history.downtime import last_period, level_since_wall
+from watchtower.core.history.uptime import BRIDGED_S, BRIEF_S, MergedOutage, Status
+from watchtower.core.model import Incident, Level
 from watchtower.core.statuspage.rows import Row
 from watchtower.web.statuspage.document import STATUSES, PublicOutage, PublicStatus, public_time, worst
 
@@ -22,52 +23,93 @@ def outages_of(
     in_maintenance: Collection[str],
 ) -> Iterator[PublicOutage]:
     """The row's outages. `status` is its current status; `incidents` are those known for its services."""
-    opened = {one.service: one for one in incidents if one.is_open and one.service not in in_maintenance}
-    began_wall = since_wall = min((one.since_wall for one in opened.values()), default=math.inf)
+    opened = [one for one in incidents if one.is_open and one.service not in in_maintenance]
+    present = worst(STATUSES[one.level] for one in opened)
+    failing = {one.service: one for one in opened if present.is_failing and STATUSES[one.level] is present}
+    is_down = present is PublicStatus.OUTAGE
+    since_wall = min(map(level_since_wall, failing.values()), default=math.inf)
+    began_wall = since_wall = since_wall if is_down else _after_outages(since_wall, history)
     for one in history:
         # The history is some seconds behind the incident of a service that was resumed or renamed.
-        is_resumed = since_wall - one.to_wall <= BRIDGED_S and any(name in opened for name in one.unrecovered)
-        is_current = one.to_wall > since_wall or is_resumed
+        is_resumed = since_wall - one.to_wall <= BRIDGED_S and not failing.keys().isdisjoint(one.unrecovered)
+        is_current = (one.status is Status.DOWN) is is_down and (one.to_wall > since_wall or is_resumed)
         if is_current and status.is_failing:
-            began_wall = min(began_wall, _as_announced(one, incidents)[1])
+            level = next(iter(failing.values())).level
+            began_wall = min(began_wall, _announced_wall(one, level, incidents, history))
+        elif one.is_ongoing and is_down and status.is_failing:
+            continue  # a warning that the outage has ended, which the history will show in a moment
         elif one.unrecovered:
-            seen_wall = 0 if one.is_ongoing else one.to_wall
-            yield _outage(row, *_as_announced(one, incidents), last_seen_wall=seen_wall)
+            yield _unrecovered(row, one, incidents, history)
         elif not is_current:
-            yield _outage(row, STATUSES[one.status], one.from_wall, ended=one)
-    if status.is_failing and opened:
-        yield _outage(row, status, began_wall)
+            yield _ended(row, one)
+    if status.is_failing and failing:
+        yield _not_ended(row, present, began_wall)
 
 
-def _as_announced(outage: MergedOutage, incidents: Sequence[Incident]) -> tuple[PublicStatus, float]:
-    """The outage's status and start according to its incidents, which determine its feed id.
+def _after_outages(since_wall: float, history: Sequence[MergedOutage], until_wall: float = math.inf) -> float:
+    """The start of a warning, or the end of the last outage that another service of the row had during it.
+
+    The incident and the history differ by seconds about a service's own outage. That must not change an id.
+    """
+    ends = (one.to_wall for one in history if one.status is Status.DOWN and not one.is_ongoing)
+    return max((end for end in ends if since_wall + BRIEF_S < end <= until_wall), default=since_wall)
+
+
+def _periods(outage: MergedOutage, level: Level, incidents: Sequence[Incident]) -> list[tuple[float, float]]:
+    """The latest time with that status of each incident that was open during the outage, unless earlier."""
+    during = (one for one in incidents if one.since_wall < outage.to_wall)
+    during = (one for one in during if one.is_open or one.closed_wall > outage.from_wall)
+    periods = filter(None, (last_period(one, level) for one in during))
+    return [(start, end or math.inf) for start, end in periods if not 0 < end <= outage.from_wall]
+
+
+def _announced_wall(
+    outage: MergedOutage, level: Level, incidents: Sequence[Incident], history: Sequence[MergedOutage]
+) -> float:
+    """The outage's start according to its incidents, which determines its feed id.
 
     Incidents begin earlier than the history does.
     """
-    during = [
-        one
-        for one in incidents
-        if one.since_wall < outage.to_wall and (one.is_open or one.closed_wall > outage.from_wall)
-    ]
-    status = worst(STATUSES[one.level] for one in [one for one in during if one.is_open] or during)
-    since_wall = min((one.since_wall for one in during), default=outage.from_wall)
-    return status if status.is_failing else STATUSES[outage.status], since_wall
+    since_wall = min((start for start, _ in _periods(outage, level, incidents)), default=None)
+    if since_wall is None:
+        return outage.from_wall if Level(outage.status) is level else math.inf
+    return since_wall if level is Level.DOWN else _after_outages(since_wall, history, outage.to_wall)
 
 
-def _outage(
-    row: Row,
-    status: PublicStatus,
-    from_wall: float,
-    *,
-    last_seen_wall: int = 0,
-    ended: MergedOutage | None = None,
+def _unrecovered(
+    row: Row, outage: MergedOutage, incidents: Sequence[Incident], history: Sequence[MergedOutage]
 ) -> PublicOutage:
+    """An outage whose end was not seen, with the status and the start that it had while it was seen."""
+    level = Level(outage.status)
+    if level is not Level.DOWN:
+        milder = (Level.DEGRADED, Level.PARTIAL)
+        ends = {one: end for one in milder for _, end in _periods(outage, one, incidents)}
+        level = max(ends, key=ends.__getitem__, default=level)
+    since_wall = _announced_wall(outage, level, incidents, history)
+    if since_wall > outage.to_wall:  # it has failed again since
+        since_wall = outage.from_wall
+    return _not_ended(row, STATUSES[level], since_wall, 0 if outage.is_ongoing else outage.to_wall)
+
+
+def _not_ended(row: Row, status: PublicStatus, from_wall: float, last_seen_wall: int = 0) -> PublicOutage:
     return PublicOutage(
         id=f"{row.id}-{int(from_wall)}",
         component=row.title,
         status=status,
         started_at=public_time(from_wall),
-        ended_at=public_time(ended.to_wall) if ended else None,
-        recovered_at=public_time(ended.recovered_wall) if ended else None,
+        ended_at=None,
         last_seen_at=public_time(last_seen_wall) if last_seen_wall else None,
+    )
+
+
+def _ended(row: Row, outage: MergedOutage) -> PublicOutage:
+    return PublicOutage(
+        # Earlier releases counted the lead as part of the outage, and feeds have published that id.
+        id=f"{row.id}-{outage.from_wall - outage.lead_s}",
+        component=row.title,
+        status=STATUSES[outage.status],
+        started_at=public_time(outage.from_wall),
+        ended_at=public_time(outage.to_wall),
+        recovered_at=public_time(outage.recovered_wall),
+        worsened=outage.has_worsened,
     )

@@ -141,7 +141,7 @@ class Publisher:
             has_sample_history=snap.uptime.sample_until_wall > 0,
             components=tuple(components),
             incidents=incidents,
-            outages=(*_newest_first(ongoing), *_folded(_newest_first(ended)[:OUTAGES_MAX], incidents)),
+            outages=(*_newest_first(ongoing), *_folded(_latest(ended), incidents)),
             maintenance=tuple(islice(self._maintenance(record, snap), maintenance.SHOWN_MAX)),
             announcements=tuple(self._announcements(record, now_wall)),
             feed_base=record.feed_base,
@@ -307,6 +307,14 @@ def _day(period: Period) -> PublicDay:
 
 def _newest_first(outages: Iterable[PublicOutage]) -> list[PublicOutage]:
     return sorted(outages, key=lambda outage: outage.started_at, reverse=True)
+
+
+def _latest(outages: Iterable[PublicOutage]) -> list[PublicOutage]:
+    """The latest outages, and as many milder periods. With one limit, warnings would displace outages."""
+    ordered = _newest_first(outages)
+    down = [one for one in ordered if one.status is PublicStatus.OUTAGE]
+    milder = [one for one in ordered if one.status is not PublicStatus.OUTAGE]
+    return _newest_first((*down[:OUTAGES_MAX], *milder[:OUTAGES_MAX]))
 
 
 def _folded(outages: Iterable[PublicOutage], incidents: Sequence[PublicIncident]) -> Iterator[PublicOutage]:

@@ -123,6 +123,8 @@ def html(page: PublicPage, folder: str) -> bytes:
     past.sort(
         key=lambda one: one.started_at if isinstance(one, PublicOutage) else one.updates[0].at, reverse=True
     )
+    # For some seconds after an outage, a row also has the warning that follows it. That one is first.
+    ongoing = [one for one in page.outages if not (one.ended_at or one.last_seen_at)]
     is_long = len(page.components) > SHORT_ROWS
     has_headings = any(row.heading for row in page.components)
     by_heading: dict[str, list[PublicComponent]] = {}
@@ -136,9 +138,7 @@ def html(page: PublicPage, folder: str) -> bytes:
         by_heading=by_heading,
         has_headings=has_headings,
         failing=failing,
-        since={
-            one.component: one.started_at for one in page.outages if not (one.ended_at or one.last_seen_at)
-        },
+        since={one.component: one.started_at for one in reversed(ongoing)},
         past=past,
         folded=_by_incident(page),
         policy=policy(page.accent),
@@ -283,6 +283,8 @@ def _of_outage(page: PublicPage, outage: PublicOutage) -> _Entry:
         text = f"From {_utc(start)} to at least {_utc(end)}. Confirmed to work again at {_utc(seen)}."
         return _Entry(id_, anchor, seen, f"{title}, ended after at least {_lasted(outage)}", text)
     text = f"From {_utc(start)} to {_utc(end)}."
+    if outage.worsened:  # "ended" would read as good news, just when the outage begins
+        return _Entry(id_, anchor, end, f"{title} for {_lasted(outage)}, then an outage", text)
     return _Entry(id_, anchor, end, f"{title}, ended after {_lasted(outage)}", text)
 
 
