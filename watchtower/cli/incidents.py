@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 import click
+import msgspec
 
 from watchtower.cli.client import Client, author_option, client_options
 from watchtower.cli.command_groups import Listing
@@ -29,8 +30,8 @@ from watchtower.cli.output import (
     service_text,
     time_text,
 )
-from watchtower.cli.problems import Layout, Report, drawn, evidence_lines
-from watchtower.core.formatting import clean, stage_word, with_more
+from watchtower.cli.problems import Layout, ListedIncident, Report, drawn, evidence_lines
+from watchtower.core.formatting import clean, kind_text, stage_word, with_more
 from watchtower.core.keys import InvalidValue
 from watchtower.core.rules import urgency
 from watchtower.core.values import parse_duration
@@ -207,14 +208,14 @@ def _print_list(doc: dict[str, Any]) -> None:
 
 
 def _row(incident: dict[str, Any]) -> Row:
-    level = str(incident["level"])
+    level, listed = str(incident["level"]), msgspec.convert(incident, ListedIncident)
     evidence = "; ".join(evidence_lines(incident))
     return [
         str(incident["number"]),
         service_text(incident["service"], incident["title"]),
         level,
-        period_text(incident["since"], incident["closed_at"]),
-        _state(incident),
+        listed.period,
+        "; ".join(filter(None, (_state(incident), listed.end_due))),
         f"{incident['reason']}{': ' if evidence else ''}{evidence}",
     ]
 
@@ -231,8 +232,9 @@ def _state(incident: dict[str, Any]) -> str:
 
 
 def _print_incident(incident: dict[str, Any]) -> None:
+    listed = msgspec.convert(incident, ListedIncident)
     if incident["open"]:
-        state = f"{incident['level']} since {time_text(incident['since'])}"
+        state = f"{incident['level']} since {listed.period}"
     else:
         state = f"{_state(incident)} at {time_text(incident['closed_at'])}"
     service = service_text(incident["service"], incident["title"])
@@ -251,10 +253,19 @@ def _print_incident(incident: dict[str, Any]) -> None:
         "Notes": [f"{time_text(one['at'])} {one['by']}: {one['text']}" for one in incident.get("notes", ())],
         "Notifications": [_notification(item) for item in incident["notifications"]] or ["none"],
     }
-    print_details([title, str(incident["reason"]), "", *_state_lines(incident)], sections)
+    print_details([title, str(incident["reason"]), "", *_state_lines(incident, listed)], sections)
 
 
-def _state_lines(incident: dict[str, Any]) -> list[str]:
+def _outage_lines(incident: ListedIncident) -> list[str]:
+    if not (incident.outage and incident.down_text):
+        return []
+    last = "last " if incident.outage.count > 1 else ""
+    return [
+        f"was {incident.down_text}, {last}from {period_text(incident.outage.since, incident.outage.until)}"
+    ]
+
+
+def _state_lines(incident: dict[str, Any], listed: ListedIncident) -> list[str]:
     lines = []
     if incident["ack"]:
         note = f": {incident['ack']['note']}" if incident["ack"]["note"] else ""
@@ -263,11 +274,11 @@ def _state_lines(incident: dict[str, Any]) -> list[str]:
         root, text = incident["withheld"]["root"], str(incident["withheld"]["text"])
         also = f" (#{root})" if root and f"#{root}" not in text else ""
         lines.append(f"muted: {text}{also}")
-    if incident["flapping"]:
-        lines.append("flapping: one notification now, one when it is stable again")
     if not lines and incident["open"]:
         lines.append(f"not acknowledged; to do so: watchtower ack {incident['number']}")
-    return lines
+    if listed.end_due or listed.flapping:
+        lines.append(listed.end_due or f"flapping: {urgency.flapping_text(listed)}")
+    return [*_outage_lines(listed), *lines]
 
 
 def _notification(item: dict[str, Any]) -> str:
@@ -276,4 +287,6 @@ def _notification(item: dict[str, Any]) -> str:
     detail = item["receipt"] or item["dropped"] or item["waits"] or (last["detail"] if last else "")
     when = time_text(item["settled_at"] or item["created_at"])
     stage = stage_word(item["stage"])
-    return f"{when} {item['kind']} to {item['channel']}: {stage}{who}{', ' if detail else ''}{detail}"
+    return (
+        f"{when} {kind_text(item['kind'])} to {item['channel']}: {stage}{who}{', ' if detail else ''}{detail}"
+    )

@@ -39,7 +39,7 @@ from watchtower.cli.output import (
     time_text,
 )
 from watchtower.core import phrases
-from watchtower.core.formatting import clean, stage_called, stage_word
+from watchtower.core.formatting import clean, kind_text, stage_called, stage_word
 from watchtower.core.model import Stage
 
 TEST_TIMEOUT_S: Final = 150.0
@@ -125,7 +125,7 @@ def _row(item: dict[str, Any]) -> Row:
     number = f"#{item['incident']} " if item["incident"] else ""
     return [
         Cell(str(item["id"]), "dim"),
-        f"{number}{item['kind']} {service_text(item['service'], item['title'])}",
+        f"{number}{kind_text(item['kind'])} {service_text(item['service'], item['title'])}",
         str(item["channel"]),
         Cell(stage_word(stage) + ("" if stage in _WITHOUT_SENDER else f" by {who}{again}"), stage),
         time_text(item["settled_at"] or item["created_at"]),
@@ -150,8 +150,9 @@ def _response(item: dict[str, Any]) -> str:
 def _print_notification(item: dict[str, Any]) -> None:
     instead = f" instead of {item['instead_of']}" if item["instead_of"] else ""
     notes = {"dropped": "cancelled:", "waits": "waiting:", "digest": "part of digest"}
+    kind = kind_text(item["kind"])
     head = [
-        f"{item['id']}: {item['kind']} {item['title']} to {item['channel']}{instead} ({item['schema']})",
+        f"{item['id']}: {kind} {item['title']} to {item['channel']}{instead} ({item['schema']})",
         str(item["reason"]),
         f"{_stage(item)}, created {time_text(item['created_at'])}",
         *(f"{label} {item[key]}" for key, label in notes.items() if item[key]),

@@ -13,9 +13,17 @@ from msgspec import Struct
 
 from watchtower.cli.output import DETAIL_MAX, STYLES, Cell, period_text, service_text, time_text
 from watchtower.core import phrases
-from watchtower.core.formatting import clean, listed, plural, vote_text
+from watchtower.core.formatting import clean, duration, listed, plural, vote_text
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.rules.urgency import Kind, Problem, Urgency, by_urgency, is_disputed, symptom
+from watchtower.core.rules.urgency import (
+    Kind,
+    Problem,
+    Urgency,
+    by_urgency,
+    end_due_text,
+    is_disputed,
+    symptom,
+)
 from watchtower.core.settings import PEER_PREFIX
 
 if TYPE_CHECKING:
@@ -43,6 +51,12 @@ class _Vote(Struct, frozen=True, gc=False):
     suspect: bool = False
 
 
+class _Muted(Struct, frozen=True):
+    why: str
+    text: str
+    root: int | None
+
+
 class _Service(Struct, frozen=True, gc=False):
     name: str
     title: str
@@ -51,12 +65,15 @@ class _Service(Struct, frozen=True, gc=False):
     reason: str
     since: str | None
     votes: list[_Vote]
+    status_since: str | None = None
+    muted_if_down: _Muted | None = None
 
 
-class _Muted(Struct, frozen=True):
-    why: str
-    text: str
-    root: int | None
+class _Outage(Struct, frozen=True):
+    since: str | None
+    until: str | None
+    down_s: float | None
+    count: int
 
 
 class _Ack(Struct, frozen=True):
@@ -64,7 +81,9 @@ class _Ack(Struct, frozen=True):
     note: str
 
 
-class _Incident(Struct, frozen=True):
+class ListedIncident(Struct, frozen=True):
+    """An incident of the API."""
+
     number: int
     service: str
     title: str
@@ -79,6 +98,31 @@ class _Incident(Struct, frozen=True):
     flapping: bool
     evidence: list[_Vote]
     ending: str | None = None
+    status_since: str | None = None
+    outage: _Outage | None = None
+    end_due_at: str | None = None
+
+    @property
+    def period(self) -> str:
+        """Since when it has had its status. Once it has ended: its last outage, or else all of it."""
+        if self.open:
+            return time_text(self.status_since or self.since)
+        if self.outage:
+            return period_text(self.outage.since, self.outage.until)
+        return period_text(self.since, self.status_since or self.closed_at)
+
+    @property
+    def down_text(self) -> str:
+        """`down 2 times, in all for 50 s`; "" while it is down, and if it never was."""
+        if self.outage is None or self.outage.down_s is None:
+            return ""
+        times = f"{self.outage.count} times, in all " if self.outage.count > 1 else ""
+        return f"down {times}for {duration(self.outage.down_s)}"
+
+    @property
+    def end_due(self) -> str:
+        """Until when it stays open although it has stopped failing, or ""."""
+        return end_due_text(self, time_text(self.end_due_at)) if self.end_due_at else ""
 
 
 class Unconfirmed(Struct, frozen=True):
@@ -123,7 +167,7 @@ class Report:
 
     def __init__(self, doc: Mapping[str, Any]) -> None:
         services = msgspec.convert(doc.get("services", ()), list[_Service])
-        incidents = msgspec.convert(doc["incidents"], list[_Incident])
+        incidents = msgspec.convert(doc["incidents"], list[ListedIncident])
         self.services = {one.name: one for one in services}
         self.incidents = {one.service: one for one in incidents if one.open}
         self.ended = [one for one in incidents if not one.open]
@@ -131,11 +175,18 @@ class Report:
         troubled = {one.subject for problem in self.problems for one in problem.members}
         self.unconfirmed = Unconfirmed.all_of(doc)
         troubled |= {one.service for one in self.unconfirmed}
-        self.healthy = [one for one in services if one.name not in troubled]
+        # The list may be cut, and that nobody would be notified is the only news in it.
+        healthy = (one for one in services if one.name not in troubled)
+        self.healthy = sorted(healthy, key=lambda one: one.muted_if_down is None)
 
-    def source(self, problem: Problem) -> _Service | _Incident:
+    def source(self, problem: Problem) -> _Service | ListedIncident:
         """Its service, which is more recent than its incident, or else that."""
         return self.services.get(problem.subject) or self.incidents[problem.subject]
+
+    def since(self, problem: Problem) -> str:
+        """Since when it has had its status. Earlier releases say only when its incident began."""
+        source = self.source(problem)
+        return time_text(source.status_since or source.since)
 
     def name(self, problem: Problem) -> str:
         """What it is called."""
@@ -164,7 +215,7 @@ class Report:
         ack, muted = incident.ack, incident.withheld
         parts = (
             f"acknowledged by {ack.by}{ack.note and ': '}{ack.note}" if ack else "",
-            "flapping" if incident.flapping else "",
+            incident.end_due or ("flapping" if incident.flapping else ""),
             muted.text if muted and muted.why != "flapping" and with_muting else "",
         )
         return "; ".join(filter(None, parts))
@@ -209,7 +260,9 @@ class Layout:
         yield from heading("Resolved") if self._report.ended else ()
         for one in self._report.ended:
             level = "" if is_posted(one.service) else f"{one.level} "
-            facts = f"#{one.number}, {one.severity}, {level}{period_text(one.since, one.closed_at)}"
+            facts = f"#{one.number}, {one.severity}, {level}{one.period}"
+            if one.outage and one.outage.count > 1:
+                facts += f" ({one.down_text})"
             yield from self._title(
                 Cell(one.ending or "resolved", "dim"), Cell(_name(one.service, one.title)), facts
             )
@@ -224,6 +277,7 @@ class Layout:
         for name, one in zip(names, services, strict=True):
             is_placed = 0 < len(one.votes) < peer_count and not one.name.startswith(PEER_PREFIX)
             parts = (
+                one.muted_if_down.text if one.muted_if_down else "",
                 "" if phrases.is_plainly_up(one.reason) else one.reason,
                 f"from {', '.join(vote.peer for vote in one.votes)}" if is_placed else "",
                 one.instance,
@@ -233,7 +287,7 @@ class Layout:
 
     def _problem(self, problem: Problem) -> Iterator[Line]:
         report = self._report
-        since = time_text(report.source(problem).since)
+        since = report.since(problem)
         incident = f"#{problem.number}, {problem.severity}" if problem.number else ""
         facts = (incident, since and f"since {since}")
         name = Cell(report.name(problem), "strong" if problem.urgency is Urgency.OPEN else "")

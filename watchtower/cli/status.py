@@ -266,6 +266,8 @@ def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) 
         parts.append(f"incident {incident['number']}")
         parts += [incident["withheld"]["text"]] if incident["withheld"] else []
         parts += [f"acknowledged by {incident['ack']['by']}"] if incident["ack"] else []
+    if not service["incident"] and (muted := service.get("muted_if_down")):
+        parts.append(muted["text"])
     return ", ".join(parts)
 
 
@@ -462,7 +464,7 @@ def _rows(place: Sequence[Problem], report: Report) -> Iterator[Row]:
             report.name(one),
             status_cell(one),
             " ".join(f"{vote.peer}:{vote.opinion}" for vote in report.votes(one)),
-            time_text(report.source(one).since),
+            report.since(one),
             report.reason(one),
             service.instance if service else "",
             report.state(one),

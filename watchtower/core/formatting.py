@@ -132,6 +132,11 @@ def vote_text(opinion: str, text: str, *, is_suspect: bool) -> str:
     return f"{line} (probing again)" if is_suspect else line
 
 
+def kind_text(kind: str) -> str:
+    """The kind of a notification, explained where its name does not say it."""
+    return f"{kind} (outage ended)" if kind == "eased" else kind
+
+
 def stage_word(stage: str) -> str:
     """What pages and commands call a stage of a notification."""
     return _STAGE_WORDS.get(stage, stage)

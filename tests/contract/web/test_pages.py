@@ -322,5 +322,5 @@ def test_a_resolved_incident_of_several_levels_says_that_it_shows_the_worst() ->
     steps = [replace(incident.timeline[0], level=level) for level in (Level.DOWN, Level.DEGRADED, Level.UP)]
     made.turn(state=replace(made.snap.state, incidents={1: replace(incident, timeline=tuple(steps))}))
     made.close(1)
-    assert "down at worst, open for" in _page(made, "/incidents").words
+    assert "down for 3 s, open for" in _page(made, "/incidents").words
     assert "Probe results at its worst" in _page(made, "/incidents/1").words

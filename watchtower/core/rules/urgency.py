@@ -110,6 +110,8 @@ class _Incident(Protocol):
     def withheld(self) -> _Muted | None: ...
     @property
     def ack(self) -> object: ...
+    @property
+    def flapping(self) -> bool: ...
 
 
 class Problem(Struct, frozen=True, kw_only=True, gc=False):
@@ -122,6 +124,7 @@ class Problem(Struct, frozen=True, kw_only=True, gc=False):
     urgency: Urgency
     number: int = 0
     muted: _Muted | None = None
+    is_flapping: bool = False
     dependents: tuple[Problem, ...] = ()
 
     @property
@@ -223,6 +226,25 @@ def urgency_of(incident: _Incident) -> Urgency:
     return Urgency.MAINTENANCE if why == MuteReason.MAINTENANCE else Urgency.MUTED
 
 
+def end_due_text(incident: _Incident, at: str) -> str:
+    """Why an incident that has stopped failing is still open, and until when."""
+    is_up = incident.level == Level.UP
+    state = "up again" if is_up else "no longer down"
+    why = "keeps failing, so " if incident.flapping else ""
+    if incident.withheld:  # perhaps nobody was notified, and then nothing is announced
+        end = "the incident ends" if is_up else "the outage counts as ended"
+    else:
+        end = f"{'its recovery' if is_up else 'the end of the outage'} will be announced"
+    return f"{state}; {why}{end} at {at} unless it fails again"
+
+
+def flapping_text(incident: _Incident) -> str:
+    """What flapping means for the notifications of an incident."""
+    if incident.withheld and incident.withheld.why == MuteReason.FLAPPING:
+        return "notified once, and again when it is stable"
+    return "keeps failing, so its recovery is announced only when it is stable"
+
+
 def _problem(subject: str, level: str, incident: _Incident | None) -> Problem:
     kind = _kind(subject)
     if incident is None:
@@ -237,6 +259,7 @@ def _problem(subject: str, level: str, incident: _Incident | None) -> Problem:
         urgency=urgency_of(incident),
         number=incident.number,
         muted=incident.withheld,
+        is_flapping=incident.flapping,
     )
 
 

@@ -25,6 +25,7 @@ from watchtower.core.commands import Acknowledge, AddNote
 from watchtower.core.dependencies.causes import AffectedServices, impact
 from watchtower.core.formatting import clean, to_datetime
 from watchtower.core.history.archive import Summary
+from watchtower.core.history.downtime import downtime, level_since_wall
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, note_refusal
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -32,6 +33,7 @@ from watchtower.core.model import (
     Acknowledgement,
     Incident,
     Level,
+    Muted,
     MuteReason,
     Note,
     Severity,
@@ -111,12 +113,29 @@ class AckDoc(Struct, frozen=True, kw_only=True):
     at: datetime | None
 
 
+class DowntimeDoc(Struct, frozen=True, kw_only=True):
+    """The outages of an incident. `since` and `until` are the start and end of the latest.
+
+    `down_s` is for how long the service was down in all `count` of them. While it is down, `until` and
+    `down_s` are null.
+    """
+
+    since: datetime | None
+    until: datetime | None
+    down_s: float | None
+    count: int
+
+
 class IncidentDoc(Struct, frozen=True, kw_only=True):
     """An incident. `since` is the first failure, and `opened_at` is when the majority agreed.
 
     Once it is resolved, `level`, `reason`, `severity` and `evidence` describe its worst status. `levels`
     lists every status that it has had. `withheld` says why it is muted. `folded` lists the incidents that are
     grouped under it. `ending` is null while it is open; only `resolved` is a recovery.
+
+    `status_since` is when it got its present status or, once it has ended, when it stopped failing. `outage`
+    is null if the service was never down. `end_due_at` is set while an outage or a warning has stopped: its
+    end is announced then, unless it fails again.
     """
 
     number: int
@@ -136,6 +155,9 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
     folded: list[int]
     evidence: list[EvidenceDoc]
     ending: Ending | None
+    status_since: datetime | None
+    outage: DowntimeDoc | None
+    end_due_at: datetime | None
 
 
 class AffectedDoc(Struct, frozen=True, kw_only=True):
@@ -465,7 +487,10 @@ def _rule(snap: Snapshot, incident: Incident) -> str:
 
 
 def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> IncidentDoc:
-    why, ack = incident.muted, incident.ack
+    ack, problem = incident.ack, incident.problem
+    # An alert from Prometheus and a drill have a status, but nothing is known to be down.
+    is_probed = not (is_posted(incident.service) or incident.service.startswith(DRILL_PREFIX))
+    since_wall = level_since_wall(incident) if is_probed else incident.closed_wall or incident.since_wall
     if not incident.is_open:
         grouped = sorted({*grouped, *snap.archive.grouped_under(incident.number)})
     return IncidentDoc(
@@ -480,16 +505,37 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
         opened_at=to_datetime(incident.opened_wall),
         closed_at=to_datetime(incident.closed_wall),
         severity=incident.severity,
-        withheld=MutedDoc(
-            why=why.why, text=why.text, until=to_datetime(why.until_wall), root=why.root or None
-        )
-        if why
-        else None,
+        withheld=muted_doc(incident.muted),
         ack=AckDoc(by=ack.by, note=ack.note, at=to_datetime(ack.at_wall)) if ack else None,
         flapping=incident.is_flapping,
         folded=grouped,
         evidence=evidence_docs(incident.evidence),
         ending=ending_of(incident),
+        status_since=to_datetime(since_wall),
+        outage=_downtime_doc(incident, snap.now.wall) if is_probed else None,
+        end_due_at=to_datetime(problem.ends_wall)
+        if problem and incident.is_open and incident.awaits_end
+        else None,
+    )
+
+
+def muted_doc(why: Muted | None) -> MutedDoc | None:
+    """A reason for muting as the API shows it."""
+    if why is None:
+        return None
+    return MutedDoc(why=why.why, text=why.text, until=to_datetime(why.until_wall), root=why.root or None)
+
+
+def _downtime_doc(incident: Incident, now_wall: float) -> DowntimeDoc | None:
+    found = downtime(incident, now_wall)
+    if found is None:
+        return None
+    return DowntimeDoc(
+        since=to_datetime(found.since_wall),
+        until=to_datetime(found.until_wall),
+        # A length that grows would change the cached document and its ETag all the time.
+        down_s=round(found.down_s, 3) if found.until_wall else None,
+        count=found.count,
     )
 
 

@@ -17,13 +17,24 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from watchtower.core.alerting import routing
+from watchtower.core.alerting import muting, routing
 from watchtower.core.dependencies import causes, risk
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import to_datetime
-from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
+from watchtower.core.history.downtime import level_since_wall
+from watchtower.core.model import (
+    Heartbeat,
+    Level,
+    Muted,
+    Opinion,
+    Reading,
+    Result,
+    ResultKind,
+    Severity,
+    Verdict,
+)
 from watchtower.core.probing import health
-from watchtower.core.rules import placement
+from watchtower.core.rules import matching, placement
 from watchtower.core.rules.schedules import first_due
 from watchtower.core.schema.graph import Graph
 from watchtower.core.settings import Service
@@ -37,6 +48,7 @@ from watchtower.core.verdicts.route53 import reading_of
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import HistoryError
 from watchtower.web.api.cluster import ineligibility
+from watchtower.web.api.incidents import MutedDoc, muted_doc
 from watchtower.web.api.names import find_service
 from watchtower.web.api.unconfirmed import UnconfirmedDoc, unconfirmed_doc
 from watchtower.web.auth import Scope
@@ -104,7 +116,11 @@ class VoteDoc(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class ServiceDoc(Struct, frozen=True, kw_only=True):
-    """A service as the majority sees it. While it is `undecided`, `verdict` is the last known status."""
+    """A service as the majority sees it. While it is `undecided`, `verdict` is the last known status.
+
+    `since` is the start of its open incident, if it has one, and `status_since` that of its present status.
+    `muted_if_down` is the maintenance or silence that would mute an outage now.
+    """
 
     name: str
     title: str
@@ -118,6 +134,8 @@ class ServiceDoc(Struct, frozen=True, kw_only=True):
     since: datetime | None
     votes: list[VoteDoc]
     incident: int | None
+    status_since: datetime | None
+    muted_if_down: MutedDoc | None
 
 
 class HealthComponentDoc(Struct, frozen=True):
@@ -430,7 +448,10 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     missing = missing_peers(state, snap.view, snap.now) if drained else ()
     peers = (reasons, drained, missing, defaults, state.members, state.replaced, snap.settings.config_hash)
     majority = (snap.cluster.is_quorum_lost, snap.cluster.founding)
-    context = (services, peers, majority, round(snap.now.wall - snap.now.boot))
+    active = muting.active_now(state, snap.settings, snap.now.wall)
+    silences = (state.silences, snap.settings.maintenance, snap.settings.alerting.timezone, active)
+    context = (services, peers, majority, silences, round(snap.now.wall - snap.now.boot))
+    muted = muting.muting_at(state, snap.settings, snap.now.wall)
     rows = list(map(state.services.get, services))
     inputs = zip(
         map(_SHOWN_OF_VERDICT, map(snap.view.held_verdicts.get, services, repeat(NO_VERDICT))),
@@ -445,7 +466,7 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     return known.update(
         context,
         zip(services, inputs, strict=True),
-        lambda name, old: _service_doc(snap, services[name], reasons, old),
+        lambda name, old: _service_doc(snap, services[name], reasons, muted, old),
     )
 
 
@@ -454,7 +475,8 @@ def service_detail(snap: Snapshot, name: str) -> ServiceDetail | None:
     service = snap.settings.services.get(name)
     if service is None:
         return None
-    doc = _service_doc(snap, service, ineligibility(snap))
+    muted = muting.muting_at(snap.state, snap.settings, snap.now.wall)
+    doc = _service_doc(snap, service, ineligibility(snap), muted)
     heartbeat = snap.state.heartbeats.get(name)
     result = snap.results.get(name)
     audience = routing.of_service(service, snap.settings, snap.now.wall, snap.state.swaps)
@@ -499,7 +521,11 @@ def _next_due_wall(target: Target, heartbeat: Heartbeat | None) -> float:
 
 
 def _service_doc(
-    snap: Snapshot, service: Service, reasons: dict[str, str], old: ServiceDoc | None = None
+    snap: Snapshot,
+    service: Service,
+    reasons: dict[str, str],
+    muted: Callable[[matching.Facts], Muted | None],
+    old: ServiceDoc | None = None,
 ) -> ServiceDoc:
     held = snap.view.held_verdicts.get(service.name, NO_VERDICT)
     row = snap.state.service(service.name)
@@ -522,11 +548,25 @@ def _service_doc(
         since=to_datetime(_since_wall(snap, service.name, held)),
         votes=[_vote_doc(snap, peer, service, reasons.get(peer, "config"), unknown) for peer in voters],
         incident=row.incident if row.open else None,
+        status_since=to_datetime(_status_since_wall(snap, service.name, held)),
+        muted_if_down=muted_doc(
+            muted(matching.facts(service.name, Level.DOWN, service.severity, snap.settings))
+        ),
     )
 
 
+def _status_since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
+    """Like `_since_wall`, but an incident counts only since it has had the present status."""
+    incident = snap.state.incidents.get(snap.state.service(service).incident)
+    if incident is None or not (incident.is_open or held.level is Level.UP):
+        return _since_wall(snap, service, held)
+    if incident.is_open and incident.level is not held.level:  # the incident follows in a moment
+        return round(snap.now.wall - (snap.now.boot - held.since_boot))
+    return level_since_wall(incident)
+
+
 def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
-    """When the status began, by its incident if there is one; 0.0 for a service that was always up."""
+    """When its open incident began, or else its status; 0.0 for a service that was always up."""
     number = snap.state.service(service).incident
     incident = snap.state.incidents.get(number)
     if incident is not None and incident.is_open:

@@ -24,7 +24,7 @@ from watchtower.core.dependencies.dependency_map import map_of
 from watchtower.core.dependencies.risk import has_map
 from watchtower.core.formatting import duration, listed, plural, utc
 from watchtower.core.history import archive
-from watchtower.core.model import Level, MuteReason
+from watchtower.core.model import Incident, Level, MuteReason
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules.filters import Filters
 from watchtower.core.rules.urgency import FAILING, Problem, by_urgency, symptom
@@ -35,7 +35,7 @@ from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.quorum import NO_QUORUM
 from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.web.api.cluster import PeerDoc, alerter_of, peer_docs
-from watchtower.web.api.incidents import IncidentDoc, is_incident_selected, open_incident_docs
+from watchtower.web.api.incidents import IncidentDoc, is_incident_selected, open_incident_docs, open_incidents
 from watchtower.web.api.notifications import title_of
 from watchtower.web.api.services import NO_VERDICT, ServiceDoc, service_docs
 from watchtower.web.api.statuses import INCIDENT_STATUSES, service_statuses
@@ -303,7 +303,7 @@ def status_doc(
         stall=cluster.stall_reason,
         disk_warning=cluster.disk_warning,
         founding=cluster.founding,
-        causes=_causes(services, incidents, snap.settings.graph),
+        causes=_causes(services, open_incidents(state), snap.settings.graph),
         unconfirmed=unconfirmed_docs(snap),
         leader=cluster.leader or None,
         alerter=alerter_of(state),
@@ -332,14 +332,17 @@ def status_doc(
 
 
 def _causes(
-    services: list[ServiceDoc], incidents: list[IncidentDoc], graph: Graph
+    services: list[ServiceDoc], incidents: list[Incident], graph: Graph
 ) -> dict[str, tuple[str, ...]]:
     """Root causes by statuses, which change before incidents do and do not depend on muting."""
-    recorded = {one.service: Level.DOWN if one.flapping else one.level for one in incidents}
+    # Under the rules of earlier releases, a flapping cause explains failures even while it is up.
+    recorded = {
+        one.service: Level.DOWN if one.is_flapping and not one.course else one.level for one in incidents
+    }
     levels = {
-        doc.name: doc.verdict if doc.verdict in FAILING else recorded.get(doc.name, Level.UP)
+        doc.name: doc.verdict if doc.verdict in FAILING else recorded[doc.name]
         for doc in services
-        if doc.incident or doc.verdict in FAILING
+        if doc.verdict in FAILING or recorded.get(doc.name, Level.UP) is not Level.UP
     }
     disputed = (doc for doc in services if doc.name in graph.needs and symptom(doc.votes)) if levels else ()
     levels = {doc.name: Level.UP for doc in disputed} | levels

@@ -87,7 +87,14 @@ def _makes_headline(problem: Problem) -> bool:
     why = problem.muted.why if problem.muted else None
     if problem.kind is Kind.ALERT and why == MuteReason.UNROUTED:
         return False  # some alerts always fire, to show that Prometheus works
-    return problem.kind is not Kind.DRILL and (problem.level != Level.UP or why == MuteReason.FLAPPING)
+    return problem.kind is not Kind.DRILL and (problem.level != Level.UP or _is_unstable(problem))
+
+
+def _is_unstable(problem: Problem) -> bool:
+    """True if it is flapping, and nobody has chosen to mute it."""
+    if problem.muted:
+        return problem.muted.why == MuteReason.FLAPPING
+    return problem.is_flapping
 
 
 def _of_problems(status: StatusDoc, problems: list[Problem]) -> Headline:

@@ -24,6 +24,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
     duration,
+    kind_text,
     lifetime,
     listed,
     span,
@@ -434,10 +435,13 @@ class Templates:
             duration=duration,
             vote_text=vote_text,
             stage_word=stage_word,
+            kind_text=kind_text,
             service_path=self._service_path,
             cause=urgency.symptom,
             is_disputed=urgency.is_disputed,
             urgency_of=urgency.urgency_of,
+            end_due_text=urgency.end_due_text,
+            flapping_text=urgency.flapping_text,
             tab_icon=tab_icon,
             exposed=risk.exposed,
             listed=listed,
