@@ -75,6 +75,15 @@ class InForce:
             self.note_source(". Use --config FILE to examine a file")
         return found
 
+    def beside_file(self, path: str, kind: type[_T], body: object) -> _T | None:
+        """Like `answer`, for what a file cannot know. None if the user has named the file."""
+        if is_typed("config_path") or not self.outline:
+            return None
+        try:
+            return self._converted(lambda: self._ask(f"{_CONFIG}/{path}", body), kind)
+        except ConfigError:  # the file has something that the peers do not know yet
+            return None
+
     def read(self, path: str, kind: type[_T]) -> _T | None:
         """GET any path of the API from the peer that sent the outline."""
         return self._converted(lambda: self._ask(path, None), kind)

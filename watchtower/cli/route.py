@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 import msgspec
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from watchtower.cli.client import Client, file_or_client_options
 from watchtower.cli.in_force import InForce
@@ -81,6 +81,10 @@ def route_test(
             alert = routed(settings, facts, at=when, state=State(), can_mention=is_slack, **question)
         except NoMatcher as error:
             raise ConfigError(str(error)) from None
+        # Silences are in no file, so only the peers know them.
+        body = question | {"labels": facts, "at": when.isoformat()}
+        if not alert.muted and (of_peers := cluster.beside_file("route-test", RoutedAlert, body)):
+            alert = replace(alert, muted=of_peers.muted)
         if alert.mentions and mentioned_rotations(settings):
             alert.notes.append("the file has no swaps, so a rotation may mention somebody else.")
     for text in alert.notes:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
+import secrets
 from pathlib import Path
 
 import msgspec
@@ -11,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 from support.cli.commands import asked, in_process
-from support.web.world import NOW, World, ask, world
+from support.web.world import NOW, READ, World, ask, serving, world
 
 from watchtower.cli.status import Reading, screen, summarize
 from watchtower.core.formatting import rfc3339, utc
@@ -76,6 +78,32 @@ def test_route_test_knows_the_silences(
     answer = ask(made, "/api/v1/config/route-test", "POST", json={"service": "shop", **question})[2]
     muted = json.loads(answer)["muted"]
     assert (muted and muted["text"]) == (f"silenced {UNTIL}" if is_muted else None)
+
+
+@pytest.mark.parametrize(
+    ("words", "is_muted"),
+    [(("shop",), True), (("new",), False), (("shop", "--config", "watchtower.yaml"), False)],
+    ids=["silenced", "unknown to the peers", "a draft"],
+)
+def test_route_test_asks_peers_that_run_their_files_for_silences(
+    tmp_path: Path, words: tuple[str, ...], *, is_muted: bool
+) -> None:
+    async def printed() -> str:
+        async with serving(_silenced()) as (server, _):
+            (tmp_path / "watchtower.yaml").write_text(
+                f"cluster:\n  name: prod\n  secret: {secrets.token_hex(32)}\n"
+                f"  peers: {{a: {{raft: '127.0.0.1:1', http: 'http://127.0.0.1:{server.port}'}}}}\n"
+                f"http: {{tokens: {{viewer: {{scope: read, token: {READ}}}}}}}\n"
+                "notify: {chat: json://127.0.0.1:1/}\n"
+                "services: {shop: 'http://127.0.0.1:1/', new: 'http://127.0.0.1:1/'}\n"
+            )
+            at = ("--at", rfc3339(NOW + 60))
+            done = await asyncio.to_thread(in_process, "route", "test", *words, *at, cwd=tmp_path)
+            assert done.returncode == 0, done.stderr
+            return done.stdout
+
+    text = asyncio.run(printed())
+    assert ("chat" in text, f"Muted: silenced {UNTIL}" in text) == (True, is_muted)
 
 
 def test_the_mark_comes_and_goes_with_time_alone() -> None:
