@@ -210,12 +210,13 @@ def _print_list(doc: dict[str, Any]) -> None:
 def _row(incident: dict[str, Any]) -> Row:
     level, listed = str(incident["level"]), msgspec.convert(incident, ListedIncident)
     evidence = "; ".join(evidence_lines(incident))
+    state = _state(incident | {"flapping": False} if listed.end_due else incident)  # its text says so
     return [
         str(incident["number"]),
         service_text(incident["service"], incident["title"]),
         level,
         listed.period,
-        "; ".join(filter(None, (_state(incident), listed.end_due))),
+        "; ".join(filter(None, (state, listed.end_due))),
         f"{incident['reason']}{': ' if evidence else ''}{evidence}",
     ]
 

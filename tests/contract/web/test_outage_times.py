@@ -20,6 +20,7 @@ from support.web.world import NOW, World, ask, world
 from watchtower.core.formatting import utc
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
+from watchtower.core.ledger.incidents import OUTAGE_ENDED, noted
 from watchtower.core.model import Incident, Level, NoticeKind, ServiceRow
 from watchtower.core.schema.parts import Need
 from watchtower.web.api.status import status_doc
@@ -83,10 +84,12 @@ def test_a_resolved_incident_says_how_long_it_was_down(recorded: Recorded, statu
 
 
 def test_an_outage_that_has_left_a_warning() -> None:
-    made = _with(world(), with_course(stored(f"degraded -{WEEK}, down -500, degraded -480", NOW)))
+    incident = with_course(stored(f"degraded -{WEEK}, down -500, degraded -480", NOW))
+    made = _with(world(), noted(incident, NOW - 450, OUTAGE_ENDED))
     made.notify(1, kind=NoticeKind.EASED)
     made.turn(now=replace(made.snap.now, wall=NOW))
     assert "for 8 min, was down for 20 s" in _words(made, "/incidents/1")
+    assert "Outage ended still degraded" in _words(made, "/incidents/1")
     assert "was down for 20 s, from" in _printed(made, "incidents", "1")
     assert "eased (outage ended)" in _words(made, "/notifications")
     assert "eased (outage ended)" in _printed(made, "notifications")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from itertools import groupby
 from operator import attrgetter
 from typing import Final
@@ -71,7 +72,8 @@ def last_period(incident: Incident, level: Level) -> tuple[float, float] | None:
     """
     outages, closed_wall = _outages(incident), incident.closed_wall
     if level is Level.DOWN:
-        if outages:
+        # The outage knows the first failed probe. But it may also be partial, while no peer sees it up.
+        if outages and outages[-1].level is Level.DOWN and not _was_partial(incident, outages[-1]):
             return outages[-1].failed_wall, outages[-1].well_wall or closed_wall
         periods = down_periods(incident)
         return (periods[-1][0], periods[-1][1] or closed_wall) if periods else None
@@ -95,6 +97,13 @@ def level_since_wall(incident: Incident) -> float:
     if incident.is_open:
         return period[0] if period else incident.since_wall
     return period[0] if period and period[1] == incident.closed_wall else incident.closed_wall
+
+
+def _was_partial(incident: Incident, outage: Problem) -> bool:
+    """True if the timeline shows it partial during the outage's latest failure."""
+    until_wall = outage.well_wall or math.inf
+    partial = (step for step in incident.timeline if step.level is Level.PARTIAL)
+    return any(outage.failed_wall <= step.at_wall < until_wall for step in partial)
 
 
 def _outages(incident: Incident) -> tuple[Problem, ...]:

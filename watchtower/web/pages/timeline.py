@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from watchtower.core.ledger.incidents import OUTAGE_ENDED
 from watchtower.core.model import DRILL_PREFIX, Step
 from watchtower.core.phrases import StepKind
 from watchtower.web.api.incidents import IncidentDetail, StepDoc
@@ -52,7 +53,10 @@ def _steps(incident: IncidentDetail, steps: Sequence[Step]) -> Iterator[Entry]:
         text = "its first changes are no longer stored"
         yield Entry(at=incident.opened_at, kind="action", title="Incident opened", text=text)
     for step, shown in zip(steps, incident.timeline, strict=True):
-        yield _action(shown) if step.kind in _ACTIONS else _status(incident, shown)
+        if step.reason == OUTAGE_ENDED:
+            yield Entry(at=shown.at, kind="action", title="Outage ended", text=f"still {step.level}")
+        else:
+            yield _action(shown) if step.kind in _ACTIONS else _status(incident, shown)
 
 
 def _action(step: StepDoc) -> Entry:

@@ -63,6 +63,11 @@ def test_flapping_counts_neither_the_gaps_nor_the_wait() -> None:
         assert (_downtime(incident), level_since_wall(incident)) == ((100, 215, 25, 1), 215)
 
 
+def test_an_outage_that_began_as_partial_is_down_only_from_then_on() -> None:
+    course = with_course(stored("down 100")).course
+    assert level_since_wall(stored("partial 100, down 700", course=course)) == 700
+
+
 def test_an_outage_that_the_timeline_has_lost_still_counts() -> None:
     whole = with_course(stored("degraded 100, down 500, degraded 520, degraded 600"))
     cut = replace(whole, timeline=whole.timeline[-1:])
