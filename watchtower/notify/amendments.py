@@ -316,6 +316,8 @@ def replies_below(
     by_action: dict[tuple[tuple[object, ...], Action], list[Incident]] = {}
     for incident in incidents:
         key: tuple[object, ...]
+        if incident.ack and _predates_outage(incident.ack, incident):
+            continue  # it has had its reply, and holds again for the warning
         if ack := incident.ack:
             about = opened.delivery_id if ack.at_wall in joint else incident.number
             key = (about, channel, ack.at_wall, ack.by, ack.note)
@@ -337,6 +339,11 @@ def replies_below(
             at_wall=action.at_wall,
             content=Remark(action, tuple(some)),
         )
+
+
+def _predates_outage(ack: Acknowledgement, incident: Incident) -> bool:
+    ended = incident.course.ended if incident.course and not incident.outage_number else ()
+    return bool(ended) and ack.at_wall < ended[-1].ends_wall
 
 
 def acknowledged(ack: Acknowledgement) -> Action:

@@ -152,7 +152,7 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
         _is_worse(old, new, incident) if old and new else move(incident.level, changed.level) is Move.WORSENED
     )
     is_same = not is_other and (incident.level, incident.reason) == (changed.level, changed.reason)
-    if is_worse or not (is_same and command.course):
+    if (is_worse and not command.end) or not (is_same and command.course):
         changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
     if command.end:
         return _after_outage(noted(changed, command.at_wall, OUTAGE_ENDED))
