@@ -118,7 +118,15 @@ class Alerter:
             if works := item.channel not in self.broken:
                 message = render(book.item(item), book.state, settings, now_wall=wall)
                 self.got.append((self.now_s, item.channel, message))
-            book.settle(item, Outcome.ACCEPTED if works else Outcome.NOT_SENT, item.sender, at_wall=wall)
+            outcome = Outcome.ACCEPTED if works else Outcome.NOT_SENT
+            is_bot = (
+                works
+                and item.channel in settings.channels
+                and settings.channels[item.channel].schema == "slack"
+            )
+            book.settle(
+                item, outcome, item.sender, at_wall=wall, receipt=f"C0123ABCDEF/1.{item.order}" * is_bot
+            )
 
     def messages(self, channel: str) -> list[Message]:
         """The messages that the channel has received."""

@@ -154,3 +154,29 @@ def test_a_probe_without_an_answer_is_suspect_before_it_has_failed(
     assert ("no answer yet after 1.0 s" in vote.text) is suspect
     made.take(result("web", UP), 1.5)
     assert "no answer" not in made.vote(1.5).text
+
+
+@pytest.mark.parametrize(
+    ("history", "counted"),
+    [
+        ("uudd", None),
+        ("udududd", (4, 7)),
+        ("duuuuuuuuudd", None),
+        ("uuuduuuduudd", (4, 10)),
+        ("du" + "d" * 9, None),
+    ],
+)
+def test_a_vote_counts_failures_that_have_successes_between_them(history: str, counted: object) -> None:
+    made, _ = track(history)
+    assert (made.vote(10.0 * len(history)).failed_probes or None) == counted
+
+
+def test_another_failing_condition_is_confirmed_like_a_failure() -> None:
+    made, _ = track("")
+    seen = []
+    for at_boot, conditions in enumerate(["c", "c", "ct", "c", "ct", "ct"], 1):
+        recheck_s = made.take(
+            replace(result("web", DEGRADED, at_boot=at_boot), conditions=tuple(conditions)), at_boot
+        )
+        seen.append(("".join(made.vote(at_boot).conditions or ()), recheck_s))
+    assert seen[1:] == [("c", None), ("c", 1.0), ("c", None), ("c", 1.0), ("ct", None)]

@@ -3,92 +3,21 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 from msgspec.structs import replace
-from support.core.alerter import Alerter
 from support.core.builders import WALL
+from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
 
-from watchtower.core import commands as c
 from watchtower.core.ledger import outbox, pruning
-from watchtower.core.model import Level, Matcher, Opinion, ResultKind, Silence, SilenceKind, Vote
+from watchtower.core.model import Level, Opinion, ResultKind, Vote
 from watchtower.core.records.chaos import Run
 from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.notify.message import Tone
 from watchtower.notify.webhook import webhook_body
 
-FILE = """
-notify:
-  chat: json://chat.test
-  phone: json://phone.test
-  pager: jira://key/%23first
-  standby: pagerduty://key@token
-escalation:
-  on-call: [{notify: [chat, phone, pager]}, {after: 5m, notify: standby}]
-services:
-  shop: {url: "http://shop.test", warn: [cert.expires > 21d, time < 1s]}
-  db: "http://db.test"
-  app: {url: "http://app.test", needs: [db]}
-routes: [{match: {severity: critical}, notify: on-call}, {notify: chat}]
-"""
-PAGED_WARNINGS = FILE.replace("{notify: chat}]\n", "{notify: [chat, pager]}]\n")
-VOTES = {
-    "down": Vote(opinion=Opinion.DOWN, kind=ResultKind.STATUS, text="HTTP 503"),
-    "cert": Vote(opinion=Opinion.DEGRADED, text="expires in 12 days", conditions=("cert",)),
-    "slow": Vote(opinion=Opinion.DEGRADED, text="took 2 s", conditions=("time",)),
-    "both": Vote(opinion=Opinion.DEGRADED, text="expires in 12 days; took 2 s", conditions=("cert", "time")),
-}
 BETWEEN = pytest.mark.parametrize("well", ["up", "cert"])
 """What the service is between its outages."""
-
-
-class Day(Alerter):
-    """An alerter, and the pages of its on-call services."""
-
-    def __init__(self, text: str = FILE) -> None:
-        super().__init__(Path(), text)
-        self.pages: set[tuple[str, str]] = set()
-
-    def load(self, text: str) -> None:
-        """The tests take no `tmp_path`, so that planted faults can call them."""
-        with TemporaryDirectory() as folder:
-            self.path = Path(folder, self.path.name)
-            super().load(text)
-
-    def be(self, status: str, for_s: float, name: str = "shop") -> list[str]:
-        """Let time pass. The kinds of the messages to chat, and what happens to pages."""
-        before, news = len(self.got), []
-        self.votes.pop(name, None)
-        if status != "up":
-            self.votes[name] = replace(VOTES[status], since_wall=WALL + self.now_s)
-        for _, channel, message in self.until(self.now_s + for_s).got[before:]:
-            page = channel, message.thread
-            if message.service.startswith("channel/"):
-                continue
-            if channel == "chat":
-                news.append(message.kind)
-            elif not self.settings.is_pager(channel):
-                continue
-            elif message.is_resolved:
-                self.pages.remove(page)
-                news.append(f"{channel} closes")
-            elif page not in self.pages:
-                self.pages.add(page)
-                news.append(f"{channel} rings")
-        return sorted(news)
-
-    def last(self, channel: str = "chat"):
-        return self.messages(channel)[-1]
-
-    def silence(self, for_s: float) -> None:
-        wall, matchers = WALL + self.now_s, (Matcher(label="service", patterns=("shop",)),)
-        times = {"starts_wall": wall, "ends_wall": wall + for_s, "created_wall": wall}
-        silence = Silence(
-            id="s", kind=SilenceKind.SILENCE, matchers=matchers, author="ops", reason="", **times
-        )
-        self.book.must("a", c.SetSilence(silence=silence))
 
 
 def alert(well: str) -> list[str]:
@@ -264,11 +193,11 @@ def test_an_outage_that_ends_before_its_alert_is_sent_is_summarized() -> None:
     day.be("cert", 5)
     day.broken = {"chat", "phone", "pager"}
     day.be("down", 20)
-    day.be("cert", 40)
+    day.be("cert", 2)
     day.broken = set()
     assert day.be("cert", 60) == ["missed"]
     (summary,) = (message for message in day.messages("chat") if message.kind == "missed")
-    assert re.fullmatch(r"shop DOWN from .*, 2[01] s \(was: HTTP 503\)", summary.groups[0].lines[0])
+    assert re.fullmatch(r"shop DOWN from .*, 2[01] s, outage ended \(was: HTTP 503\)", summary.groups[0].lines[0])
 
 
 def test_the_fallback_gets_each_outage() -> None:

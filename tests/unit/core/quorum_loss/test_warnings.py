@@ -1,0 +1,68 @@
+"""Outages during a warning, as a peer without a majority reports them."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+from support.core.builders import WALL
+from support.core.day import PAGED_WARNINGS, Day
+from support.core.lone_peer import ALONE, WELL, Peer
+
+from watchtower.core.settings import WithoutQuorum
+from watchtower.notify.quorum_loss import describe
+
+SHOP = ("shop",)
+
+
+def alone_after(*statuses: tuple[str, float]) -> Peer:
+    """A peer that has lost its majority after the ledger has reported these statuses."""
+    day = Day(PAGED_WARNINGS)
+    for status, for_s in statuses:
+        day.be(status, for_s)
+    cluster = replace(day.settings.cluster, without_quorum=WithoutQuorum(after_s=10.0, notify="chat"))
+    peer = Peer(replace(day.settings, cluster=cluster), day.book.state)
+    peer.now = day.now_s + 100
+    peer.live(15, WELL)
+    return peer
+
+
+def news(peer: Peer, seconds: int, *fails: str, warned: tuple[str, ...] = ()) -> list[tuple[str, str]]:
+    """The channel and state of the messages about shop to the pager and to chat."""
+    before = len(peer.sent)
+    peer.failed_wall = WALL + peer.now
+    peer.live(seconds, ALONE, *fails, warned=warned)
+    sent = (one for one in peer.sent[before:] if "shop" in one[1].subjects and one[0] != "phone")
+    return sorted(
+        (name, describe(one, peer.settings, WALL + peer.now, may_repeat=False).state) for name, one in sent
+    )
+
+
+DOWN = [("chat", "DOWN"), ("pager", "DOWN")]
+ENDED = [("chat", "OUTAGE ENDED"), ("pager", "OUTAGE ENDED")]
+
+
+@pytest.mark.parametrize(
+    "earlier", [(), (("down", 5), ("cert", 40))], ids=["first", "after one that has ended"]
+)
+def test_each_outage_is_reported_and_ends(earlier: tuple) -> None:
+    peer = alone_after(("cert", 5), *earlier)
+    assert news(peer, 30, warned=SHOP) == []
+    for _ in range(2):
+        assert news(peer, 70, "shop") == DOWN
+        assert news(peer, 10, warned=SHOP) == ENDED
+
+
+def test_it_ends_the_outage_of_the_ledger_and_leaves_the_warning() -> None:
+    peer = alone_after(("cert", 5), ("down", 5))
+    assert news(peer, 30, "shop") == []
+    assert news(peer, 10, warned=SHOP) == ENDED
+    replaced = {name for _, message in peer.sent for alert in message.alerts for name in alert.replaces}
+    assert {peer.state.notifications[name].kind for name in replaced} == {"worsened"}
+    assert news(peer, 10, "shop") == DOWN
+
+
+def test_an_outage_is_dated_from_its_own_start() -> None:
+    peer = alone_after(("cert", 500))
+    news(peer, 30, warned=SHOP)
+    news(peer, 5, "shop")
+    assert {incident.since_wall for incident in peer.sent[-1][1].incidents} == {peer.failed_wall}
