@@ -35,6 +35,7 @@ from watchtower.core.alerting import (
     incidents,
     inhibition,
     muting,
+    problems,
     queue,
     restored,
     routing,
@@ -48,6 +49,9 @@ from watchtower.core.ledger import digests as ledger_digests
 from watchtower.core.ledger import incidents as ledger_incidents
 from watchtower.core.model import (
     Arrival,
+    Level,
+    Muted,
+    MuteReason,
     NoticeKind,
     Opinion,
     Outcome,
@@ -73,7 +77,7 @@ from watchtower.core.verdicts import evaluate, heartbeats, other_configs, quorum
 from watchtower.core.versions import (
     PAGE_OPENERS_SINCE,
 )
-from watchtower.notify import claims, digests, facts, render, urgency, watchdog
+from watchtower.notify import claims, digests, facts, render, urgency, watchdog, wording
 from watchtower.notify.claims import Claims, Found, Timers, Trace
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending
@@ -2109,3 +2113,66 @@ def _(patch):
         return replace(members, unacknowledged=members.unacknowledged + members.worsened)
 
     patch(acknowledgements, "members_of", with_worsened)
+
+
+# ---- outages, warnings and flapping
+
+_problems = partial(UnitTest, "unit.core.alerting.test_problems")
+
+
+@fault("flapping-mutes-outages", PlanFile("flapping-hides-outage"))
+def _(patch):
+    """Once people know that a warning comes and goes, nothing more is sent, whatever its severity."""
+
+    def mute(context, incident):
+        is_known = incident.course and flap_detection.is_flapping_announced(context, incident)
+        return Muted(why=MuteReason.FLAPPING, text="flapping") if is_known else None
+
+    patch(flap_detection, "flapping_mute", mute)
+
+
+@fault(
+    "one-warning-hides-another", _problems("test_another_condition_is_reported_and_ends_the_acknowledgement")
+)
+def _(patch):
+    """A second `warn` condition fails in silence."""
+    patch(problems, "_with_conditions", lambda _context, _subject, course, _status: course)
+
+
+@fault("outage-never-eases", PlanFile("outage-ends-in-warning"))
+def _(patch):
+    """An outage that leaves a warning stays open."""
+    wait_s = problems._wait_s
+    patch(problems, "_wait_s", lambda *args: wait_s(*args) if args[-1].level is Level.UP else 1e6)
+
+
+@fault("outage-eases-at-once", PlanFile("overload-ends-acknowledgement"))
+def _(patch):
+    """A few slow answers end an outage, and its acknowledgement."""
+    patch(problems, "_wait_s", lambda *_: 0.0)
+
+
+@fault("never-flaps", PlanFile("recovers-again-and-again"))
+def _(patch):
+    """Each failure of a service that keeps failing has its own page."""
+    patch(problems, "_keeps_failing", lambda *_: False)
+
+
+@fault("flapping-never-ends", PlanFile("flapping-ends"))
+def _(patch):
+    """The recovery of a flapping service waits far longer than its gaps call for."""
+    patch(problems, "flapping_wait_s", lambda *_: problems.WAIT_MAX_S)
+
+
+@fault(
+    "flapping-never-settles", _problems("test_settling_ends_only_an_acknowledgement_from_before_that_failure")
+)
+def _(patch):
+    """The acknowledgement of a flapping service covers an outage that lasts."""
+    patch(problems, "settles_wall", lambda *_: math.inf)
+
+
+@fault("recovery-hides-a-silence", _problems("test_a_recovery_names_the_silence_that_goes_on"))
+def _(patch):
+    """A recovery does not say that the next failure would be muted."""
+    patch(wording, "still_muted", lambda _: "")

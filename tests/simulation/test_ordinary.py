@@ -46,9 +46,7 @@ def test_each_known_fault_has_one_plan() -> None:
 def test_a_drawn_day_finds_the_known_faults_and_no_other() -> None:
     result = outcome.run(drawing.draw_plan(0))
     assert result.violations == []
-    assert {violation.known for violation in result.expected} >= set(KNOWN_FAULTS) - {
-        "overload-ends-acknowledgement"
-    }
+    assert {violation.known for violation in result.expected} == set(KNOWN_FAULTS)
 
 
 def test_the_file_sets_no_timer() -> None:

@@ -161,17 +161,16 @@ def test_the_alert_about_a_peer_is_closed_too() -> None:
 
 
 @pytest.mark.parametrize(
-    ("subject", "known"),
-    [("[RECOVERED] search", ""), ("[FLAPPING] web 0/3 peers", "flapping-pages-when-well")],
+    "subject", ["[RECOVERED] search", "[OUTAGE ENDED] search", "[FLAPPING] web 0/3 peers"]
 )
-def test_a_known_fault_explains_no_other_untruth(honest: History, subject: str, known: str) -> None:
+def test_flapping_excuses_no_untruth(honest: History, subject: str) -> None:
     flapping = replace(
         message(honest, "hook", "[DOWN] search"), subject="[FLAPPING] search (HTTP 503)", at=50.0
     )
     history = copy.copy(honest)
     history.deliveries = [flapping, replace(flapping, subject=subject, at=60.0)]
     facts = Facts(history)
-    assert [known_fault("truthful", breach, facts) for breach in outcome.RULES["truthful"](facts)] == [known]
+    assert [known_fault("truthful", breach, facts) for breach in outcome.RULES["truthful"](facts)] == [""]
 
 
 def test_a_reminder_is_no_noise(honest: History) -> None:

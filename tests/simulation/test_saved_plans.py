@@ -15,6 +15,7 @@ IN_CI = (
     "worse-and-escalated", "missed-and-inhibited",
     "posted-without-a-majority", "recovery-overtakes-an-alert", "short-outages-alone",
     "alerted-before-the-majority-returns", "recovery-just-before-a-cut",
+    "outage-ends-in-warning", "flapping-hides-outage", "overload-floods", "recovers-again-and-again",
 )  # fmt: skip
 """The other saved plans are long tests."""
 

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from support.core.builders import WALL
 from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
 
+from watchtower.core import commands as c
 from watchtower.core.ledger import outbox, pruning
-from watchtower.core.model import Level, Opinion, ResultKind, Vote
+from watchtower.core.model import Level, Opinion, ResultKind, Signal, Vote
 from watchtower.core.records.chaos import Run
 from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.notify.message import Tone
@@ -197,7 +198,9 @@ def test_an_outage_that_ends_before_its_alert_is_sent_is_summarized() -> None:
     day.broken = set()
     assert day.be("cert", 60) == ["missed"]
     (summary,) = (message for message in day.messages("chat") if message.kind == "missed")
-    assert re.fullmatch(r"shop DOWN from .*, 2[01] s, outage ended \(was: HTTP 503\)", summary.groups[0].lines[0])
+    assert re.fullmatch(
+        r"shop DOWN from .*, 2[01] s, outage ended \(was: HTTP 503\)", summary.groups[0].lines[0]
+    )
 
 
 def test_the_fallback_gets_each_outage() -> None:
@@ -268,12 +271,13 @@ def test_a_failure_that_lasts_settles_the_flapping_once(well: str) -> None:
     assert day.be(well, 130) == sorted([*end(well), "pager closes", "standby closes"])
 
 
-def test_an_acknowledgement_of_the_lasting_failure_holds() -> None:
-    day = flapping("up")
-    day.be("down", 60)
-    day.acknowledge("shop")
-    day.be("down", 70)
-    assert day.incident("shop").ack is not None
+def test_settling_ends_only_an_acknowledgement_from_before_that_failure() -> None:
+    for failed_s in (0, 60):
+        day = flapping("up")
+        day.be("down", failed_s)
+        day.acknowledge("shop")
+        day.be("down", 130 - failed_s)
+        assert (day.incident("shop").ack is not None) is bool(failed_s)
 
 
 def test_the_end_of_a_silence_pages_nobody_while_the_service_is_well() -> None:
@@ -329,14 +333,14 @@ def test_a_service_that_fails_some_requests_is_described_so() -> None:
 # What will be muted says so
 
 
-@BETWEEN
-def test_a_recovery_names_the_silence_that_goes_on(well: str) -> None:
-    day = Day()
-    day.be(well, 5)
-    day.be("down", 5)
-    day.silence(3_600)
-    assert day.be(well, 35) == end(well)
-    assert "silenced by ops until" in day.last().outline.text
+def test_a_recovery_names_the_silence_that_goes_on() -> None:
+    for well in ("up", "cert"):
+        day = Day()
+        day.be(well, 5)
+        day.be("down", 5)
+        day.silence(3_600)
+        assert day.be(well, 35) == end(well)
+        assert "silenced by ops until" in day.last().outline.text
 
 
 def test_an_alert_keeps_its_evidence_while_the_votes_are_missing() -> None:
@@ -392,3 +396,99 @@ def test_an_outage_that_a_flapping_warning_hides_at_an_upgrade_rings() -> None:
     day = upgraded(*(("slow", 10), ("up", 10)) * 7, ("down", 20))
     assert day.pages == set()
     assert day.be("down", 5) == ["pager rings", "worsened"]
+
+
+# Together with other features
+
+
+def test_an_outage_ends_although_its_warning_has_no_route() -> None:
+    day = Day(FILE.replace("{notify: chat}]\n", "{notify: []}]\n"))
+    for _ in range(2):
+        assert day.be("cert", 100) == []
+        assert day.be("down", 5) == ["firing", "pager rings"]
+        assert day.be("cert", 35) == ["eased", "pager closes"]
+    assert day.be("up", 5) == []
+
+
+def test_flapping_that_settles_during_a_silence_is_alerted_after_it() -> None:
+    day = Day()
+    day.silence(300)
+    assert [kind for _ in range(4) for kind in day.be("down", 10) + day.be("up", 10)] == []
+    assert day.be("down", 225) == ["firing", "pager rings"]
+    assert day.be("up", 125) == end("up")
+
+
+@BETWEEN
+def test_a_silence_or_a_pause_during_the_wait_leaves_no_page_open(well: str) -> None:
+    day = flapping(well)
+    day.silence(3_600)
+    assert day.be(well, 105) == end(well)
+    day = flapping(well)
+    day.load(FILE.replace("shop: {url", "shop: {enabled: false, url"))
+    assert day.be(well, 5) == ["pager closes", "resolved"]
+
+
+def test_another_error_ends_no_acknowledgement_and_the_next_outage_has_none() -> None:
+    day = Day()
+    day.be("cert", 5)
+    day.be("down", 5)
+    day.acknowledge("shop")
+    day.votes["shop"] = replace(VOTES["down"], kind=ResultKind.REFUSED, text="refused")
+    assert day.until(30).incident("shop").ack is not None
+    assert day.be("cert", 100) + day.be("down", 305) == [
+        "eased",
+        "pager closes",
+        "pager rings",
+        "standby rings",
+        "worsened",
+    ]
+
+
+@BETWEEN
+def test_the_end_of_flapping_gives_the_time_that_the_service_was_down(well: str) -> None:
+    day = flapping(well)
+    day.be("down", 30)
+    day.be(well, 125)
+    assert re.search("after 4[01] s", day.last().subject)
+    assert dict(day.last().facts)["Ended"].endswith("after 2 failures")
+
+
+@pytest.mark.parametrize("severity", ["warning", "info"])
+def test_the_outage_of_a_less_severe_service_has_its_own_page_too(severity: str) -> None:
+    day = Day(PAGED_WARNINGS.replace("shop: {url", f"shop: {{severity: {severity}, url"))
+    assert day.be("cert", 5) == ["firing", "pager rings"]
+    for _ in range(2):
+        assert day.be("down", 5) + day.be("cert", 100) == alert("cert") + end("cert")
+    assert day.be("up", 5) == end("up")
+
+
+def test_each_outage_of_a_dependent_with_a_warning_is_grouped_under_its_cause() -> None:
+    day = Day(FILE + "alerting: {suppress: 1m}")
+    day.be("cert", 10, "app")
+    for _ in range(2):
+        assert day.be("down", 2, "db") + day.be("down", 20, "app") == alert("up")
+        assert day.be("up", 1, "db") + day.be("cert", 100, "app") == ["pager closes", "resolved"]
+
+
+def test_a_job_that_keeps_failing_is_one_problem() -> None:
+    day, news = (
+        Day(
+            FILE.replace("services:\n", "services:\n  job: {heartbeat: 1h}\n")
+            + "http: {ping_key: 7f3c91e05ab2d846c1f09e}"
+        ),
+        [],
+    )
+    for signal in (Signal.FAIL, Signal.SUCCESS) * 5:
+        day.book.must("a", c.Ping(service="job", at_wall=WALL + day.now_s, signal=signal, exit=1))
+        news += day.be("up", 60)
+    assert news == [*alert("up"), *end("up")] * 2 + [*alert("up"), "flapping"]
+    assert day.be("up", 65) == end("up")
+
+
+def test_a_peer_that_keeps_failing_is_one_problem() -> None:
+    day, news = Day(), []
+    day.be("up", 20)
+    for _ in range(5):
+        news += day.be("down", 20, "peer/c") + day.be("up", 20, "peer/c")
+    assert news == ["firing", "resolved", "firing", "flapping"]
+    assert day.be("up", 105) == ["resolved"]
