@@ -313,7 +313,7 @@ def _recipients(service: Service, settings: Settings) -> str:
 def _maintenance(service: Service, settings: Settings) -> str:
     """The file's maintenance window that would mute an outage now, with its end; "" for none."""
     facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
-    muted = muting.muting_at(State(), settings, time.time())(facts)
+    muted = muting.Silences(State(), settings, time.time()).of_facts(facts)
     return muted.text if muted else ""
 
 

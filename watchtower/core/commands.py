@@ -242,7 +242,7 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
     """Change the status, the finding or the course of an open incident.
 
     A flapping incident may have any status, including UP; `is_flapping` False ends the flapping.
-    `adopted` is the course until now of an incident that has none, and `ack_end` its `Incident.ack_end`.
+    An incident of an earlier command version gets its first `course` together with its `ack_end`.
     """
 
     severity: Severity = Severity.CRITICAL
@@ -251,7 +251,6 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
     evidence: tuple[Evidence, ...] = ()
     drafts: tuple[Draft, ...] = ()
     course: Course | UnsetType = UNSET
-    adopted: Course | UnsetType = UNSET
     ack_end: Step | UnsetType = UNSET
     end: OutageEnd | UnsetType = UNSET
 

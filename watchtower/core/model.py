@@ -475,7 +475,7 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     `number` counts the outages of an incident from 1; a warning has 0. `level`, `severity`: the worst so far.
     `since_wall`, `failed_wall`: the start of its first and of its latest failure. `well_wall`: the end of
     that failure, or 0. `ends_wall`: when the end is to be announced. `cause`: what the peers saw before it.
-    `well_s`: the time between its failures. `paused_s`: the part of that which delays the escalation.
+    `well_s`: the time between its failures.
     `gap_s`: the longest time between the failures that make it flapping.
     `additions`: how often another condition has begun to fail.
     """
@@ -490,7 +490,6 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     cause: str = ""
     failures: int = 1
     well_s: float = 0.0
-    paused_s: float = 0.0
     flapping: Flapping | None = None
     gap_s: float = 0.0
     additions: int = 0
@@ -528,6 +527,11 @@ class Course(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     def ended_count(self) -> int:
         """How many outages have ended while the incident stayed open."""
         return self.ended[-1].number if self.ended else 0
+
+    @property
+    def failing_conditions(self) -> set[str]:
+        """Those of the `conditions` that fail."""
+        return {name for name, ended_wall in self.conditions.items() if not ended_wall}
 
 
 class WarningAck(Struct, frozen=True, kw_only=True):
@@ -800,6 +804,11 @@ class Notification(Struct, frozen=True, kw_only=True, gc=False):
     def about(self) -> tuple[int, int]:
         """Its incident and outage. Those with the same share their pages and their end."""
         return self.incident, self.notice.outage or 0
+
+    @property
+    def outage_number(self) -> int:
+        """The number of the outage that it is about, or 0."""
+        return self.notice.outage or 0
 
     @property
     def is_singled_out(self) -> bool:

@@ -141,7 +141,9 @@ def _is_covered(first: Notification, on_channel: Iterable[Notification], inciden
     A worse status ends an acknowledgement. So if one stands, a later message about such a status was only
     delayed, as by a silence.
     """
-    if incident.ack is None or first.about[1] != incident.outage_number:  # that of an outage is no warning's
+    if (
+        incident.ack is None or first.outage_number != incident.outage_number
+    ):  # that of an outage is no warning's
         return False
     is_news = first.kind in (NoticeKind.WORSENED, NoticeKind.CHANGED)
     if not (is_news and first.notice.at_wall > incident.ack.at_wall):

@@ -28,10 +28,11 @@ _NO_END: Final = "0001-01-01T00:00:00Z"
 
 def alert_group(facts: AlertGroupFacts, settings: Settings) -> AlertGroup:
     """The group that a notification is about."""
-    alerts = [alert_of(incident, posted, settings) for incident, posted in facts.incidents]
-    alerts += [_of_eased(incident, outage, settings) for incident, outage in facts.eased]
-    alerts += [alert for incident, _ in facts.incidents for alert in _warning_behind(incident, settings)]
-    return group_of(facts.key, alerts, settings)
+    alerts = [_of_eased(incident, outage, settings) for incident, outage in facts.eased]
+    for incident, posted in facts.incidents:
+        alerts += [*_others_that_end(incident, settings), alert_of(incident, posted, settings)]
+    latest = {alert.fingerprint: alert for alert in alerts}
+    return group_of(facts.key, list(latest.values()), settings)
 
 
 def group_of(key: str, alerts: list[GroupedAlert], settings: Settings) -> AlertGroup:
@@ -68,12 +69,16 @@ def _of_eased(incident: Incident, outage: Problem, settings: Settings) -> Groupe
     return _of_probe(replace(incident, course=Course(outage=outage), closed_wall=outage.well_wall), settings)
 
 
-def _warning_behind(incident: Incident, settings: Settings) -> list[GroupedAlert]:
-    """The warning from between two outages, if the incident has closed with the later one."""
+def _others_that_end(incident: Incident, settings: Settings) -> list[GroupedAlert]:
+    """The warning of a closed incident under its other identity, under which it may be firing too."""
     course = incident.course
-    if incident.is_open or not (course and course.outage and course.ended):
+    if incident.is_open or not (course and course.ended and course.warning):
         return []
-    return [_of_probe(replace(incident, course=replace(course, outage=None)), settings)]
+    if course.outage:
+        return [_of_probe(replace(incident, course=replace(course, outage=None)), settings)]
+    # A receiver that was not told of the outages has the warning from before them.
+    is_older = course.warning.since_wall == incident.since_wall
+    return [_of_probe(replace(incident, course=Course(warning=course.warning)), settings)] if is_older else []
 
 
 def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
@@ -97,7 +102,7 @@ def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
             **matching.facts(subject, worst.level, worst.severity, settings),
         },
         annotations={name: text for name, text in annotations.items() if text},
-        starts_wall=incident.since_wall or incident.closed_wall,
+        starts_wall=problem.since_wall if problem else incident.since_wall or incident.closed_wall,
         ends_wall=incident.closed_wall,
         url=next((link.url for link in links if link.kind is LinkKind.STATUS), ""),
         # The labels are not part of the fingerprint, so the alert keeps its identity when it worsens.

@@ -594,7 +594,7 @@ class AlertGroupFacts(Struct, frozen=True, kw_only=True):
 
     key: str
     incidents: tuple[tuple[Incident, Alert | None], ...]
-    """The latest incident of each subject, with the latest copy of its Prometheus alert."""
+    """The incidents, oldest first, each with the latest copy of its Prometheus alert."""
     eased: tuple[tuple[Incident, Problem], ...] = ()
     """The outages in the message that have ended, and have left a warning."""
 
@@ -607,33 +607,20 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
     numbers = sorted({part.incident for part in parts} & state.incidents.keys())
     if not numbers:
         return None
-    known = [(state.incidents[part.incident], part) for part in parts if part.incident in state.incidents]
-    eased = {
-        part.about: (incident, outage)
-        for incident, part in known
-        if (outage := outbox.eased_outage(incident, part))
-    }
+    eased = [
+        (incident, outage)
+        for part in sorted(parts, key=lambda part: part.order)
+        if (incident := state.incidents.get(part.incident))
+        and (outage := outbox.eased_outage(incident, part))
+    ]
     # Nothing would resolve a warning that has no alert on the channel, as when it is muted.
-    unalerted = {number for number, _ in eased} - _alerted(
-        item.channel, {number for number, _ in eased}, state
-    )
-    latest = {
-        state.incidents[number].service: state.incidents[number]
-        for number in numbers
-        if number not in unalerted
-    }
-    # An outage has the identity of the one before it, so that must not be listed as resolved beside it.
-    again = {
-        incident.service for incident in latest.values() if incident.outage_number or not incident.course
-    }
+    warned = {incident.number for incident, _ in eased}
+    unalerted = warned - _alerted(item.channel, warned, state)
+    incidents = (state.incidents[number] for number in numbers if number not in unalerted)
     return AlertGroupFacts(
         key=key,
-        incidents=tuple((incident, state.alert_of(incident)) for incident in latest.values()),
-        eased=tuple(
-            {
-                one.service: (one, outage) for one, outage in eased.values() if one.service not in again
-            }.values()
-        ),
+        incidents=tuple((incident, state.alert_of(incident)) for incident in incidents),
+        eased=tuple(eased),
     )
 
 

@@ -271,7 +271,9 @@ def flapping_remark(alert: Notification, settings: Settings) -> str:
     if not (problem and problem.flapping):
         return ""
     if settings.alerting.flap:
-        return "It keeps failing, so its end will be reported once it is stable." * problem.is_flapping
+        return (
+            "It keeps failing, so its end will be reported once it is stable." if problem.is_flapping else ""
+        )
     wait = rounded_duration(problems.flapping_wait_s(alert.service, problem, settings))
     return f"It keeps failing, so its end will be reported after {wait} without a failure."
 

@@ -73,8 +73,8 @@ class Day(Alerter):
     def last(self, channel: str = "chat"):
         return self.messages(channel)[-1]
 
-    def silence(self, for_s: float) -> None:
-        wall, matchers = WALL + self.now_s, (Matcher(label="service", patterns=("shop",)),)
+    def silence(self, for_s: float, *others: Matcher) -> None:
+        wall, matchers = WALL + self.now_s, (Matcher(label="service", patterns=("shop",)), *others)
         times = {"starts_wall": wall, "ends_wall": wall + for_s, "created_wall": wall}
         silence = Silence(
             id="s", kind=SilenceKind.SILENCE, matchers=matchers, author="ops", reason="", **times

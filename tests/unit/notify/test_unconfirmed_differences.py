@@ -57,7 +57,7 @@ KINDS = {
     ),
     "flapping": Kind(
         lambda it: it.fail("db").wait(4).fail().wait(4).fail("db").wait(4),
-        "[FLAPPING] Orders DB (HTTP 503) 3/3 peers",
+        "[DOWN] Orders DB (HTTP 503) 3/3 peers",
         f"[DOWN] Orders DB (flapping; HTTP 503) {ONE}",
     ),
     "recovery": Kind(
@@ -205,9 +205,12 @@ DIFFERENCES = (
         SINGLE & (POSTED | ENDS),
         unconfirmed=r"( All incidents:)? https\S+/incidents$",
     ),
-    differs("Its state is the word in its subject.", LISTS | {"flapping"}, r"(^state>|> state:) \w+$"),
-    differs(
-        "Flapping is a failure, and is named in the evidence.", {"flapping"}, r"^tone> .*|[🟠🔴]|flapping; "
+    differs("Its state is the word in its subject.", LISTS, r"(^state>|> state:) \w+$"),
+    Difference(
+        "It names the flapping in its headline and evidence.",
+        {"flapping"},
+        r"(?<=Orders DB is )down(: HTTP 503)?",
+        r"(?<=Orders DB is )(down|flapping: 3 changes in 5 min)|flapping; ",
     ),
     differs("The webhook's list has its own title and lines.", LISTS, r"^groups\..*"),
     Difference(
@@ -242,9 +245,9 @@ DIFFERENCES = (
         "No later incident joins its page.", {"escalated-list"}, r" Other incidents of the same digest .*"
     ),
     Difference(
-        "No message says that a service has settled as down.",
+        "It continues the first incident, and has no previous one.",
         {"flapping"},
-        r"The next notification will be sent",
+        r".*Before[:>] up since .*|It keeps failing, so its end will be reported",
         r"Its recovery will be reported",
     ),
     differs(

@@ -57,7 +57,6 @@ def due_s(
     """When each current recipient is due, in seconds after the first alert.
 
     If a silence, a group or a failover has delayed the alert of a new route, its steps count from that alert.
-    The time between the failures of a problem does not count.
     """
     now_wall, late = context.now.wall, since_walls(context, incident, elapsed_s)
     due = {call: call.after_s for call in routing.of(context, incident).calls}
@@ -67,9 +66,7 @@ def due_s(
         )
         alerted = (_alerted_wall(context, one, items, just_notified) for one in firsts if call.after_s)
         due[call] += elapsed_s - (now_wall - max(since_wall, min(alerted, default=since_wall)))
-    due |= _added_steps_s(context, due, now_wall - elapsed_s, items, just_notified)
-    paused_s = problem.paused_s if (problem := incident.problem) else 0.0
-    return {call: at_s + paused_s if call.after_s else at_s for call, at_s in due.items()}
+    return due | _added_steps_s(context, due, now_wall - elapsed_s, items, just_notified)
 
 
 def _added_steps_s(

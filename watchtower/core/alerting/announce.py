@@ -12,7 +12,7 @@ says, and stop at an acknowledgement. Only the latest one due is sent.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -322,7 +322,7 @@ def _is_behind(context: Context, incident: Incident, item: Notification) -> bool
         return False
     is_worse = incidents.move(item.notice.level, incident.level) is Move.WORSENED
     if problem := incident.problem:
-        is_worse = is_worse or item.about[1] != problem.number
+        is_worse = is_worse or item.outage_number != problem.number
     return is_worse or _has_settled(incident, item) or _has_grown(context, incident, item)
 
 
@@ -330,7 +330,7 @@ def _has_settled(incident: Incident, item: Notification) -> bool:
     problem, then = incident.problem, item.notice.problem
     if problem is None:
         return item.kind is NoticeKind.FLAPPING
-    return problem.has_settled and item.about[1] == problem.number and not (then and then.has_settled)
+    return problem.has_settled and item.outage_number == problem.number and not (then and then.has_settled)
 
 
 def _update_kind(context: Context, incident: Incident, item: Notification) -> NoticeKind:
@@ -425,7 +425,7 @@ def follow_ups(
     if _is_only_seen_up(context, incident):
         return
     elapsed_s = elapsed_since_s(context, first)
-    due_s = active_hours.due_s(context, incident, elapsed_s, items, just_notified)
+    due_s = step_times_s(context, incident, elapsed_s, items, just_notified)
     steps = tuple(_steps(context, incident, due_s, first=first, items=items))
     # A step would open a milder page right after that of the worsening.
     yield from (step for step in steps if not pagers.is_getting_worse(context, incident, step.draft.channel))
@@ -542,6 +542,26 @@ def _has_settled_since(incident: Incident, item: Notification) -> bool:
     return bool(incident.course) and _has_settled(incident, item)
 
 
+def step_times_s(
+    context: Context,
+    incident: Incident,
+    elapsed_s: float,
+    items: list[Notification],
+    just_notified: Container[str] = (),
+) -> dict[Recipient, float]:
+    """`active_hours.due_s`, with the steps put off by the time without a failure since the first alert."""
+    due_s = active_hours.due_s(context, incident, elapsed_s, items, just_notified)
+    problem = incident.problem
+    first = first_alert(context, incident, items) if problem and problem.well_s else None
+    if problem is None or first is None:
+        return due_s
+    well_s = problem.well_s - (first.notice.problem.well_s if first.notice.problem else 0.0)
+    # `elapsed_s` may leave out the time before this process saw the incident.
+    unseen_s = max(0.0, context.now.wall - first.created_wall - elapsed_s)
+    paused_s = max(0.0, well_s - round(unseen_s))
+    return {call: at_s + paused_s if call.after_s else at_s for call, at_s in due_s.items()}
+
+
 def due_steps(
     incident: Incident, due_s: Mapping[Recipient, float], elapsed_s: float
 ) -> list[tuple[Recipient, int]]:
@@ -563,12 +583,12 @@ def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipie
     elapsed_s = _escalation_elapsed_s(context, incident, items)
     if elapsed_s is None:
         return None
-    due_s = active_hours.due_s(context, incident, elapsed_s, items)
+    due_s = step_times_s(context, incident, elapsed_s, items)
     unheld = [item for item in items if not item.is_held]
     for at_s in sorted({at_s for at_s in due_s.values() if at_s > max(elapsed_s, 0)}):
         then = Instant(wall=context.now.wall + at_s - elapsed_s, boot=context.now.boot + at_s - elapsed_s)
         steps = {call.after_s for call in due_s if due_s[call] == at_s}
-        due_then_s = active_hours.due_s(replace(context, now=then, memo={}), incident, at_s, unheld)
+        due_then_s = step_times_s(replace(context, now=then, memo={}), incident, at_s, unheld)
         reached = due_steps(incident, due_then_s, at_s + 0.001)  # the two times are rounded differently
         recipients = [call for call, _ in reached if call.after_s in steps]
         if recipients:

@@ -10,7 +10,6 @@ import math
 from collections.abc import Iterator
 
 from watchtower.core.alerting import (
-    active_hours,
     announce,
     assignment,
     groups,
@@ -35,7 +34,10 @@ def is_polled(context: Context, subject: str) -> bool:
     held = context.view.held_verdicts.get(subject)
     if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
         course = incident.course
-        if not (course and course.conditions.get(problems.DOWN_FOR_SOME) == 0) and not incident.outage_number:
+        if (
+            not (course and problems.DOWN_FOR_SOME in course.failing_conditions)
+            and not incident.outage_number
+        ):
             return True  # those votes are news once they have lasted
     if incident and _cause_due_in_s(context, incident) <= 0:
         return True
@@ -69,6 +71,7 @@ def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
     yield restored.wait_s(context, incident)
     if problem := incident.problem:
         yield problem.ends_wall - now_wall
+        yield problems.warns_wall(incident.service, problem, context.settings) - now_wall
         yield problems.settles_wall(incident.service, problem, context.settings) - now_wall
     if incident.grouped:
         yield muting.limit_wall(context, incident) - now_wall
@@ -89,7 +92,7 @@ def _follow_ups_s(context: Context, incident: Incident, items: list[Notification
         return
     elapsed_s, now_wall = announce.elapsed_since_s(context, first), context.now.wall
     yield first.created_wall - CLOCKS_DIFFER_S - now_wall
-    due_s = active_hours.due_s(context, incident, elapsed_s, items)
+    due_s = announce.step_times_s(context, incident, elapsed_s, items)
     for call in announce.follow_up_recipients(context, incident):
         yield due_s[call] - elapsed_s
         if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:

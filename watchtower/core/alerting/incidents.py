@@ -146,17 +146,14 @@ def _without_course(
 
 
 def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_stable: bool) -> Command | None:
-    """The transition of an incident that has a course, or gets one now."""
+    """The transition of an incident to which problems.py applies."""
     if not incident.course:
-        incident = replace(incident, course=problems.adopted(context, incident))
-        if _needs_adoption(incident):
-            kept = problems.Status(level=incident.level, severity=incident.severity)
-            return _shift_course(context, incident, kept, incident.course or Course())
+        return _adoption(context, incident)
     if not is_stable:
         return None
     status = problems.status_of(context, incident, held)
     is_milder = incidents.move(incident.level, status.level) is Move.EASED
-    is_new_outage = status.is_outage and not incidents.is_outage(incident.level, incident.severity)
+    is_new_outage = status.is_outage and not problems.is_down(incident)
     if is_milder and not is_new_outage and _lacks_votes(context, incident, held):
         if not incident.awaits_end:
             return None
@@ -178,9 +175,17 @@ def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_st
     return _shift_course(context, incident, status, course)
 
 
-def _needs_adoption(incident: Incident) -> bool:
-    """True unless an incident of an earlier command version is as it would be without a course."""
-    return incident.is_flapping or any(step.level is not incident.level for step in incident.timeline)
+def _adoption(context: Context, incident: Incident) -> Shift:
+    """Give an incident of an earlier command version its course, and change nothing else."""
+    course = problems.adopted(context, incident)
+    content = replace(notice_of(context, incident), reason=incident.reason, evidence=incident.evidence)
+    problem = course.outage or course.warning
+    return replace(
+        _shift_to(context, incident, content),
+        is_flapping=problem is not None and problem.is_flapping,
+        course=course,
+        ack_end=timeline.possible_end_of_acknowledgement(incident) or UNSET,
+    )
 
 
 def _end(
@@ -240,20 +245,33 @@ def _shift_course(context: Context, incident: Incident, status: problems.Status,
     state = context.state
     moved = replace(incident, level=status.level, severity=status.severity, course=course)
     content, problem = notice_of(context, moved), moved.problem
-    recorded = state.incidents[incident.number]
-    shift = replace(
-        _shift_to(context, incident, content),
-        is_flapping=problem is not None and problem.is_flapping,
-        course=course,
-        adopted=UNSET if recorded.course else incident.course,
-        ack_end=UNSET if recorded.course else timeline.possible_end_of_acknowledgement(recorded) or UNSET,
-    )
-    kind = _kind_of_news(incident.problem, problem) if incident.problem and problem else None
-    if kind is None:
-        return shift
+    is_flapping = problem is not None and problem.is_flapping
+    shift = replace(_shift_to(context, incident, content), is_flapping=is_flapping, course=course)
     # The timeline stays without the new line, which is how the reasons to mute recognize a worsening.
     shifted = replace(incidents.shifted(incident, shift, state.gate), timeline=incident.timeline)
-    return replace(shift, drafts=_shift_drafts(context, shifted, kind, content))
+    if kind := _kind_of_news(incident.problem, problem) if incident.problem and problem else None:
+        return replace(shift, drafts=_shift_drafts(context, shifted, kind, content))
+    before = incident.course.warning if incident.course else None
+    if course.outage and course.warning and (before is None or before.additions < course.warning.additions):
+        return replace(shift, drafts=_drafts_behind_outage(context, shifted, course))
+    return shift
+
+
+def _drafts_behind_outage(context: Context, incident: Incident, course: Course) -> tuple[Draft, ...]:
+    """The news of a warning while an outage awaits its end. What is muted now is sent after that end."""
+    warned = replace(incident, course=replace(course, outage=None))
+    if announce.mute_reason(context, warned) is not None:
+        return ()
+    items = (item for item in notifications_of(context, incident) if not item.notice.outage)
+    kind = (
+        NoticeKind.CHANGED
+        if any(outbox.announces(context.state, item) for item in items)
+        else NoticeKind.FIRING
+    )
+    number = f"{announce.number_of(incident)}.{context.now.wall}"
+    return _drafts(
+        context, warned, kind, number, notice_of(context, warned), channels=routing.channels(context, warned)
+    )
 
 
 def _kind_of_news(old: Problem, new: Problem) -> NoticeKind | None:

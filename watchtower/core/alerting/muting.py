@@ -11,13 +11,14 @@ never muted.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from functools import cached_property
 from itertools import pairwise
 from typing import Final
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.alerting import delivery
@@ -47,7 +48,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.rules import matching, schedules
-from watchtower.core.rules.matching import Index
+from watchtower.core.rules.matching import Facts, Index
 from watchtower.core.settings import Settings
 from watchtower.core.versions import GROUPING_PAUSES_SINCE, GROUPS_SINCE
 
@@ -88,10 +89,16 @@ class Silences:
         """
         if incident.service.startswith(DRILL_PREFIX):
             return None
+        if not self._indexed:
+            return None
+        if incident.awaits_end and (problem := incident.problem):  # its alerts are about that
+            incident = replace(incident, level=problem.level, severity=problem.severity)
+        return self.of_facts(matching.incident_facts(incident, self._settings))
+
+    def of_facts(self, facts: Facts) -> Muted | None:
+        """The same for an alert with these facts."""
         for why, rules, index in self._indexed:
-            places = index.fitting(matching.incident_facts(incident, self._settings))
-            fitting = [rules[place] for place in places]
-            if fitting:
+            if fitting := [rules[place] for place in index.fitting(facts)]:
                 last = max(fitting, key=lambda rule: (rule.until_wall, rule.text))
                 return Muted(why=why, text=last.text, until_wall=last.until_wall)
         return None
@@ -144,22 +151,6 @@ def muted_if_down(
         for name in (names if rules else ())
         if list(index.fitting(matching.facts(name, down, severity(name, down, settings), settings)))
     ]
-
-
-def muting_at(state: State, settings: Settings, at_wall: float) -> Callable[[matching.Facts], Muted | None]:
-    """A function that names the maintenance, or else the silence, that would mute an alert at that time."""
-    kinds = {MuteReason.MAINTENANCE: SilenceKind.MAINTENANCE, MuteReason.SILENCED: SilenceKind.SILENCE}
-    active = {why: _active_rules(state, settings, kind, at_wall) for why, kind in kinds.items()}
-    indexes = {why: Index(rule.matchers for rule in rules) for why, rules in active.items() if rules}
-
-    def muted(facts: matching.Facts) -> Muted | None:
-        for why, index in indexes.items():
-            if fitting := [active[why][place] for place in index.fitting(facts)]:
-                last = max(fitting, key=lambda rule: (rule.until_wall, rule.text))
-                return Muted(why=why, text=last.text, until_wall=last.until_wall)
-        return None
-
-    return muted
 
 
 def in_maintenance_by_cause(state: State) -> list[Incident]:

@@ -7,7 +7,7 @@ The status of an incident is always exact. Its `Course` decides about its messag
 2. What people were told covers that problem, its worst status and its failing conditions, and no more. A new
    outage, a worse status, another condition and a failure that lasts after flapping are news.
 3. A problem stays open until it has not failed for its wait. A failure within the wait is the same problem.
-   Nothing is sent during the wait, and the escalation stands still.
+   During the wait the escalation stands still, and only the news of a warning is sent.
 
         the problem                      waits for
         is flapping                      twice the longest gap between its failures, within bounds
@@ -79,13 +79,9 @@ class Status(Struct, frozen=True, kw_only=True):
 
     level: Level
     severity: Severity
+    is_outage: bool = False
     since_wall: float = 0.0
     conditions: frozenset[str] = frozenset()
-
-    @property
-    def is_outage(self) -> bool:
-        """True if it is more than a warning."""
-        return incidents.is_outage(self.level, self.severity)
 
 
 def applies(context: Context, subject: str) -> bool:
@@ -120,16 +116,26 @@ def status_of(context: Context, incident: Incident, held: HeldVerdict) -> Status
     if level is Level.UP:
         return Status(level=level, severity=incident.severity)
     now = severity_now(context, subject, level)
-    if level is Level.PARTIAL and not incidents.is_outage(incident.level, incident.severity):
+    if level is Level.PARTIAL and not is_down(incident):
         # That the other voters are missing makes nothing worse that was reported already.
-        is_known = course.conditions.get(DOWN_FOR_SOME) == 0 or not _probed(subject, context.settings)
+        is_known = DOWN_FOR_SOME in course.failing_conditions or not _probed(subject, context.settings)
         now = severity(subject, level, context.settings) if is_known else now
-    if not incidents.is_outage(level, now):
+    if not _is_outage(subject, level, now, context.settings):
         return Status(level=level, severity=now, conditions=conditions(context, subject, level, course))
     since_wall = held.verdict.down_wall or held.verdict.since_wall
     # The trouble of a channel or a peer may date from before it got worse.
     is_own = incident.opened_wall < since_wall <= context.now.wall
-    return Status(level=level, severity=now, since_wall=since_wall if is_own else 0.0)
+    return Status(level=level, severity=now, is_outage=True, since_wall=since_wall if is_own else 0.0)
+
+
+def is_down(incident: Incident) -> bool:
+    """True if the incident's status in the ledger is an outage."""
+    return bool(incident.outage_number) and not incident.awaits_end
+
+
+def _is_outage(subject: str, level: Level, its_severity: Severity, settings: Settings) -> bool:
+    """A partial outage counts if it has the severity of down, because no peer sees the service up."""
+    return level is Level.DOWN or its_severity.rank < severity(subject, Level.PARTIAL, settings).rank
 
 
 def conditions(context: Context, subject: str, level: Level, course: Course) -> frozenset[str]:
@@ -158,7 +164,9 @@ def conditions(context: Context, subject: str, level: Level, course: Course) -> 
 def first(context: Context, incident: Incident) -> Course:
     """The course of an incident that is about to open."""
     status = Status(level=incident.level, severity=incident.severity, since_wall=incident.since_wall)
-    if not status.is_outage:
+    if _is_outage(incident.service, incident.level, incident.severity, context.settings):
+        status = replace(status, is_outage=True)
+    else:
         status = replace(status, conditions=conditions(context, incident.service, incident.level, Course()))
     return following(context, replace(incident, course=Course()), status)
 
@@ -170,7 +178,14 @@ def following(context: Context, incident: Incident, status: Status) -> Course:
         outage = course.outage or _begun(context, incident, status, course.ended_count + 1)
         return replace(course, outage=_failing(context, incident, outage, status))
     if course.outage:
-        return replace(course, outage=_well(context, incident, course.outage, status))
+        outage = _well(context, incident, course.outage, status)
+        course = replace(course, outage=outage)
+        if status.level is Level.UP or context.now.wall < warns_wall(
+            incident.service, outage, context.settings
+        ):
+            return course
+        course = replace(course, warning=course.warning or _begun(context, incident, status, 0))
+        return _with_conditions(context, incident.service, course, status)
     if status.level is Level.UP and course.warning:
         warning = _well(context, incident, course.warning, status)
     else:
@@ -191,6 +206,11 @@ def after_outage(context: Context, incident: Incident, outage: Problem, status: 
     course = replace(course, outage=None, ended=ended[-ENDED_KEPT:], earlier_s=earlier_s)
     status = replace(status, since_wall=outage.well_wall)
     return following(context, replace(incident, course=course), status)
+
+
+def warns_wall(subject: str, outage: Problem, settings: Settings) -> float:
+    """From when a warning is followed during the wait of an outage. That of a flapping one may be long."""
+    return outage.well_wall + interval_s(subject, settings) if outage.is_flapping else math.inf
 
 
 def settles_wall(subject: str, problem: Problem, settings: Settings) -> float:
@@ -269,7 +289,7 @@ def _is_experiment_running(context: Context) -> bool:
 def _failing(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
     now_wall = context.now.wall
     if problem.well_wall:
-        problem = _relapsed(context, incident, problem, status)
+        problem = _relapsed(problem, status.since_wall or now_wall)
     if incidents.move(problem.level, status.level) is Move.WORSENED:
         problem = replace(problem, level=status.level, severity=status.severity)
     if problem.failed_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
@@ -277,14 +297,12 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
     if now_wall < settles_wall(incident.service, problem, context.settings):
         return problem
     was_relapse = problem.flapping is Flapping.RELAPSED
-    return replace(problem, flapping=Flapping.SETTLED if was_relapse else None, paused_s=0.0)
+    return replace(problem, flapping=Flapping.SETTLED if was_relapse else None)
 
 
-def _relapsed(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
-    failed_wall = max(status.since_wall or context.now.wall, problem.well_wall)
+def _relapsed(problem: Problem, since_wall: float) -> Problem:
+    failed_wall = max(since_wall, problem.well_wall)
     gap_s = failed_wall - problem.well_wall
-    items = (item for item in notifications_of(context, incident) if item.about[1] == problem.number)
-    is_escalating = any(outbox.announces(context.state, item) for item in items)
     return replace(
         problem,
         failed_wall=failed_wall,
@@ -293,7 +311,6 @@ def _relapsed(context: Context, incident: Incident, problem: Problem, status: St
         cause="",
         failures=problem.failures + 1,
         well_s=problem.well_s + gap_s,
-        paused_s=problem.paused_s + gap_s if is_escalating else 0.0,
         flapping=Flapping.RELAPSED if problem.flapping is Flapping.BEGUN else problem.flapping,
         gap_s=max(problem.gap_s, gap_s),
     )
@@ -319,10 +336,11 @@ def cause_of(incident: Incident) -> str:
 
 def _wait_s(context: Context, incident: Incident, problem: Problem, status: Status) -> float:
     subject, settings = incident.service, context.settings
-    usual_s = 0.0
-    if status.level is not Level.UP:
-        items = (item for item in notifications_of(context, incident) if item.notice.outage)
-        usual_s = interval_s(subject, settings) * any(outbox.has_left(context.state, item) for item in items)
+    alerts = (item for item in notifications_of(context, incident) if item.notice.outage)
+    leaves_warning = status.level is not Level.UP and any(
+        outbox.has_left(context.state, item) for item in alerts
+    )
+    usual_s = interval_s(subject, settings) if leaves_warning else 0.0
     if not problem.is_flapping:
         return usual_s
     if flap := settings.alerting.flap:
@@ -343,7 +361,7 @@ def flapping_wait_s(subject: str, problem: Problem, settings: Settings) -> float
 def _with_conditions(context: Context, subject: str, course: Course, status: Status) -> Course:
     """Record which conditions fail. One is an addition unless it has been reported, and failed recently."""
     known, now_wall, warning = course.conditions, context.now.wall, course.warning
-    if warning is None or status.conditions == {name for name, ended_wall in known.items() if not ended_wall}:
+    if warning is None or status.conditions == course.failing_conditions:
         return course
     since_wall = now_wall - _memory_s(subject, context.settings)
     covered = {
@@ -365,12 +383,12 @@ def adopted(context: Context, incident: Incident) -> Course:
     state = context.state
     alerts = [item for item in notifications_of(context, incident) if outbox.announces(state, item)]
     of_outage = [item for item in alerts if incidents.is_outage(item.notice.level, item.notice.severity)]
-    is_down = incidents.is_outage(incident.level, incident.severity)
+    is_failing = incidents.is_outage(incident.level, incident.severity)
     periods = down_periods(incident)
     last_wall = incident.timeline[-1].at_wall if incident.timeline else incident.opened_wall
 
     outage = None
-    if is_down or of_outage:
+    if is_failing or of_outage:
         worst = incidents.worst_of(incident)
         since_wall, until_wall = periods[-1] if periods else (incident.since_wall, 0.0)
         outage = Problem(
@@ -379,8 +397,10 @@ def adopted(context: Context, incident: Incident) -> Course:
             severity=worst.severity,
             since_wall=since_wall,
             failed_wall=since_wall,
-            well_wall=0.0 if is_down else until_wall or last_wall,
-            cause="" if is_down else cause_of(replace(incident, level=worst.level, evidence=worst.evidence)),
+            well_wall=0.0 if is_failing else until_wall or last_wall,
+            cause=""
+            if is_failing
+            else cause_of(replace(incident, level=worst.level, evidence=worst.evidence)),
         )
     warning = None
     if outage is None or len(alerts) > len(of_outage):

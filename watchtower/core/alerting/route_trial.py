@@ -90,7 +90,7 @@ def routed(
         raise NoMatcher("this time is too far from now")
     notes: list[str] = []
     labels, at_wall = _labels(settings, given, service, level, notes), at.timestamp()
-    swaps, muted = state.swaps, muting.muting_at(state, settings, at_wall)(labels)
+    swaps, muted = state.swaps, muting.Silences(state, settings, at_wall).of_facts(labels)
     own = routing.by_subject(labels.get("service", ""), settings)
     misfits = (
         {} if own else {trial.number: trial.misfit for trial in routing.trials(labels, settings, at_wall)}

@@ -19,6 +19,7 @@ from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
     NOTES_MAX,
+    Acknowledgement,
     Course,
     Grouped,
     Incident,
@@ -114,14 +115,19 @@ def open_incident(transaction: Transaction, command: Open) -> None:
 
 def shift_incident(transaction: Transaction, incident: Incident, command: Shift) -> None:
     """Change the status, the finding or the course of an open incident."""
-    if command.adopted:
-        _assign_alerts(transaction, incident.number, command.adopted)
+    if command.course and not incident.course:
+        _assign_alerts(transaction, incident.number, command.course)
+        adopted = replace(
+            incident, course=command.course, ack_end=command.ack_end, is_flapping=command.is_flapping
+        )
+        transaction.put_incident(adopted)
+        return
     changed = shifted(incident, command, transaction.state.gate)
     row = before = transaction.state.service(command.service)
     if (incident.level is Level.UP) is not (command.level is Level.UP):
         row = _with_status_change(row, command.at_wall)
-    if command.course and (course := command.adopted or incident.course):
-        row = _with_ended_failures(row, course, command.course)
+    if command.course and incident.course:
+        row = _with_ended_failures(row, incident.course, command.course)
     if row is not before:
         transaction.put_service(command.service, row)
     transaction.put_incident(changed)
@@ -132,8 +138,6 @@ def shift_incident(transaction: Transaction, incident: Incident, command: Shift)
 
 def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
     """The incident after the command."""
-    if command.adopted:
-        incident = replace(incident, course=command.adopted, ack_end=command.ack_end)
     finding = finding_of(command.evidence)
     is_other = finding != finding_of(incident.evidence)
     changed = replace(
@@ -147,28 +151,41 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
     )
     if gate >= WORST_LEVEL_SINCE:
         changed = _with_worst(changed, worst_of(incident))
-    old, new = incident.problem, changed.problem
-    is_worse = (
-        _is_worse(old, new, incident) if old and new else move(incident.level, changed.level) is Move.WORSENED
-    )
-    is_same = not is_other and (incident.level, incident.reason) == (changed.level, changed.reason)
-    if (is_worse and not command.end) or not (is_same and command.course):
+    has_line = is_other or (incident.level, incident.reason) != (changed.level, changed.reason)
+    before, after = incident.course, command.course
+    if not (before and after):
         changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
-    if command.end:
-        return _after_outage(noted(changed, command.at_wall, OUTAGE_ENDED))
-    if changed.outage_number and not incident.outage_number:
+        is_worse = move(incident.level, changed.level) is Move.WORSENED
+        return unacknowledged(changed) if is_worse or _has_new_finding(incident, changed) else changed
+
+    begins_outage = bool(after.outage and not before.outage)
+    is_outage_worse = _is_worse(before.outage, after.outage, incident.ack)
+    warning_ack = incident.warning_ack.ack if incident.warning_ack else incident.ack
+    is_warning_worse = _is_worse(before.warning, after.warning, warning_ack)
+    if has_line or begins_outage or is_outage_worse or is_warning_worse:
+        changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
+    if begins_outage:
         return _at_outage(changed)
-    # An acknowledgement does not cover a worse status, or a new problem at the same status.
-    if is_worse or (is_other and incident.level is command.level and alternated_wall(changed) is None):
-        return unacknowledged(changed)
-    return changed
+    if command.end:
+        changed = _after_outage(noted(changed, command.at_wall, OUTAGE_ENDED))
+    if is_warning_worse and changed.warning_ack and warning_ack:
+        changed = replace(changed, warning_ack=WarningAck(ack=None, end=changed.timeline[-1]))
+    is_worse = is_outage_worse if after.outage else is_warning_worse
+    return unacknowledged(changed) if is_worse or _has_new_finding(incident, changed) else changed
 
 
-def _is_worse(old: Problem, new: Problem, incident: Incident) -> bool:
-    """True if `new` is more than what was acknowledged while the incident had the problem `old`."""
-    if new.has_settled and not old.has_settled:
-        return incident.ack is None or incident.ack.at_wall <= new.failed_wall
-    return (new.number, new.level, new.additions) != (old.number, old.level, old.additions)
+def _is_worse(old: Problem | None, new: Problem | None, ack: Acknowledgement | None) -> bool:
+    """True if a problem has become more than its acknowledgement was given for."""
+    if old is None or new is None:
+        return False
+    has_settled = new.has_settled and not old.has_settled and (ack is None or ack.at_wall <= new.failed_wall)
+    return has_settled or (new.level, new.additions) != (old.level, old.additions)
+
+
+def _has_new_finding(before: Incident, after: Incident) -> bool:
+    """True for another finding at the same status, unless the incident keeps returning to that."""
+    is_other = finding_of(before.evidence) != finding_of(after.evidence)
+    return is_other and before.level is after.level and alternated_wall(after) is None
 
 
 def has_news(problem: Problem, sent: Notice) -> bool:
@@ -233,7 +250,7 @@ def _assign_alerts(transaction: Transaction, number: int, course: Course) -> Non
 
 
 def is_outage(level: Level, severity: Severity) -> bool:
-    """True for down, and for a partial outage that is critical because no peer sees the service up."""
+    """Whether an alert of an earlier command version is about an outage."""
     return level is Level.DOWN or (level is Level.PARTIAL and severity is Severity.CRITICAL)
 
 

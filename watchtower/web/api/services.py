@@ -451,7 +451,7 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     active = muting.active_now(state, snap.settings, snap.now.wall)
     silences = (state.silences, snap.settings.maintenance, snap.settings.alerting.timezone, active)
     context = (services, peers, majority, silences, round(snap.now.wall - snap.now.boot))
-    muted = muting.muting_at(state, snap.settings, snap.now.wall)
+    muted = muting.Silences(state, snap.settings, snap.now.wall).of_facts
     rows = list(map(state.services.get, services))
     inputs = zip(
         map(_SHOWN_OF_VERDICT, map(snap.view.held_verdicts.get, services, repeat(NO_VERDICT))),
@@ -475,7 +475,7 @@ def service_detail(snap: Snapshot, name: str) -> ServiceDetail | None:
     service = snap.settings.services.get(name)
     if service is None:
         return None
-    muted = muting.muting_at(snap.state, snap.settings, snap.now.wall)
+    muted = muting.Silences(snap.state, snap.settings, snap.now.wall).of_facts
     doc = _service_doc(snap, service, ineligibility(snap), muted)
     heartbeat = snap.state.heartbeats.get(name)
     result = snap.results.get(name)

@@ -11,7 +11,7 @@ from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
 
 from watchtower.core import commands as c
 from watchtower.core.ledger import outbox, pruning
-from watchtower.core.model import Level, Opinion, ResultKind, Signal, Vote
+from watchtower.core.model import Level, Matcher, Opinion, ResultKind, Signal, Vote
 from watchtower.core.records.chaos import Run
 from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.notify.message import Tone
@@ -79,8 +79,9 @@ def test_a_warning_hides_no_outage_that_one_peer_sees() -> None:
     assert "Peer c sees it down: HTTP 503" in day.last().summary
 
 
-def test_a_warning_hides_no_outage_that_the_only_voter_left_sees() -> None:
-    day = Day()
+@pytest.mark.parametrize("severity", ["critical", "warning"])
+def test_a_warning_hides_no_outage_that_the_only_voter_left_sees(severity: str) -> None:
+    day = Day(FILE.replace("critical", severity).replace("shop: {url", f"shop: {{severity: {severity}, url"))
     day.be("cert", 5)
     unknown = {"shop": Vote(opinion=Opinion.UNKNOWN)}
     day.votes_of = {"a": unknown, "b": unknown}
@@ -91,6 +92,35 @@ def test_a_warning_hides_no_outage_that_the_only_voter_left_sees() -> None:
     ]
     day.votes_of = {}
     assert day.be("cert", 35) == ["eased", "pager closes"]
+
+
+@pytest.mark.parametrize(("well", "warning", "kind"), [("up", "cert", "firing"), ("cert", "both", "changed")])
+def test_a_flapping_outage_hides_no_new_warning(well: str, warning: str, kind: str) -> None:
+    day = flapping(well)
+    day.acknowledge("shop")
+    news = [one for _ in range(4) for one in day.be("down", 10) + day.be(warning, 50)]
+    assert news == ["flapping", kind, "worsened"]
+    assert day.incident("shop").ack is not None
+    assert day.be(warning, 75) == ["eased", "pager closes"]
+
+
+def test_the_acknowledgement_of_a_warning_covers_no_other_condition_after_an_outage() -> None:
+    day = Day()
+    day.be("cert", 5)
+    day.acknowledge("shop")
+    day.be("down", 20)
+    assert day.be("slow", 35) == ["changed", "eased", "pager closes"]
+    assert day.incident("shop").ack is None
+
+
+def test_a_silence_on_warnings_withdraws_no_alert_of_an_outage() -> None:
+    day = flapping("cert")
+    day.silence(3_600, Matcher(label="severity", patterns=("warning",)))
+    day.broken = {"chat"}
+    day.be("down", 5)
+    day.be("cert", 5)
+    day.broken = set()
+    assert day.be("cert", 5) == ["flapping"]
 
 
 # An outage is the same with and without a warning
@@ -189,6 +219,19 @@ def test_in_the_json_of_alertmanager_the_outage_resolves_as_the_warning_fires(
     assert list(latest.values()) == ["resolved", "resolved"]
 
 
+@pytest.mark.parametrize("is_silenced", [False, True])
+@pytest.mark.parametrize("grouped", ["", ", group_by: [team], group_wait: 1s, group_interval: 100s"])
+def test_every_fingerprint_is_resolved_in_the_end(grouped: str, is_silenced: bool) -> None:
+    text = FILE.replace("notify:\n", 'notify:\n  hook: {url: "json://hook.test", format: alertmanager}\n', 1)
+    day = Day(text[: text.index("routes:")] + f"routes: [{{notify: hook{grouped}}}]")
+    day.be("cert", 5)
+    day.silence(60 if is_silenced else 0.5)
+    for status, for_s in (("down", 20), ("cert", 100), ("up", 40), ("down", 110), ("up", 110)):
+        day.be(status, for_s)
+    latest = {one["fingerprint"]: one["status"] for body in day.bodies() for one in body["alerts"]}
+    assert set(latest.values()) == {"resolved"}
+
+
 def test_an_outage_that_ends_before_its_alert_is_sent_is_summarized() -> None:
     day = Day()
     day.be("cert", 5)
@@ -269,6 +312,17 @@ def test_a_failure_that_lasts_settles_the_flapping_once(well: str) -> None:
     day.acknowledge("shop")
     assert day.be(well, 60) + day.be("down", 200) == []
     assert day.be(well, 130) == sorted([*end(well), "pager closes", "standby closes"])
+
+
+def test_a_silence_in_which_it_settles_delays_no_step() -> None:
+    day = flapping("up")
+    day.silence(500)
+    day.be("down", 130)
+    for _ in range(3):
+        day.be("up", 100)
+        day.be("down", 20)
+    assert day.be("down", 305) == ["pager rings", "settled"]
+    assert day.be("down", 10) == ["standby rings"]
 
 
 def test_settling_ends_only_an_acknowledgement_from_before_that_failure() -> None:
@@ -382,6 +436,13 @@ def test_an_outage_from_before_an_upgrade_ends_and_the_next_rings(before: tuple[
     assert day.be("down", 5) == ["pager rings", "worsened"]
     day.be("up", 5)
     assert (day.pages, outbox.unfinished(day.book.state)) == (set(), [])
+
+
+def test_an_outage_from_before_an_upgrade_keeps_its_acknowledgement_over_a_short_pause() -> None:
+    day = upgraded(("down", 50))
+    day.acknowledge("shop")
+    assert day.be("slow", 5) + day.be("down", 5) == []
+    assert day.incident("shop").ack is not None
 
 
 @pytest.mark.parametrize("last", ["up", "down"])
