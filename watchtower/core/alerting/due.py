@@ -29,7 +29,9 @@ from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification
 def is_polled(context: Context, subject: str) -> bool:
     """True if the subject may need a command at any time."""
     incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
-    if incident and ((incident.is_flapping and not incident.course) or alternated_wall(incident) is not None):
+    if incident and incident.is_flapping and (context.settings.alerting.flap or not incident.course):
+        return True  # its changes are counted in a window that moves
+    if incident and alternated_wall(incident) is not None:
         return True
     held = context.view.held_verdicts.get(subject)
     if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
