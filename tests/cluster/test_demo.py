@@ -98,6 +98,17 @@ def test_the_pair_fails_over_and_back(demo: Callable[..., Done]) -> None:
     assert json.loads(demo("repair", "--json").stdout)["text"] == "nothing is broken"
 
 
+def test_a_part_that_is_broken_again_and_again_is_not_flapping(run: Callable[..., Done]) -> None:
+    """With the default settings the third outage would be, and its recovery would wait."""
+    said = re.match(r"Using the running demo at (\S+)", run("uptime").stderr)
+    assert said
+    for _ in range(3):
+        assert "[DOWN] database" in run("demo", "break", "database").stdout
+        incidents = Peers([said[1]]).get("/api/v1/incidents?state=open")["incidents"]
+        assert [one["flapping"] for one in incidents if one["service"] == "database"] == [False]
+        assert "[RECOVERED] database" in run("demo", "repair").stdout
+
+
 @pytest.mark.full
 def test_every_part_can_be_broken(demo: Callable[..., Done]) -> None:
     """Each is noticed, and one `repair` ends it all."""
