@@ -58,9 +58,22 @@ SHARED = tuple(f"shared{number}" for number in range(8))
 
 
 class Mixed(Cluster):
-    """Within `with`: a, b and c watch two sites and many jobs, and notify a hook; `old` run the release."""
+    """Within `with`: a, b and c watch two sites and many jobs, and notify a hook; `old` run the release.
 
-    def __init__(self, folder: Path, release: Release, old: Collection[str], *, full: bool) -> None:
+    `services`, `notify` and `extra` are added to the file.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        release: Release,
+        old: Collection[str],
+        *,
+        full: bool,
+        services: str = "",
+        notify: str = "",
+        extra: str = "",
+    ) -> None:
         self._check_every = CHECK_EVERY if full else CHECK_SOON
         self._release, self._old = release, set(old)
         self._code = release.unpack_code(folder / "release")
@@ -78,9 +91,11 @@ class Mixed(Cluster):
         super().__init__(
             folder,
             services=f"web: {{url: {self.target.url}, interval: 2s, timeout: 2s}}\n"
-            f"lost: {{url: {self.lost.url}, interval: 2s, timeout: 2s, alert: oncall}}\n{jobs}\n{shared}",
-            notify=f"hook: json://127.0.0.1:{self.hook.port}/\nbob: json://127.0.0.1:{self.hook.port}/bob",
-            extra=SECTIONS + SECTIONS_SINCE_4 * release.has_revisions,
+            f"lost: {{url: {self.lost.url}, interval: 2s, timeout: 2s, alert: oncall}}\n{jobs}\n{shared}\n"
+            f"{services}",
+            notify=f"hook: json://127.0.0.1:{self.hook.port}/\nbob: json://127.0.0.1:{self.hook.port}/bob\n"
+            f"{notify}",
+            extra=SECTIONS + SECTIONS_SINCE_4 * release.has_revisions + extra,
         )
         self.program = ["-c", PROGRAM.format(usual=CHECK_EVERY, every=self._check_every)]
 
