@@ -2158,6 +2158,15 @@ def _(patch):
     patch(problems, "_keeps_failing", lambda *_: False)
 
 
+@fault(
+    "ends-while-probes-fail",
+    _problems("test_an_outage_does_not_end_while_every_second_probe_fails"),
+)
+def _(patch):
+    """An outage ends although every second probe still fails."""
+    patch(problems, "_with_failed_probes", lambda _context, _incident, problem, _status: problem)
+
+
 @fault("flapping-never-ends", PlanFile("flapping-ends"))
 def _(patch):
     """The recovery of a flapping service waits far longer than its gaps call for."""

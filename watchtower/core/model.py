@@ -145,7 +145,8 @@ class Vote(Struct, frozen=True, kw_only=True, gc=False):
     """One peer's confirmed opinion with its evidence; `suspect` while a probe may be about to change it.
 
     `conditions`: as in Result. `failed_probes`: if its latest probes have failed and succeeded in turn, how
-    many of how many have failed.
+    many of how many have failed. `keeps_failing`: it is down, or its latest probe has failed, and that is at
+    least the third failure among those probes.
     """
 
     opinion: Opinion
@@ -157,6 +158,7 @@ class Vote(Struct, frozen=True, kw_only=True, gc=False):
     finding: str | UnsetType = UNSET
     conditions: tuple[str, ...] | UnsetType = UNSET
     failed_probes: tuple[int, int] | UnsetType = UNSET
+    keeps_failing: bool | UnsetType = UNSET
 
 
 class Awaited(StrEnum):
@@ -172,6 +174,7 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     """The status of a service with its reason and vote counts. `level` is None if no rule applies.
 
     `since_wall` is the first failure of any kind. `down_wall` is since when the votes see it down, if any do.
+    `keeps_failing`: a vote says so, and its peer's network does not explain that.
     """
 
     level: Level | None
@@ -180,6 +183,7 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     counts: dict[Opinion, int] = {}
     awaits: Awaited | None = None
     down_wall: float = 0.0
+    keeps_failing: bool = False
 
 
 # Heartbeats
@@ -475,7 +479,7 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     `number` counts the outages of an incident from 1; a warning has 0. `level`, `severity`: the worst so far.
     `since_wall`, `failed_wall`: the start of its first and of its latest failure. `well_wall`: the end of
     that failure, or 0. `ends_wall`: when the end is to be announced. `cause`: what the peers saw before it.
-    `well_s`: the time between its failures.
+    `well_s`: the time between its failures. `probe_failed_wall`: about when a probe last failed in its wait.
     `gap_s`: the longest time between the failures that make it flapping.
     `additions`: how often another condition has begun to fail.
     """
@@ -490,6 +494,7 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     cause: str = ""
     failures: int = 1
     well_s: float = 0.0
+    probe_failed_wall: float = 0.0
     flapping: Flapping | None = None
     gap_s: float = 0.0
     additions: int = 0

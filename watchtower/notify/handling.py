@@ -24,9 +24,9 @@ _SILENCES: Final = (MuteReason.SILENCED, MuteReason.MAINTENANCE)
 class Handling(Struct, frozen=True, kw_only=True):
     """The state of a message's incidents.
 
-    `word` is "acknowledged" or "silenced" if no open incident needs attention. `done` holds the numbers of
-    the acknowledged ones. `left` is how many a digest's link would acknowledge. `is_by_hand`: the `lines` are
-    about what a person has done.
+    `word` is "acknowledged", "silenced" or "recovering" if no open incident needs attention. `done` holds the
+    numbers of the acknowledged ones. `left` is how many a digest's link would acknowledge. `is_by_hand`: the
+    `lines` are about what a person has done.
     """
 
     lines: tuple[str, ...] = ()
@@ -49,6 +49,8 @@ def of(
     open_numbers = {incident.number for incident in incidents}
     if worsened := open_numbers.intersection(incident.number for incident in members.worsened):
         counted.append(("worsened or changed since", len(worsened)))
+    if recovering := sum(map(_is_recovering, incidents)):
+        counted.append(("not down at the moment; the end is announced once that has lasted", recovering))
     if ended:
         counted.append(("ended", ended))
     return Handling(
@@ -76,7 +78,14 @@ def _line(text: str, count: int, total: int) -> str:
     return clean(line, LINE_MAX)
 
 
+def _is_recovering(incident: Incident) -> bool:
+    """True in the wait of a flapping outage, which may be half an hour. A short wait is worth no edit."""
+    return bool(incident.outage_number) and incident.is_flapping and incident.awaits_end
+
+
 def _word(incidents: Sequence[Incident], open_count: int) -> str:
+    if sum(map(_is_recovering, incidents)) == open_count:
+        return "recovering"
     handled = [incident for incident in incidents if incident.ack or _silence(incident)]
     if len(handled) != open_count:
         return ""

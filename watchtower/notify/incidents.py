@@ -430,6 +430,8 @@ def _before(context: _Context) -> str:
         return f"up since {context.time(up_wall)}; the previous incident{number} {lasted}"
     if facts.incident is None or facts.item.kind is NoticeKind.FIRING:
         return ""
+    if context.notice.problem and context.notice.problem.failures > 1:  # that would be after its start
+        return ""
     earlier = (step for step in facts.incident.timeline if step.at_wall < context.notice.at_wall)
     starts = [next(steps) for _, steps in groupby(earlier, key=lambda step: step.level)]
     other = next((step for step in reversed(starts) if step.level is not context.notice.level), None)
@@ -566,12 +568,12 @@ def _muted_remark(muted: str) -> str:
 def _began_and_lasted(context: _Context) -> tuple[Fact, ...]:
     if not context.began_wall:
         return ()
-    times = (BEGAN, context.time(context.began_wall)), ("Lasted", context.lasted)
     problem = context.notice.problem
+    failures = f" in total, in {problem.failures} failures" if problem and problem.failures > 1 else ""
+    times = (BEGAN, context.time(context.began_wall)), ("Lasted", context.lasted + failures)
     if not problem or not 0 < problem.well_wall < context.notice.at_wall:
         return times
-    failures = f", after {problem.failures} failures" if problem.failures > 1 else ""
-    return *times, ("Ended", context.time(problem.well_wall) + failures)
+    return *times, ("Ended", context.time(problem.well_wall))
 
 
 def _has_failed_back(context: _Context) -> bool:

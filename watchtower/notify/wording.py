@@ -275,7 +275,8 @@ def flapping_remark(alert: Notification, settings: Settings) -> str:
             "It keeps failing, so its end will be reported once it is stable." if problem.is_flapping else ""
         )
     wait = rounded_duration(problems.flapping_wait_s(alert.service, problem, settings))
-    return f"It keeps failing, so its end will be reported after {wait} without a failure."
+    opening = "It keeps failing, so its" if problem.is_flapping else "Its"
+    return f"{opening} end will be reported after {wait} without a failure."
 
 
 def still_muted(why: Muted | None) -> str:

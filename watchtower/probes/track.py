@@ -23,6 +23,8 @@ VOIDED_RECHECKS: Final = 3
 would be delayed by an interval."""
 COUNTED_PROBES: Final = 10
 """A vote says how many of this many probes have failed, if failures and successes alternate."""
+KEEPS_FAILING_FROM: Final = 3
+"""With this many separate failures among them, a service keeps failing, even if none is confirmed."""
 _TIMING_ERROR_S: Final = 0.1
 """The start of a probe is computed from its duration, which another process has measured."""
 
@@ -269,7 +271,12 @@ class Track:
             finding=seen.finding if seen.finding and BADNESS[self.opinion] else msgspec.UNSET,
             conditions=(self._evidence and self._evidence.conditions) or msgspec.UNSET,
             failed_probes=self._failed_probes(),
+            keeps_failing=self._keeps_failing() or msgspec.UNSET,
         )
+
+    def _keeps_failing(self) -> bool:
+        is_failing = self.opinion is Opinion.DOWN or self._latest.endswith("x")
+        return is_failing and len(self._latest.split()) >= KEEPS_FAILING_FROM
 
     def _failed_probes(self) -> tuple[int, int] | msgspec.UnsetType:
         """The count of a vote, if a success lies between failures. One run of failures is an outage."""

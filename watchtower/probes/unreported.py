@@ -21,7 +21,7 @@ from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 VOTES_MAX: Final = 400
 VOTES_BYTES_MAX: Final = 48_000
 """This leaves a quarter of a log entry for the other fields."""
-_VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 550
+_VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 575
 """No vote is larger: JSON spends at most six bytes on a character, and the rest is names and numbers."""
 HINTS_PER_S: Final = 25
 HINTS_BURST: Final = 200
@@ -78,7 +78,8 @@ def _significant_fields(vote: Vote | None) -> tuple[object, ...] | None:
         return None
     answer = "" if phrases.dns_answer(vote.text) is None else vote.text
     is_intermittent = vote.opinion is Opinion.DOWN and bool(vote.failed_probes)
-    return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, is_intermittent
+    pattern = is_intermittent, vote.keeps_failing
+    return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, pattern
 
 
 def has_room(votes: Mapping[str, Vote | None]) -> bool:

@@ -609,7 +609,9 @@ class Vantage:
     def _listable(self, vote: Vote) -> Vote:
         """The vote without the fields that some peers cannot read."""
         if self._gate < PROBLEMS_SINCE:
-            vote = replace(vote, conditions=msgspec.UNSET, failed_probes=msgspec.UNSET)
+            vote = replace(
+                vote, conditions=msgspec.UNSET, failed_probes=msgspec.UNSET, keeps_failing=msgspec.UNSET
+            )
         return vote if self._gate >= FINDINGS_SINCE else replace(vote, finding=msgspec.UNSET)
 
     def _vote(self, track: Track, now: Instant) -> Vote:

@@ -15,7 +15,7 @@ from simulation.audience import Promise
 from simulation.plans import PODS
 from simulation.receivers import OWN, Delivery
 from simulation.rules.facts import Facts, Seconds, periods
-from simulation.targets import NAMED
+from simulation.targets import NAMED, PARTLY
 
 from watchtower.core.settings import DEFAULT_INTERVAL_S, Flap
 
@@ -157,15 +157,20 @@ def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
         service = facts.settings.services.get(name)
         window_s = max(MILD_S, window * (service.interval_s if service else DEFAULT_INTERVAL_S))
         return stopped | (called & facts.longer(facts.failing[name], window_s))
+    # It may turn out only after its alert that the probes of a service keep failing.
+    stopped |= facts.longer(facts.in_condition(name, *PARTLY), FLAPPING_INTERVALS * interval_s(facts, name))
     # The peers cannot have missed these failures, so no gap that they have seen spans one.
     steady = facts.warned(name) if is_warning else facts.down[name]
     seen = set().union(*(period for period in periods(steady) if len(period) > found_alone_s(facts, name)))
     memory_s = max(MILD_S, FLAPPING_MEMORY_INTERVALS * interval_s(facts, name)) + found_s(facts, name)
+    problems = periods(facts.longer(failing, FLAPPING_INTERVALS * interval_s(facts, name)))
     for told in periods(called):
+        # Its alert may have been muted at first.
+        began = next((problem[0] for problem in problems if told[0] in problem), told[0])
         failures = [
             failure
             for failure in periods(failing)
-            if told[0] - memory_s <= failure[-1] and failure[0] <= told[-1]
+            if began - memory_s <= failure[-1] and failure[0] <= told[-1]
         ]
         for failure in failures:
             gap_s = max(map(len, periods(set(range(failures[0][0], failure[-1])) - seen)), default=0)

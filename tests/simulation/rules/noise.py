@@ -7,7 +7,7 @@ each service and channel: a repeat is the price of never losing an alert.
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import Final
 
 from msgspec import Struct
@@ -50,6 +50,7 @@ class Noise:
             name: Pager() for name, way in configuration.CHANNEL_KINDS.items() if way == "merging"
         }
         self._last: dict[tuple[str, str], tuple[_Status, Delivery]] = {}
+        self._on_page = defaultdict[tuple[str, str], set[str]](set)
         self._alerts = Counter[tuple[str, str, int]]()
         self._pages = Counter[tuple[str, int]]()
         self._in_a_row = Counter[tuple[str, str]]()
@@ -62,6 +63,20 @@ class Noise:
                 self._judge(delivery, names)
             for name in (name for name in names if read(delivery)[name] is not Word.PAST):
                 self._last[delivery.channel, name] = _status(delivery, name), delivery
+            if delivery.key:
+                self._on_page[delivery.channel, delivery.key].update(names)
+
+    def _known(self, delivery: Delivery, name: str) -> tuple[_Status, Delivery]:
+        """What the reader knows of the service, and from which message.
+
+        A service leaves a shared page without a message, so there its recovery counts as known.
+        """
+        status, earlier = self._last.get((delivery.channel, name), ((Word.UP, None), delivery))
+        if len(self._on_page[earlier.channel, earlier.key]) < 2:
+            return status, earlier
+        failing = self._facts.failing[name] if status[1] is Claim.WARNING else self._facts.broken(name)
+        has_lasted = failing.issuperset(range(round(earlier.at), round(delivery.posted_at)))
+        return status if has_lasted else (Word.UP, None), earlier
 
     def _notifies(self, delivery: Delivery) -> bool:
         """Programs and channels without recoveries expect repeats. On a pager, only a new page rings."""
@@ -105,9 +120,10 @@ class Noise:
 
     def _repeated(self, delivery: Delivery, name: str) -> float:
         """The reader's last message has the same status, and this one is no reminder or escalation."""
-        status, earlier = self._last.get((delivery.channel, name), (None, delivery))
+        status, earlier = self._known(delivery, name)
         is_follow_up = _FOLLOW_UP.search(delivery.about(name)) or "FLAPPING" in delivery.about(name)
-        return earlier.at if status == _status(delivery, name) and not is_follow_up else 0.0
+        is_same = earlier is not delivery and status == _status(delivery, name)
+        return earlier.at if is_same and not is_follow_up else 0.0
 
     def _acknowledged(self, delivery: Delivery, name: str) -> float:
         """It is an escalation step, although somebody has acknowledged this outage."""
@@ -137,7 +153,7 @@ class Noise:
     def _relapsed(self, delivery: Delivery, name: str) -> float:
         """It is yet another alert about one problem, after a recovery that did not last."""
         facts = self._facts
-        (word, _), _ = self._last.get((delivery.channel, name), ((Word.UP, None), delivery))
+        (word, _), _ = self._known(delivery, name)
         is_alert = read(delivery)[name] is Word.DOWN and word is not Word.DOWN
         if not is_alert or facts.settings.alerting.flap:
             return 0.0

@@ -58,6 +58,16 @@ def test_every_alert_shows_the_acknowledgement_and_the_end_of_the_outage() -> No
     assert day.shown()[0] == day.shown()[-1] == "shop is up again"
 
 
+def test_the_alert_of_a_flapping_outage_shows_whether_it_fails_now() -> None:
+    day = Workspace()
+    for status in ("down", "up", "down"):
+        day.be(status, 10)
+    day.be("up", 10)
+    assert day.shown()[-1] == "Recovering: shop is down"
+    day.be("down", 8)
+    assert day.shown()[-2] == "shop is down"
+
+
 def test_the_acknowledgement_of_a_warning_has_one_reply_however_many_outages_follow() -> None:
     day = Workspace()
     day.be("cert", 5)

@@ -73,6 +73,7 @@ def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
     yield restored.wait_s(context, incident)
     if problem := incident.problem:
         yield problem.ends_wall - now_wall
+        yield problems.notes_probe_wall(incident.service, problem, context.settings) - now_wall
         yield problems.warns_wall(incident.service, problem, context.settings) - now_wall
         yield problems.settles_wall(incident.service, problem, context.settings) - now_wall
     if incident.grouped:

@@ -15,7 +15,8 @@ The status of an incident is always exact. Its `Course` decides about its messag
         any other                        nothing
 
 4. A problem is flapping if it begins within one interval of a recovery, or is the third within 60 intervals.
-   With `alerting.flap`, the count of changes decides that, and the wait.
+   So is an outage whose probes keep failing, confirmed or not. It ends four intervals after the last of those
+   at the earliest. With `alerting.flap`, only the count of changes decides about flapping, and its wait.
 
 Everything here computes the next course. incidents.py proposes it, ledger/incidents.py ends pages and
 acknowledgements accordingly, and announce.py sends the news.
@@ -82,6 +83,7 @@ class Status(Struct, frozen=True, kw_only=True):
     is_outage: bool = False
     since_wall: float = 0.0
     conditions: frozenset[str] = frozenset()
+    keeps_failing: bool = False
 
 
 def applies(context: Context, subject: str) -> bool:
@@ -112,6 +114,10 @@ def _memory_s(subject: str, settings: Settings) -> float:
 
 def status_of(context: Context, incident: Incident, held: HeldVerdict) -> Status:
     """The status to which the incident moves, given a verdict that holds."""
+    return replace(_status(context, incident, held), keeps_failing=held.verdict.keeps_failing)
+
+
+def _status(context: Context, incident: Incident, held: HeldVerdict) -> Status:
     subject, level, course = incident.service, held.level, incident.course or Course()
     if level is Level.UP:
         return Status(level=level, severity=incident.severity)
@@ -163,7 +169,13 @@ def conditions(context: Context, subject: str, level: Level, course: Course) -> 
 
 def first(context: Context, incident: Incident) -> Course:
     """The course of an incident that is about to open."""
-    status = Status(level=incident.level, severity=incident.severity, since_wall=incident.since_wall)
+    held = context.view.held_verdicts.get(incident.service)
+    status = Status(
+        level=incident.level,
+        severity=incident.severity,
+        since_wall=incident.since_wall,
+        keeps_failing=held is not None and held.verdict.keeps_failing,
+    )
     if _is_outage(incident.service, incident.level, incident.severity, context.settings):
         status = replace(status, is_outage=True)
     else:
@@ -237,15 +249,42 @@ def _begun(context: Context, incident: Incident, status: Status, number: int) ->
     )
     memory_s = _memory_s(incident.service, context.settings)
     recent = [failure for failure in earlier if since_wall - failure[0] <= memory_s] or earlier[-1:]
-    if problem.is_experiment or not _keeps_failing(context, incident, problem, recent):
-        return problem
-    # Withholding the messages that feed a dead man's switch would make it fire.
-    failing = replace(incident, level=status.level, severity=status.severity)
-    if any(map(context.settings.is_switch, routing.channels(context, failing))):
+    if not (_keeps_failing(context, incident, problem, recent) and _may_flap(context, incident, problem)):
         return problem
     starts = [*(began_wall for began_wall, _ in recent[1:]), since_wall]
     gaps_s = (start - ended_wall for start, (_, ended_wall) in zip(starts, recent, strict=False))
     return replace(problem, flapping=Flapping.BEGUN, gap_s=max(gaps_s, default=0.0))
+
+
+def _may_flap(context: Context, incident: Incident, problem: Problem) -> bool:
+    """Withholding the messages that feed a dead man's switch would make it fire."""
+    failing = replace(incident, level=problem.level, severity=problem.severity)
+    is_for_switch = any(map(context.settings.is_switch, routing.channels(context, failing)))
+    return not (problem.is_experiment or is_for_switch)
+
+
+def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
+    """Probes that keep failing make a problem flapping, and prolong its wait.
+
+    Behind a balancer that takes turns, each recheck may succeed, so that the status is up for minutes.
+    """
+    if not status.keeps_failing or problem.level is Level.DEGRADED or context.settings.alerting.flap:
+        return problem
+    if problem.flapping is None:
+        if not _may_flap(context, incident, problem):
+            return problem
+        problem = replace(problem, flapping=Flapping.BEGUN)
+    # Each new time costs an entry in the log.
+    if problem.well_wall and context.now.wall >= notes_probe_wall(
+        incident.service, problem, context.settings
+    ):
+        return replace(problem, probe_failed_wall=context.now.wall)
+    return problem
+
+
+def notes_probe_wall(subject: str, problem: Problem, settings: Settings) -> float:
+    """From when another failed probe prolongs the wait of a problem."""
+    return problem.probe_failed_wall + interval_s(subject, settings) / 2
 
 
 def _keeps_failing(
@@ -294,6 +333,7 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
         problem = replace(problem, level=status.level, severity=status.severity)
     if problem.failed_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
         problem = replace(problem, failed_wall=now_wall)
+    problem = _with_failed_probes(context, incident, problem, status)
     if now_wall < settles_wall(incident.service, problem, context.settings):
         return problem
     was_relapse = problem.flapping is Flapping.RELAPSED
@@ -311,6 +351,7 @@ def _relapsed(problem: Problem, since_wall: float) -> Problem:
         cause="",
         failures=problem.failures + 1,
         well_s=problem.well_s + gap_s,
+        probe_failed_wall=0.0,
         flapping=Flapping.RELAPSED if problem.flapping is Flapping.BEGUN else problem.flapping,
         gap_s=max(problem.gap_s, gap_s),
     )
@@ -320,11 +361,16 @@ def _well(context: Context, incident: Incident, problem: Problem, status: Status
     now_wall = context.now.wall
     if not problem.well_wall:
         problem = replace(problem, well_wall=now_wall, cause=cause_of(incident))
-    elif problem.well_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
-        problem = replace(problem, well_wall=now_wall)
+    elif max(problem.well_wall, problem.probe_failed_wall) > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
+        problem = replace(problem, well_wall=min(problem.well_wall, now_wall), probe_failed_wall=0.0)
+    problem = _with_failed_probes(context, incident, problem, status)
     if problem.flapping is Flapping.SETTLED and not context.settings.alerting.flap:
         problem = replace(problem, flapping=Flapping.RESUMED)
-    return replace(problem, ends_wall=problem.well_wall + _wait_s(context, incident, problem, status))
+    ends_wall = problem.well_wall + _wait_s(context, incident, problem, status)
+    if problem.probe_failed_wall:
+        wait_s = WAIT_MIN_INTERVALS * interval_s(incident.service, context.settings)
+        ends_wall = max(ends_wall, problem.probe_failed_wall + wait_s)
+    return replace(problem, ends_wall=ends_wall)
 
 
 def cause_of(incident: Incident) -> str:

@@ -89,23 +89,23 @@ def judge(
         since_wall=since_wall,
         counts=counts,
         down_wall=down_walls[-1] if down_walls else 0.0,
+        keeps_failing=any(vote.keeps_failing for vote in _intermittent(votes)),
     )
 
 
 def failed_probes(votes: Sequence[Vote]) -> tuple[int, int] | None:
-    """The count of a failing peer, if the service fails some of its requests.
+    """The count of a failing peer, if the service fails some of its requests."""
+    down = (vote for vote in _intermittent(votes) if vote.opinion is Opinion.DOWN)
+    return max((vote.failed_probes for vote in down if vote.failed_probes), default=None)
+
+
+def _intermittent(votes: Sequence[Vote]) -> list[Vote]:
+    """The votes which show that the service fails some of its requests.
 
     Probes that get no answer from one peer alone may be lost on that peer's way to it.
     """
     counting = [vote for vote in votes if vote.failed_probes]
-    counts = (
-        vote.failed_probes
-        for vote in counting
-        if vote.failed_probes
-        and vote.opinion is Opinion.DOWN
-        and (len(counting) > 1 or vote.kind not in _UNANSWERED)
-    )
-    return max(counts, default=None)
+    return [vote for vote in counting if len(counting) > 1 or vote.kind not in _UNANSWERED]
 
 
 def failed_probes_text(counted: tuple[int, int]) -> str:

@@ -384,6 +384,38 @@ def test_a_service_that_fails_some_requests_is_described_so() -> None:
     assert day.until(200).last().outline.headline == "shop fails from some locations"
 
 
+def fail_probes(day: Day, well: str, rounds: int, kind: ResultKind = ResultKind.STATUS) -> list[str]:
+    """Once in each interval a probe of one peer fails, and its recheck succeeds."""
+    vote = VOTES.get(well, Vote(opinion=Opinion.UP))
+    vote = replace(vote, kind=kind, suspect=True, failed_probes=(5, 10), keeps_failing=True)
+    news = []
+    for _ in range(rounds):
+        day.votes_of = {"c": {"shop": vote}}
+        news += day.be(well, 1)
+        day.votes_of = {}
+        news += day.be(well, 29)
+    return news
+
+
+def test_an_outage_does_not_end_while_every_second_probe_fails() -> None:
+    for well in ("up", "cert"):
+        day = Day()
+        day.be(well, 5)
+        assert day.be("down", 10) == alert(well)
+        assert fail_probes(day, well, 10) == []
+        assert day.incident("shop").awaits_end
+        assert day.be(well, 85) == []
+        assert day.be(well, 10) == end(well)
+
+
+@BETWEEN
+def test_probes_that_one_peer_loses_keep_no_page_open(well: str) -> None:
+    day = Day()
+    day.be(well, 5)
+    day.be("down", 10)
+    assert fail_probes(day, well, 2, ResultKind.TIMEOUT) == end(well)
+
+
 # What will be muted says so
 
 
@@ -511,7 +543,7 @@ def test_the_end_of_flapping_gives_the_time_that_the_service_was_down(well: str)
     day.be("down", 30)
     day.be(well, 125)
     assert re.search("after 4[01] s", day.last().subject)
-    assert dict(day.last().facts)["Ended"].endswith("after 2 failures")
+    assert dict(day.last().facts)["Lasted"].endswith("s in total, in 2 failures")
 
 
 @pytest.mark.parametrize("severity", ["warning", "info"])
