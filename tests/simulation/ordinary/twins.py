@@ -40,9 +40,12 @@ def _unsure(twins: tuple[Facts, Facts], name: str) -> Seconds:
     unsure = set[int]()
     for facts in twins:
         names = (file.OLD_NAME, name) if name == file.NEW_NAME else (name,)
+        cause = audience.cause_of(facts.shape, name)
+        if facts.spans("maintenance", cause):  # the outage is published once that cause no longer explains it
+            names += (cause,)
         outages = (period for one in names for period in periods(facts.down[one]))
         spans = [(outage[0], outage[-1]) for outage in outages]
-        spans += facts.spans("maintenance", name, audience.cause_of(facts.shape, name))
+        spans += facts.spans("maintenance", name, cause)
         changes = facts.during((at, at) for span in spans for at in span)
         found_s = clock.found_s(facts, name)
         unsure |= facts.longer(changes | facts.in_condition(name, *PARTLY), found_s)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import dropwhile
 from typing import Final
 
 from simulation import audience, placement
@@ -194,8 +195,11 @@ def _explained(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
     believed = _believed(facts, cause, failing)
     stopped = believed & (_silenced(facts, cause) | _acknowledged(facts, cause))
     limit_s = round(facts.settings.alerting.suppress_s) if audience.listeners(facts.shape, cause) else 0
+    silenced = _silenced(facts, promise.service)
     for period in periods(wrong):
-        stopped.update(sorted(believed.intersection(period) - stopped)[:limit_s])
+        # The limit begins once the cause is the reason for muting.
+        counted = believed.intersection(dropwhile(silenced.__contains__, period)) - stopped
+        stopped.update(sorted(counted)[:limit_s])
         if not failing.isdisjoint(period):
             stopped |= facts.longer(failing, RECONNECT_S).intersection(period) - failing
     return stopped

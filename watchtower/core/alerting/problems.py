@@ -14,6 +14,7 @@ The status of an incident is always exact. Its `Course` decides about its messag
         is an outage, a warning remains  one interval, if somebody has been told of it
         any other                        nothing
 
+   An outage that leaves a warning waits for nothing if it was muted throughout.
 4. A problem is flapping if it begins within one interval of a recovery, or is the third within 60 intervals.
    So is an outage whose probes keep failing, confirmed or not. It ends four intervals after the last of those
    at the earliest. With `alerting.flap`, only the count of changes decides about flapping, and its wait.
@@ -382,11 +383,14 @@ def cause_of(incident: Incident) -> str:
 
 def _wait_s(context: Context, incident: Incident, problem: Problem, status: Status) -> float:
     subject, settings = incident.service, context.settings
-    alerts = (item for item in notifications_of(context, incident) if item.notice.outage)
-    leaves_warning = status.level is not Level.UP and any(
-        outbox.has_left(context.state, item) for item in alerts
-    )
-    usual_s = interval_s(subject, settings) if leaves_warning else 0.0
+    usual_s = 0.0
+    if status.level is not Level.UP:
+        alerts = [
+            item for item in notifications_of(context, incident) if item.outage_number == problem.number
+        ]
+        if not (alerts or incident.ack):  # there is no end to announce, and the warning would have to wait
+            return 0.0
+        usual_s = interval_s(subject, settings) * any(outbox.has_left(context.state, item) for item in alerts)
     if not problem.is_flapping:
         return usual_s
     if flap := settings.alerting.flap:

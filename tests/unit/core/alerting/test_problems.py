@@ -314,6 +314,16 @@ def test_a_failure_that_lasts_settles_the_flapping_once(well: str) -> None:
     assert day.be(well, 130) == sorted([*end(well), "pager closes", "standby closes"])
 
 
+def test_a_flapping_outage_of_which_nobody_knows_delays_no_warning() -> None:
+    day = Day()
+    day.silence(400)
+    for _ in range(3):
+        day.be("cert", 120)
+        day.be("down", 10)
+    assert day.be("cert", 15) == ["firing"]
+    assert not day.incident("shop").outage_number
+
+
 def test_a_silence_in_which_it_settles_delays_no_step() -> None:
     day = flapping("up")
     day.silence(500)
