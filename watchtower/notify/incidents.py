@@ -30,7 +30,7 @@ from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.history.downtime import downtime
-from watchtower.core.model import DRILL_PREFIX, Level, Notice, NoticeKind, Opinion, finding_of
+from watchtower.core.model import DRILL_PREFIX, Evidence, Level, Notice, NoticeKind, Opinion, finding_of
 from watchtower.core.probing import route53
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
@@ -168,7 +168,7 @@ class _Opening(Struct, frozen=True):
     """What differs between the kinds of alerts.
 
     `title` begins the subject line, `predicate` follows the name in the headline, and `remark` stands below
-    that. Without a `tone`, the status decides it.
+    that. Without a `tone`, the status decides it. `evidence`: the votes that are the news, if not all are.
     """
 
     state: str
@@ -176,6 +176,7 @@ class _Opening(Struct, frozen=True):
     predicate: str
     remark: str = ""
     tone: Tone | None = None
+    evidence: tuple[Evidence, ...] = ()
 
 
 def _firing(context: _Context) -> _Opening:
@@ -189,13 +190,14 @@ def _worsened(context: _Context) -> _Opening:
 
 def _changed(context: _Context) -> _Opening:
     notice = context.notice
-    remark = ""
-    if notice.problem and notice.problem.additions:
-        down = [vote for vote in notice.evidence if vote.opinion is Opinion.DOWN]
-        remark = "Another of its conditions fails."
-        if down:
-            remark = f"Peer {clean(down[0].peer, NAME_MAX)} sees it down: {wording.cause((down[0],))}."
-    return _Opening("CHANGED", f"[CHANGED] {context.name} {context.level}", context.phrase(), remark)
+    opening = _Opening("CHANGED", f"[CHANGED] {context.name} {context.level}", context.phrase())
+    if not (notice.problem and notice.problem.additions):
+        return opening
+    down = next((vote for vote in notice.evidence if vote.opinion is Opinion.DOWN), None)
+    if down is None:
+        return replace(opening, remark="Another of its conditions fails.")
+    remark = f"Peer {clean(down.peer, NAME_MAX)} sees it down: {wording.cause((down,))}."
+    return replace(opening, remark=remark, evidence=(down,))
 
 
 def _reminder(context: _Context) -> _Opening:
@@ -256,10 +258,14 @@ def _alert(context: _Context, opening: _Opening) -> Message:
     headline = context.sentence(opening.predicate) + unconfirmed
 
     title = opening.title
-    if short_cause := wording.headline_cause(notice.evidence, context.cause):
+    news = opening.evidence or notice.evidence
+    if short_cause := wording.headline_cause(
+        news, wording.cause(news) if opening.evidence else context.cause
+    ):
         title += f" ({short_cause})"
     failed_probes = wording.failed_probes(notice.evidence)
-    score = failed_probes if context.is_intermittent else wording.score(notice.evidence)
+    is_counted = failed_probes and (context.is_intermittent or opening.evidence)
+    score = failed_probes if is_counted else wording.score(notice.evidence)
     subject_parts = [title, score + unconfirmed]
     sentences = (
         opening.remark,

@@ -35,11 +35,8 @@ def is_polled(context: Context, subject: str) -> bool:
         return True
     held = context.view.held_verdicts.get(subject)
     if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
-        course = incident.course
-        if (
-            not (course and problems.DOWN_FOR_SOME in course.failing_conditions)
-            and not incident.outage_number
-        ):
+        is_known = incident.course and problems.DOWN_FOR_SOME in incident.course.failing_conditions
+        if not (is_known or problems.is_down(incident)):
             return True  # those votes are news once they have lasted
     if incident and _cause_due_in_s(context, incident) <= 0:
         return True

@@ -77,6 +77,7 @@ def test_a_warning_hides_no_outage_that_one_peer_sees() -> None:
     assert day.until(4 + partial_after_s).messages("chat")[1:] == []
     assert day.until(7 + partial_after_s).last().kind == "changed"
     assert "Peer c sees it down: HTTP 503" in day.last().summary
+    assert day.last().subject.startswith("[CHANGED] shop DEGRADED (HTTP 503)")
 
 
 @pytest.mark.parametrize("severity", ["critical", "warning"])
