@@ -41,7 +41,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     acknowledged_at = {
         number: incident.ack.at_wall - WALL_S
         for number, incident in replay.state.incidents.items()
-        if incident.ack
+        if incident.ack and not _was_set_aside(incident.number, incident.ack.at_wall - WALL_S, replay)
     }
     for item in sorted(replay.state.notifications.values(), key=lambda item: item.order):
         places = {(number, item.channel) for number, _ in _problems(item, replay)}
@@ -59,6 +59,12 @@ def check(history: History, replay: Replay) -> Iterator[str]:
                 history, channel, max(acknowledged_at[number], sent_at)
             ):
                 yield f"the acknowledgement of incident {number} is not in {channel}"
+
+
+def _was_set_aside(number: int, at: float, replay: Replay) -> bool:
+    """An outage began before the acknowledgement of a warning had its reply, which would then mislead."""
+    versions = replay.during(number, at, at + LAG_S)
+    return any(one.warning_ack and one.warning_ack.ack and not one.ack for one in versions)
 
 
 def _subjects(reply: Amended, replay: Replay) -> set[int]:
