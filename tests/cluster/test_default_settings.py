@@ -146,7 +146,9 @@ def test_one_alert_names_the_cause(site: Site, round_: int, measured: Callable[[
     urls = site.stack.enter_context(applications(database, 40))
     services = {name: f"url: '{url}', needs: [database]" for name, url in urls.items()}
     site.start({"database": f"url: '{database.url}'", **services})
-    for number, fault in enumerate((database.killed, database.frozen, database.cut_off), 1):
+    faults = [database.killed, database.frozen, database.cut_off]
+    first = round_ % len(faults)
+    for number, fault in enumerate(faults[first:] + faults[:first], 1):
         failed_wall = at_a_random_moment()
         with fault():
             took_s, text = site.page(number, failed_wall)
@@ -154,6 +156,12 @@ def test_one_alert_names_the_cause(site: Site, round_: int, measured: Callable[[
             assert named_in(text, set(urls)) == set(urls), text
             site.wait_incidents({"database", *urls})
             ended_wall = at_a_random_moment()
+        if number == len(faults):  # the third outage is flapping, and its end takes minutes
+            assert "It keeps failing" in text
+            site.cluster.wait_verdict("database", "up")
+            pages, still_open = site.pages()
+            assert (len(pages), len(still_open)) == (number, 1)
+            break
         site.assert_all_closed(number)
         closed_s = site.pager.received[-1].at_wall - ended_wall
         measured(

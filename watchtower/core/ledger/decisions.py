@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
@@ -133,8 +134,16 @@ def _enqueue(transaction: Transaction, command: c.Enqueue) -> str:
     if draft.kind is NoticeKind.MISSED and outbox.is_summarized(state, draft):
         return "another summary has some of it"
     number, subject = (incident.number, incident.service) if incident else (0, "")
-    outbox.add(transaction, number, subject, (draft,), command.at_wall)
+    outbox.add(transaction, number, subject, (_assigned(draft, incident),), command.at_wall)
     return ""
+
+
+def _assigned(draft: c.Draft, incident: Incident | None) -> c.Draft:
+    """An alert names no outage if it was decided in the pass that gave an old incident its course."""
+    notice, number = draft.notice, incident.outage_number if incident and draft.kind.is_alert else 0
+    if number and not notice.outage and incidents.is_outage(notice.level, notice.severity):
+        return replace(draft, notice=replace(notice, outage=number))
+    return draft
 
 
 def _is_current(alert: c.Draft, incident: Incident) -> bool:

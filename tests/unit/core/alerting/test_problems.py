@@ -481,6 +481,13 @@ def test_an_outage_from_before_an_upgrade_ends_and_the_next_rings(before: tuple[
     assert (day.pages, outbox.unfinished(day.book.state)) == (set(), [])
 
 
+def test_a_step_that_is_due_at_an_upgrade_is_sent_once() -> None:
+    day = upgraded(("down", 290))
+    day.now_s += 20
+    assert day.be("down", 60) == ["standby rings"]
+    assert len(day.messages("standby")) == 1
+
+
 def test_an_outage_from_before_an_upgrade_keeps_its_acknowledgement_over_a_short_pause() -> None:
     day = upgraded(("down", 50))
     day.acknowledge("shop")
