@@ -104,11 +104,10 @@ def _is_needless(history: History, replay: Replay, subject: str, earlier: Receip
     return not history.exemptions.grant_during(Exemption.LOST_MAJORITY, (earlier.at, again.at), losses)
 
 
-def _events(replay: Replay, subject: str, receipt: Receipt) -> set[tuple[int, NoticeKind]]:
-    """The incidents of the subject that a message of the ledger is about, and what it says of each."""
-    return {
-        (part.incident, part.kind) for part in replay.parts(receipt.delivery_id) if part.service == subject
-    }
+def _events(replay: Replay, subject: str, receipt: Receipt) -> set[tuple[int, int, NoticeKind]]:
+    """The incidents and outages of the subject that a message is about, and what it says of each."""
+    parts = replay.parts(receipt.delivery_id)
+    return {(part.incident, part.outage, part.kind) for part in parts if part.service == subject}
 
 
 def _has_two_senders(history: History, subject: str, earlier: Receipt, again: Receipt) -> bool:

@@ -51,7 +51,7 @@ class Noise:
         }
         self._last: dict[tuple[str, str], tuple[_Status, Delivery]] = {}
         self._on_page = defaultdict[tuple[str, str], set[str]](set)
-        self._alerts = Counter[tuple[str, str, int]]()
+        self._alerts = Counter[tuple[str, str, bool, int]]()
         self._pages = Counter[tuple[str, int]]()
         self._in_a_row = Counter[tuple[str, str]]()
         self.count = 0
@@ -155,12 +155,14 @@ class Noise:
         facts = self._facts
         (word, _), _ = self._known(delivery, name)
         is_alert = read(delivery)[name] is Word.DOWN and word is not Word.DOWN
-        if not is_alert or facts.settings.alerting.flap:
+        if not is_alert or facts.settings.alerting.flap or "STILL" in delivery.about(name):
             return 0.0
-        failing = facts.failing[name] if claim_of(delivery, name) is Claim.WARNING else facts.broken(name)
+        is_warning = claim_of(delivery, name) is Claim.WARNING
+        failing = facts.failing[name] if is_warning else facts.broken(name)
         problem = _period_at(facts.longer(failing, RELAPSE_S), round(delivery.at))
-        self._alerts[delivery.channel, name, problem.start] += 1
-        return problem.start if self._alerts[delivery.channel, name, problem.start] > ALERTS_MAX else 0.0
+        key = delivery.channel, name, is_warning, problem.start
+        self._alerts[key] += 1
+        return problem.start if self._alerts[key] > ALERTS_MAX else 0.0
 
     def _crowded(self, delivery: Delivery, names: list[str]) -> Superfluous | None:
         """It is yet another page for services that have failed at the same moment."""

@@ -45,6 +45,7 @@ from watchtower.core.model import (
     Incident,
     Level,
     NoticeKind,
+    Notification,
     Opinion,
     Problem,
     Severity,
@@ -330,6 +331,9 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
     now_wall = context.now.wall
     if problem.well_wall:
         problem = _relapsed(problem, status.since_wall or now_wall)
+        # To those who have heard nothing yet, this failure is the first, and cannot settle anything.
+        if problem.flapping is Flapping.BEGUN and _is_known(context, incident, problem):
+            problem = replace(problem, flapping=Flapping.RELAPSED)
     if incidents.move(problem.level, status.level) is Move.WORSENED:
         problem = replace(problem, level=status.level, severity=status.severity)
     if problem.failed_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
@@ -339,6 +343,15 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
         return problem
     was_relapse = problem.flapping is Flapping.RELAPSED
     return replace(problem, flapping=Flapping.SETTLED if was_relapse else None)
+
+
+def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Notification]:
+    return [item for item in notifications_of(context, incident) if item.outage_number == problem.number]
+
+
+def _is_known(context: Context, incident: Incident, problem: Problem) -> bool:
+    """False if the problem has been muted throughout, and nobody has acknowledged it."""
+    return bool(incident.ack or _alerts(context, incident, problem))
 
 
 def _relapsed(problem: Problem, since_wall: float) -> Problem:
@@ -353,7 +366,6 @@ def _relapsed(problem: Problem, since_wall: float) -> Problem:
         failures=problem.failures + 1,
         well_s=problem.well_s + gap_s,
         probe_failed_wall=0.0,
-        flapping=Flapping.RELAPSED if problem.flapping is Flapping.BEGUN else problem.flapping,
         gap_s=max(problem.gap_s, gap_s),
     )
 
@@ -385,12 +397,10 @@ def _wait_s(context: Context, incident: Incident, problem: Problem, status: Stat
     subject, settings = incident.service, context.settings
     usual_s = 0.0
     if status.level is not Level.UP:
-        alerts = [
-            item for item in notifications_of(context, incident) if item.outage_number == problem.number
-        ]
-        if not (alerts or incident.ack):  # there is no end to announce, and the warning would have to wait
+        if not _is_known(context, incident, problem):  # the warning would wait for nothing
             return 0.0
-        usual_s = interval_s(subject, settings) * any(outbox.has_left(context.state, item) for item in alerts)
+        if any(outbox.has_left(context.state, item) for item in _alerts(context, incident, problem)):
+            usual_s = interval_s(subject, settings)
     if not problem.is_flapping:
         return usual_s
     if flap := settings.alerting.flap:

@@ -325,6 +325,15 @@ def test_a_flapping_outage_of_which_nobody_knows_delays_no_warning() -> None:
     assert not day.incident("shop").outage_number
 
 
+def test_a_failure_settles_no_flapping_of_which_nobody_knew() -> None:
+    day = Day()
+    day.silence(100)
+    for status in ("down", "up") * 4:
+        day.be(status, 10)
+    assert day.be("down", 315) == ["firing", "pager rings"]
+    assert day.be("down", 10) == ["standby rings"]
+
+
 def test_a_silence_in_which_it_settles_delays_no_step() -> None:
     day = flapping("up")
     day.silence(500)
