@@ -1152,6 +1152,7 @@ def _(patch):
     """An incident that gets more severe only updates its page."""
     occasion = pager_rules._occasion
     patch(pager_rules, "_occasion", lambda new, earlier: occasion(new, earlier) * new.kind.is_follow_up)
+    patch(pager_rules, "_page_beside_others", lambda *_: "")
 
 
 @fault("step-joins-the-page", PlanFile("worse-and-escalated"))

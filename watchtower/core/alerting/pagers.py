@@ -2,8 +2,8 @@
 
 So an alert that must wake somebody gets an extra page: when the incident is more severe than ever before on
 that channel, at an escalation step, when flapping has settled, and when the incident's key has been used for
-another problem or by another channel of the same service. All
-other alerts go to the latest of the incident's most severe pages. ledger/pagers.py closes the pages.
+another problem or by another channel of the same service. All other alerts go to the latest of the
+incident's most severe pages. ledger/pagers.py closes the pages.
 
 A page that watchtower may have acknowledged wakes nobody again. Once that acknowledgement has ended, the page
 is *stale*, and the next alert opens another.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -195,22 +196,29 @@ def test_a_new_first_recipient_postpones_and_repeats_no_step(at_s: float) -> Non
     assert [at - it.got[0][0] for at, _, one in it.got if one.kind == NoticeKind.ESCALATION] == [5, 10]
 
 
+def sharing_worsenings() -> Iterator[OnCall]:
+    """After a storm of warnings: a group, and a digest during an upgrade. Their outages share a page."""
+    for grouped, gate in ((GROUPED, PROBLEMS_SINCE), ("", PROBLEMS_SINCE - 1)):
+        it = OnCall(f"notify: web{grouped}")
+        it.book.state = replace(it.book.state, gate=gate)
+        it.storm()
+        yield it
+
+
 def test_no_member_joins_an_acknowledged_page() -> None:
-    it = OnCall(f"notify: web{GROUPED}")
-    it.storm()
-    it.woken(down=ONE, degraded=NAMES)
-    it.acknowledge("s1")
-    assert it.woken(5, down=NAMES) == ["web critical"]
-    it.recover()
+    for it in sharing_worsenings():
+        it.woken(down=ONE, degraded=NAMES)
+        it.acknowledge("s1")
+        assert it.woken(5, down=NAMES) == ["web critical"]
+        it.recover()
 
 
 def test_a_page_stays_open_for_a_member_that_joins_as_the_last_one_leaves() -> None:
-    it = OnCall("notify: web")
-    it.storm()
-    it.woken(down=ONE, degraded=NAMES)
-    it.woken(down=NAMES[1:2], degraded=NAMES[1:])
-    assert (len(it.pages), outbox.unfinished(it.book.state)) == (2, [])
-    it.recover()
+    for it in sharing_worsenings():
+        it.woken(down=ONE, degraded=NAMES)
+        it.woken(5, down=NAMES[1:2], degraded=NAMES[1:])
+        assert (len(it.pages), outbox.unfinished(it.book.state)) == (2, [])
+        it.recover()
 
 
 def test_a_fallback_of_the_same_account_is_woken() -> None:
