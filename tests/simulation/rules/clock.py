@@ -39,7 +39,8 @@ INTERVAL_MAX_S: Final = 60
 FLAPPING_WAIT_MAX_S: Final = 1_800
 FLAPPING_MEMORY_INTERVALS: Final = 60
 FLAPPING_INTERVALS: Final = 4
-"""The numbers of docs/reference/muting.md#flapping."""
+COUNTED_PROBES: Final = 10
+"""The numbers of docs/reference/muting.md#flapping-services."""
 ASKED_S: Final = 10
 """Peers without a majority learn within this time what the others have sent."""
 _SEEN_BY: Final = re.compile(r"(\d+)/\d+ peers")
@@ -159,7 +160,7 @@ def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
         window_s = max(MILD_S, window * (service.interval_s if service else DEFAULT_INTERVAL_S))
         return stopped | (called & facts.longer(facts.failing[name], window_s))
     # It may turn out only after its alert that the probes of a service keep failing.
-    stopped |= facts.longer(facts.in_condition(name, *PARTLY), FLAPPING_INTERVALS * interval_s(facts, name))
+    stopped |= facts.longer(_keeps_failing(facts, name), FLAPPING_INTERVALS * interval_s(facts, name))
     # The peers cannot have missed these failures, so no gap that they have seen spans one.
     steady = facts.warned(name) if is_warning else facts.down[name]
     seen = set().union(*(period for period in periods(steady) if len(period) > found_alone_s(facts, name)))
@@ -180,6 +181,16 @@ def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
                 [(failure[-1], failure[-1])], min(wait_s, FLAPPING_WAIT_MAX_S)
             ).intersection(told)
     return stopped
+
+
+def _keeps_failing(facts: Facts, name: str) -> Seconds:
+    """When some of its requests fail, or it fails for the third time within ten probes."""
+    failures = list(periods(facts.broken(name)))
+    within_s = COUNTED_PROBES * interval_s(facts, name)
+    thirds = (
+        third for first, third in zip(failures, failures[2:], strict=False) if third[0] - first[-1] < within_s
+    )
+    return facts.in_condition(name, *PARTLY).union(*thirds)
 
 
 def _believed(facts: Facts, service: str, failing: Seconds | None = None) -> Seconds:

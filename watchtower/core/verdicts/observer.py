@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.changes import changed, written
-from watchtower.core.model import Incident, Instant, Level, Opinion, State, Verdict
+from watchtower.core.model import Incident, Instant, Level, Opinion, State, Verdict, Vote
 from watchtower.core.rules import matching, placement
 from watchtower.core.rules.priority import Priority, SubjectQueue, priority
 from watchtower.core.settings import Service, Settings
@@ -205,7 +205,7 @@ class Observer:
             old = view.held_verdicts.get(name)
             if old is not None and old.verdict.level is not None:  # its rule has applied ever since
                 old = replace(old, held_boot=self._passed_boot)
-            opinions = [votes[name].opinion if name in votes else None for votes in rows]
+            opinions = [_worst_opinion(votes[name]) if name in votes else None for votes in rows]
             key = _sharing_key(service, old, opinions, state=state, view=view, now=now)
             if key not in results:
                 results[key] = _evaluated(service, old, voters, state=state, view=view, now=now)
@@ -225,6 +225,11 @@ def _is_known_outage(old: HeldVerdict, incident: Incident | None) -> bool:
     if incident is None or incident.level not in _OUTAGES:
         return False
     return old.level in (incident.level, Level.UNKNOWN)
+
+
+def _worst_opinion(vote: Vote) -> Opinion:
+    """A service whose probes keep failing is not like the healthy ones, although the vote may be up."""
+    return Opinion.DOWN if vote.keeps_failing else vote.opinion
 
 
 def _sharing_key(
