@@ -197,11 +197,13 @@ class Track:
         return self.service.confirm.recheck_s if is_worse else self.service.recover.recheck_s
 
     def note_unanswered(self, waited_s: float) -> None:
-        """Make an up vote suspect if the running probe takes over twice as long as the previous one."""
+        """Make an up or degraded vote suspect if the running probe takes over twice as long as the last."""
         if may_be_unreachable(self.service):
             return
         usual_s = self._last.duration_ms / 1000 if self._last else 0.0
-        if self.opinion is Opinion.UP and not self.is_failing and waited_s > 2 * usual_s:
+        is_warning = self._last is not None and self._last.opinion is self.opinion is Opinion.DEGRADED
+        is_up = self.opinion is Opinion.UP and not self.is_failing
+        if (is_up or is_warning) and waited_s > 2 * usual_s:
             self._unanswered = f"no answer yet after {waited_s:.1f} s"
 
     def _settle(self, result: Result) -> None:
@@ -264,7 +266,7 @@ class Track:
         return Vote(
             opinion=self.opinion,
             kind=seen.kind,
-            text=self._unanswered or seen.text,
+            text=seen.text if self.opinion is Opinion.DEGRADED else self._unanswered or seen.text,
             latency_ms=round(seen.latency_ms, 1),
             since_wall=self._bad.began_wall if is_worse else self._settled_wall,
             suspect=is_worse or is_better or bool(self._unanswered),

@@ -180,6 +180,16 @@ def test_a_vote_says_if_its_failure_is_the_third(history: str, keeps_failing: bo
     assert bool(made.vote(10.0 * len(history)).keeps_failing) is keeps_failing
 
 
+def test_a_probe_that_hangs_makes_a_warning_suspect_too() -> None:
+    """That has the other peers probe at once, so the outage is found as early as without the warning."""
+    made, _ = track("")
+    for at_boot in (1, 2):
+        made.take(result("web", DEGRADED, at_boot=at_boot), at_boot)
+    before = made.vote(4.0)
+    made.note_unanswered(2.0)
+    assert (before.suspect, made.vote(4.0)) == (False, replace(before, suspect=True))
+
+
 def test_another_failing_condition_is_confirmed_like_a_failure() -> None:
     made, _ = track("")
     seen = []
