@@ -194,9 +194,9 @@ def following(context: Context, incident: Incident, status: Status) -> Course:
     if course.outage:
         outage = _well(context, incident, course.outage, status)
         course = replace(course, outage=outage)
-        if status.level is Level.UP or context.now.wall < warns_wall(
-            incident.service, outage, context.settings
-        ):
+        # Probes that keep failing belong to the outage, also if they amount to a partial one.
+        is_warning = status.level is not Level.UP and not status.keeps_failing
+        if not is_warning or context.now.wall < warns_wall(incident.service, outage, context.settings):
             return course
         course = replace(course, warning=course.warning or _begun(context, incident, status, 0))
         return _with_conditions(context, incident.service, course, status)

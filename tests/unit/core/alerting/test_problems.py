@@ -429,6 +429,16 @@ def test_an_outage_does_not_end_while_every_second_probe_fails() -> None:
 
 
 @BETWEEN
+def test_requests_that_keep_failing_are_no_new_warning_behind_their_outage(well: str) -> None:
+    day = flapping(well)
+    vote = replace(VOTES["down"], since_wall=WALL + day.now_s, failed_probes=(5, 10), keeps_failing=True)
+    day.votes_of = {"c": {"shop": vote}}
+    assert day.be(well, 200) == []
+    day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=vote.since_wall)}}
+    assert day.be(well, 5) == ["firing" if well == "up" else "changed"]
+
+
+@BETWEEN
 def test_probes_that_one_peer_loses_keep_no_page_open(well: str) -> None:
     day = Day()
     day.be(well, 5)
