@@ -178,6 +178,11 @@ def _listed(made: World) -> str:
             "degraded -900..-500, outage -500..-480, degraded -480..-100",
         ),
         (["down -900, up -490", "down -500, up -480"], "outage -900..-480"),
+        (["down -900, partial -800, down -798, up -100"], "outage -900..-100"),
+        (
+            ["down -900, partial -800, down -770, up -100"],
+            "outage -900..-800, partial_outage -800..-770, outage -770..-100",
+        ),
     ],
     ids=[
         "during a warning",
@@ -188,6 +193,8 @@ def _listed(made: World) -> str:
         "its end was not seen",
         "the warning of another service",
         "two services down",
+        "partial for a moment",
+        "partial for longer",
     ],
 )
 def test_a_past_outage_is_the_time_that_the_row_was_down(statuses: list[str], listed: str) -> None:

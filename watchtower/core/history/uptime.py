@@ -261,7 +261,9 @@ class Uptime:
         if not any(self._spans.within(layer, one, axis.edges[0]) for layer, one in recorded):
             return
         by_status = self._worst(name, axis)
-        failing = sorted((span, status) for status in _FAILING for span in by_status[status])
+        failing = _without_brief_partials(
+            sorted((span, status) for status in _FAILING for span in by_status[status])
+        )
         _, paused = split(axis.watched, union(span for spans in by_status.values() for span in spans))
         ups = sorted(self._recoveries(service, axis))
         not_down = sorted((*ups, *(span[0] for span, status in failing if status is not Status.DOWN)))
@@ -375,6 +377,19 @@ def detection_s(service: Service) -> float:
     """The longest time from a failure until the history shows it."""
     confirm = service.confirm
     return service.interval_s + confirm.failures * (service.timeout_s + confirm.recheck_s) + _VOTE_S
+
+
+def _without_brief_partials(failing: list[tuple[Span, Status]]) -> list[tuple[Span, Status]]:
+    """An outage is partial for a moment while most voters start over, as after a revision. It goes on."""
+    brief = {
+        span
+        for (before, first), (span, status), (after, last) in zip(
+            failing, failing[1:], failing[2:], strict=False
+        )
+        if (first, status, last) == (Status.DOWN, Status.PARTIAL, Status.DOWN)
+        and after[0] - before[1] < BRIEF_S
+    }
+    return [(span, status) for span, status in failing if span not in brief]
 
 
 def _joined(parts: Iterable[MergedOutage]) -> list[MergedOutage]:
