@@ -481,7 +481,7 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     that failure, or 0. `ends_wall`: when the end is to be announced. `cause`: what the peers saw before it.
     `well_s`: the time between its failures. `probe_failed_wall`: about when a probe last failed in its wait.
     `gap_s`: the longest time between the failures that make it flapping.
-    `additions`: how often another condition has begun to fail.
+    `additions`: how often another condition has begun to fail, or a failure that its acknowledgement missed.
     """
 
     number: int = 0

@@ -5,7 +5,8 @@ The status of an incident is always exact. Its `Course` decides about its messag
 1. An incident has at most one open outage, and one warning. Each has its own start, alerts, pages, escalation
    and acknowledgement. Messages are about the outage while one is open, and else about the warning.
 2. What people were told covers that problem, its worst status and its failing conditions, and no more. A new
-   outage, a worse status, another condition and a failure that lasts after flapping are news.
+   outage, a worse status, another condition and a failure that lasts after flapping are news. So is a
+   failure for which the acknowledgement was not given.
 3. A problem stays open until it has not failed for its wait. A failure within the wait is the same problem.
    During the wait the escalation stands still, and only the news of a warning is sent.
 
@@ -330,7 +331,10 @@ def _is_experiment_running(context: Context) -> bool:
 def _failing(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
     now_wall = context.now.wall
     if problem.well_wall:
-        problem = _relapsed(problem, status.since_wall or now_wall)
+        since_wall = status.since_wall or now_wall
+        if _is_uncovered(context, incident, problem, since_wall):
+            problem = replace(problem, additions=problem.additions + 1)
+        problem = _relapsed(problem, since_wall)
         # To those who have heard nothing yet, this failure is the first, and cannot settle anything.
         if problem.flapping is Flapping.BEGUN and _is_known(context, incident, problem):
             problem = replace(problem, flapping=Flapping.RELAPSED)
@@ -352,6 +356,20 @@ def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Noti
 def _is_known(context: Context, incident: Incident, problem: Problem) -> bool:
     """False if the problem has been muted throughout, and nobody has acknowledged it."""
     return bool(incident.ack or _alerts(context, incident, problem))
+
+
+def _is_uncovered(context: Context, incident: Incident, problem: Problem, since_wall: float) -> bool:
+    """True if the acknowledgement does not cover the problem's failure that began at `since_wall`."""
+    if incident.ack is None:
+        return False
+    if has_ended(problem, since_wall):  # no peer was there to announce the end
+        return True
+    # It may have been given for a warning that was reported during the wait.
+    warnings = (item for item in notifications_of(context, incident) if item.outage_number != problem.number)
+    return any(
+        item.kind.is_alert and problem.well_wall < item.created_wall <= incident.ack.at_wall
+        for item in warnings
+    )
 
 
 def _relapsed(problem: Problem, since_wall: float) -> Problem:

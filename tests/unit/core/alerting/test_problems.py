@@ -380,6 +380,30 @@ def test_a_flapping_cause_that_is_up_mutes_nothing() -> None:
     assert day.be("down", 10, "app") == ["firing", "pager rings"]
 
 
+@pytest.mark.parametrize("is_for_warning", [False, True])
+def test_the_acknowledgement_of_a_warning_during_the_wait_covers_no_failure(is_for_warning: bool) -> None:
+    day = flapping("up")
+    if not is_for_warning:
+        day.acknowledge("shop")
+    assert day.be("cert", 20) == ["firing"]
+    if is_for_warning:
+        day.acknowledge("shop")
+    news = [kind for _ in range(4) for kind in day.be("down", 100) + day.be("cert", 20)]
+    assert ("standby rings" in news) is is_for_warning
+    assert (day.incident("shop").ack is None) is is_for_warning
+
+
+@BETWEEN
+def test_an_acknowledgement_ends_with_a_wait_that_passed_while_no_peer_ran(well: str) -> None:
+    day = flapping(well)
+    day.be("down", 130)
+    day.acknowledge("shop")
+    day.be(well, 20)
+    day.now_s += 86_400
+    assert "changed" in day.be("down", 10)
+    assert "standby rings" in day.be("down", 300)
+
+
 @BETWEEN
 def test_a_file_with_flap_counts_the_changes(well: str) -> None:
     day = Day(FILE + "alerting: {flap: {window: 10, high: 50%, low: 20%}}")
