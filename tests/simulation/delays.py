@@ -11,7 +11,7 @@ from simulation.history import History
 from simulation.plans import FIRST_S, Shape
 
 from watchtower.core.alerting.flapping import flap_of, flap_window_s
-from watchtower.core.alerting.problems import WAIT_MIN_INTERVALS, interval_s
+from watchtower.core.alerting.problems import WAIT_MAX_S, WAIT_MIN_INTERVALS, interval_s
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, HANDOVER_S
 from watchtower.core.settings import Rate
 from watchtower.core.verdicts.evaluate import is_by_votes
@@ -60,7 +60,7 @@ def flapping(history: History, service: str, outages: Iterable[Span]) -> list[Sp
     if settings.alerting.flap is None and service in settings.services:
         # A second failure may be flapping. No gap is longer than the time since the first.
         wait_s = WAIT_MIN_INTERVALS * interval_s(service, settings)
-        return [(at, at + max(wait_s, 2 * (at - changes[0]))) for at in changes[2:]]
+        return [(at, at + min(max(wait_s, 2 * (at - changes[0])), WAIT_MAX_S)) for at in changes[2:]]
     flap, window_s = flap_of(settings), flap_window_s(service, settings)
     bursts = zip(changes, changes[round(flap.high * flap.window) - 1 :], strict=False)
     return [(last, last + window_s) for first, last in bursts if last - first <= window_s]

@@ -84,9 +84,10 @@ def _untrue(state: State, history: History, replay: Replay) -> Iterator[str]:
         settled_at = changed[service] + SETTLED_S * 2 + audience.slowest_s(history.shape)
         if service in ("nightly", *PODS) or at < settled_at:
             continue
-        if level not in LEVELS[condition] and not grant(
-            Exemption.FLAPPING, at, delays.flapping(history, service, history.seen_failing(service))
-        ):
+        # Only the end of a flapping incident waits. Its status is exact.
+        awaits_end = level is Level.UP and None in LEVELS[condition]
+        flapping = delays.flapping(history, service, history.seen_failing(service))
+        if level not in LEVELS[condition] and not (awaits_end and grant(Exemption.FLAPPING, at, flapping)):
             shown = level.value if level is not None else "no incident"
             yield f"{service} is {condition}, and the ledger says {shown}"
     for name in state.members:
