@@ -57,9 +57,17 @@ def _paged_in_one(twins: tuple[Facts, Facts], promise: Promise) -> Iterator[Brea
     name, channels = promise.service, promise.channels
     warned, plain = (twin.showing(name, channels, *OF_OUTAGE) for twin in twins)
     down = twins[0].down[name] & twins[1].down[name]
-    muted = set().union(*(clock.muted(twin, promise, down) for twin in twins))
+    muted = set().union(*(clock.muted(twin, promise, down) | _starting_over(twin, promise) for twin in twins))
     for period in clock.overdue(twins[0], down & (warned ^ plain), muted, name, channels):
         text = f"only one twin has a page for {name} on {channels[0]} from {period[0]} to {period[-1]}"
         yield Breach(
             service=name, seconds=period, text=text, kind="page" if period[0] in plain else "extra page"
         )
+
+
+def _starting_over(facts: Facts, promise: Promise) -> Seconds:
+    """The wait for a step once flapping has settled. Chance decides in which twin a failure lasts."""
+    name = promise.service
+    after_s = round(promise.found_s - audience.found_s(facts.shape, name)) * promise.is_step
+    since_settled = (sorted(facts.down[name] & facts.since(at)) for at in facts.settled(name))
+    return {second for down in since_settled for second in down[:after_s]}

@@ -117,9 +117,10 @@ def _silenced(facts: Facts, service: str) -> Seconds:
     return facts.during(facts.spans("silence", service) + facts.spans("maintenance", service))
 
 
-def _acknowledged(facts: Facts, service: str) -> Seconds:
-    """From each acknowledgement until that outage can have ended for people, or its flapping has settled."""
-    believed = _believed(facts, service, facts.broken(service) | awaited(facts, service, is_warning=False))
+def _acknowledged(facts: Facts, service: str, *, is_warning: bool = False) -> Seconds:
+    """From each acknowledgement until its problem can have ended for people, or its flapping has settled."""
+    failing = facts.failing[service] if is_warning else facts.broken(service)
+    believed = _believed(facts, service, failing | awaited(facts, service, is_warning=is_warning))
     stopped = set[int]()
     for at in (round(at) for at, _ in facts.spans("acknowledged", service)):
         lasted_at = at + lasting_s(facts, service) + found_s(facts, service)
@@ -204,7 +205,9 @@ def _explained(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
     cause = promise.cause
     failing = facts.failing[cause] if promise.is_warning else facts.broken(cause)
     believed = _believed(facts, cause, failing)
-    stopped = believed & (_silenced(facts, cause) | _acknowledged(facts, cause))
+    stopped = believed & (
+        _silenced(facts, cause) | _acknowledged(facts, cause, is_warning=promise.is_warning)
+    )
     limit_s = round(facts.settings.alerting.suppress_s) if audience.listeners(facts.shape, cause) else 0
     silenced = _silenced(facts, promise.service)
     for period in periods(wrong):
