@@ -296,7 +296,7 @@ def _majority(
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     rows = map(state.row, voters)
     is_seen_failing = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows)
-    minority_wall = _minority_wall(state, service.name, votes, len(voters), now) if is_seen_failing else 0.0
+    minority_wall = _minority_wall(state, service, votes, len(voters), now) if is_seen_failing else 0.0
     return quorum.judge(
         votes,
         len(voters),
@@ -351,7 +351,7 @@ def _until_partial_s(
     if not failing:
         return math.inf
     # Votes under another configuration may change the minority, so assume the earliest possible time.
-    minority_wall = 0.0 if any(others) else _minority_wall(state, service.name, votes, voter_count, now)
+    minority_wall = 0.0 if any(others) else _minority_wall(state, service, votes, voter_count, now)
     walls = (quorum.counts_from_wall(vote, minority_wall, probed_within_s(service)) for vote in failing)
     return min(walls) + service.confirm.partial_after_s - now.wall
 
@@ -369,18 +369,25 @@ def _votes_of(incident: Incident) -> int:
     return sum(one.opinion in _FAILING for one in incident.evidence)
 
 
-def _minority_wall(state: State, name: str, votes: list[Vote], n: int, now: Instant) -> float:
-    """When the failing peers became a minority; 0.0 if that is unknown, or the incident is partial already.
+def _minority_wall(state: State, service: Service, votes: list[Vote], n: int, now: Instant) -> float:
+    """When the failing peers became a minority; 0.0 if that is unknown, or a partial outage is known.
 
     It is read from the ledger, so that a new alerter or a restarted peer continues the same count.
     """
-    incident = state.open_incident(name)
+    incident = state.open_incident(service.name)
     if incident is None or incident.level is Level.UP:
-        return recovered_wall(state, name, now)
-    if incident.level is Level.PARTIAL:
+        return recovered_wall(state, service.name, now)
+    if incident.level is Level.PARTIAL or _was_partial_before(incident, service, votes):
         return 0.0
     up_walls = [zero_if_future(vote.since_wall, now.wall) for vote in votes if vote.opinion is Opinion.UP]
     return now.wall if len(up_walls) > n // 2 else max(up_walls, default=0.0)
+
+
+def _was_partial_before(incident: Incident, service: Service, votes: list[Vote]) -> bool:
+    """True if a peer has seen the service fail since well before its outage, and is not merely late."""
+    outage = incident.course.outage if incident.course else None
+    before_wall = outage.since_wall - service.confirm.partial_after_s if outage else 0.0
+    return any(vote.opinion in _FAILING and 0 < vote.since_wall < before_wall for vote in votes)
 
 
 def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, float]:

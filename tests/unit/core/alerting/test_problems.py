@@ -80,6 +80,18 @@ def test_a_warning_hides_no_outage_that_one_peer_sees() -> None:
     assert day.last().subject.startswith("[CHANGED] shop DEGRADED (HTTP 503)")
 
 
+def test_an_outage_during_a_partial_one_leaves_that() -> None:
+    day = Day()
+    day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL)}}
+    assert day.be("up", 200) == ["firing"]
+    assert day.be("down", 60) == ["pager rings", "worsened"]
+    assert day.be("up", 35) == ["eased", "pager closes"]
+    assert "still partial" in day.last().subject
+    assert day.be("up", 300) == []
+    day.votes_of = {}
+    assert day.be("up", 5) == ["resolved"]
+
+
 @pytest.mark.parametrize("severity", ["critical", "warning"])
 def test_a_warning_hides_no_outage_that_the_only_voter_left_sees(severity: str) -> None:
     day = Day(FILE.replace("critical", severity).replace("shop: {url", f"shop: {{severity: {severity}, url"))
