@@ -52,7 +52,8 @@ def with_own_row(state: State, status: ClusterStatus, me: str) -> State:
 class Peer:
     """Peer a, stepped one second at a time. All channels accept messages except those in `broken`.
 
-    A broken channel that is also `lossy` may have accepted the message despite the error.
+    A broken channel that is also `lossy` may have accepted the message despite the error. `verdicts` are those of
+    the majority, where they differ from this peer's votes.
     """
 
     def __init__(self, wanted: Settings, state: State | None = None) -> None:
@@ -67,6 +68,7 @@ class Peer:
         self.loss = QuorumLossSender(wanted.me, self._new_id)
         self.broken: set[str] = set()
         self.lossy: set[str] = set()
+        self.verdicts: dict[str, Verdict] = {}
         self.answers: dict[str, PeerState] = {}
         self.sent: list[tuple[str, Outgoing]] = []
 
@@ -88,8 +90,10 @@ class Peer:
         before = len(self.sent)
         held_verdicts = {}
         for name in self.settings.services:
-            level = Level.DOWN if name in fails else Level.UP
-            verdict = Verdict(level=level, reason="")
+            verdict = self.verdicts.get(name) or Verdict(
+                level=Level.DOWN if name in fails else Level.UP, reason=""
+            )
+            level = verdict.level or Level.UNKNOWN
             held_verdicts[name] = HeldVerdict(
                 verdict=verdict, level=level, since_boot=self.status_since, held_boot=0.0
             )

@@ -118,7 +118,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
         return has_ended and not self._awaits_confirmation(subject)
 
     def warning(self, subject: str) -> str | None:
-        """What is wrong with a service that is degraded, and has no outage."""
+        """What is wrong with a service that has a warning, and no outage."""
         if not self.status.has_quorum:
             return self.own.warned[subject].text if subject in self.own.warned else None
         held, incident = (
@@ -127,8 +127,10 @@ class StepContext(Struct, frozen=True, kw_only=True):
         )
         if held is None or incident is None or incident.alert or incident.outage_number:
             return None
-        is_degraded = held.verdict.level is incident.level is Level.DEGRADED
-        return cause_of(incident) if is_degraded and not held.verdict.counts.get(Opinion.DOWN) else None
+        level, counts = held.verdict.level, held.verdict.counts
+        if level is Level.PARTIAL and counts.get(Opinion.DOWN) and not counts.get(Opinion.UP):
+            return None  # an outage, although the ledger may not report it again
+        return cause_of(incident) if {level, incident.level} <= {Level.DEGRADED, Level.PARTIAL} else None
 
     def _awaits_confirmation(self, subject: str) -> bool:
         """True if a peer may see the service down, and those that have just returned may yet confirm it.

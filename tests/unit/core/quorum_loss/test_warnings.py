@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL
-from support.core.day import PAGED_WARNINGS, Day
+from support.core.day import PAGED_WARNINGS, VOTES, Day
 from support.core.lone_peer import ALONE, WELL, Peer
 
+from watchtower.core.model import Opinion
 from watchtower.core.settings import WithoutQuorum
+from watchtower.core.status import ClusterStatus
 from watchtower.notify.quorum_loss import describe
 
 SHOP = ("shop",)
@@ -19,18 +21,30 @@ def alone_after(*statuses: tuple[str, float]) -> Peer:
     day = Day(PAGED_WARNINGS)
     for status, for_s in statuses:
         day.be(status, for_s)
+    return peer_of(day, after_s=100)
+
+
+def peer_of(day: Day, after_s: float = 0.0) -> Peer:
+    """A peer with the ledger of that day, which still has its majority."""
     cluster = replace(day.settings.cluster, without_quorum=WithoutQuorum(after_s=10.0, notify="chat"))
     peer = Peer(replace(day.settings, cluster=cluster), day.book.state)
-    peer.now = day.now_s + 100
+    peer.now = day.now_s + after_s
     peer.live(15, WELL)
     return peer
 
 
-def news(peer: Peer, seconds: int, *fails: str, warned: tuple[str, ...] = ()) -> list[tuple[str, str]]:
+def news(
+    peer: Peer,
+    seconds: int,
+    *fails: str,
+    up: tuple[str, ...] = (),
+    warned: tuple[str, ...] = (),
+    status: ClusterStatus = ALONE,
+) -> list[tuple[str, str]]:
     """The channel and state of the messages about shop to the pager and to chat."""
     before = len(peer.sent)
     peer.failed_wall = WALL + peer.now
-    peer.live(seconds, ALONE, *fails, warned=warned)
+    peer.live(seconds, status, *fails, up=up, warned=warned)
     sent = (one for one in peer.sent[before:] if "shop" in one[1].subjects and one[0] != "phone")
     return sorted(
         (name, describe(one, peer.settings, WALL + peer.now, may_repeat=False).state) for name, one in sent
@@ -66,3 +80,28 @@ def test_an_outage_is_dated_from_its_own_start() -> None:
     news(peer, 30, warned=SHOP)
     news(peer, 5, "shop")
     assert {incident.since_wall for incident in peer.sent[-1][1].incidents} == {peer.failed_wall}
+
+
+def down_for_one_peer(status: str) -> Peer:
+    """A peer that has paged alone during a warning, in which peer c sees shop down."""
+    day = Day(PAGED_WARNINGS)
+    day.be(status, 5)
+    day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL)}}
+    day.until(300)
+    peer = peer_of(day)
+    peer.verdicts = {"shop": day.view.held_verdicts["shop"].verdict}
+    assert news(peer, 70, "shop") == DOWN
+    return peer
+
+
+@pytest.mark.parametrize("status", ["up", "cert"], ids=["partial", "degraded"])
+def test_an_outage_ends_when_the_majority_returns_with_the_old_warning(status: str) -> None:
+    peer = down_for_one_peer(status)
+    assert news(peer, 120, status=WELL) == ENDED
+    assert news(peer, 70, "shop") == DOWN
+
+
+def test_an_outage_does_not_end_while_no_peer_of_the_majority_sees_the_service_up() -> None:
+    peer = down_for_one_peer("up")
+    peer.verdicts["shop"] = replace(peer.verdicts["shop"], counts={Opinion.DOWN: 1, Opinion.UNKNOWN: 1})
+    assert news(peer, 120, status=WELL) == []
