@@ -52,8 +52,8 @@ def with_own_row(state: State, status: ClusterStatus, me: str) -> State:
 class Peer:
     """Peer a, stepped one second at a time. All channels accept messages except those in `broken`.
 
-    A broken channel that is also `lossy` may have accepted the message despite the error. `verdicts` are those of
-    the majority, where they differ from this peer's votes.
+    A broken channel that is also `lossy` may have accepted the message despite the error. `verdicts` are
+    those of the majority, where they differ from this peer's votes.
     """
 
     def __init__(self, wanted: Settings, state: State | None = None) -> None:

@@ -178,7 +178,8 @@ class StepContext(Struct, frozen=True, kw_only=True):
         incident = self.incidents.opened(subject)
         is_up = subject in self.own.up and incident is None
         is_up |= subject in self.own.warned and not (incident and incident.level is Level.DOWN)
-        return is_deleted or (is_up and self.scope.covers(subject))
+        has_ended = is_up and not self.incidents.awaits_end(subject, of_outage=True)
+        return is_deleted or (has_ended and self.scope.covers(subject))
 
     def is_taken_over(self, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has taken over the subject from the alert.

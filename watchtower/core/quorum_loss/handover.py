@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
-from watchtower.core.model import NoticeKind, Notification, State
+from watchtower.core.model import Level, NoticeKind, Notification, State
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
@@ -39,7 +39,7 @@ from watchtower.core.quorum_loss.states import OPEN, subjects_in
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
-from watchtower.core.status import Notified, OwnVotes, UnconfirmedAlert
+from watchtower.core.status import Notified, UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 REEVALUATE_S: Final = 2.0
@@ -233,16 +233,28 @@ def _left_to_ledger(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
 
 def _have_ended(step: StepContext, items: list[Notification]) -> bool:
     state, own, me = step.context.state, step.own, step.settings.me
-    opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
+    failing = (state.incidents[item.incident] for item in items if _was_failing(state, item))
     return (
-        all(_is_seen_to_end(own, item) and step.is_resolved(item.service) for item in items)
+        all(_is_seen_to_end(step, item) and step.is_resolved(item.service) for item in items)
         and any(step.wants_recovery(item.service, item.channel) for item in items)
         and all(
             step.incidents.has_seen_failing(incident, state, own.seen_by.get(incident.service, me))
-            for incident in opened
+            for incident in failing
         )
     )
 
 
-def _is_seen_to_end(own: OwnVotes, alert: Notification) -> bool:
-    return alert.service in own.up or (alert.service in own.warned and bool(alert.notice.outage))
+def _was_failing(state: State, alert: Notification) -> bool:
+    """False if the majority has seen the alert's problem stop failing, which this peer then need not."""
+    if not outbox.is_open(state, alert):
+        return False
+    incident = state.incidents[alert.incident]
+    # A warning may remain behind an outage that awaits its end.
+    return not (incident.awaits_end and (alert.notice.outage or incident.level is Level.UP))
+
+
+def _is_seen_to_end(step: StepContext, alert: Notification) -> bool:
+    subject, own = alert.service, step.own
+    if alert.notice.outage:
+        return subject in own.up or subject in own.warned
+    return subject in own.up and not step.incidents.awaits_end(subject, of_outage=False)

@@ -34,6 +34,7 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.quorum_loss.outages import SeenOutages
+from watchtower.core.quorum_loss.waits import Wait, is_failure_news, waits_in
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -69,6 +70,7 @@ class LocalIncidents:
         self._due_boot: dict[int, float] = {}
         self._context: Context | None = None
         self._seen_down: set[str] = set()
+        self._waits: dict[str, Wait] = {}
         self._changed_wall: dict[str, float] = {}
         self.missed: list[DueStep] = []
         """The alerts of the outages that the latest `advance` has ended while they waited for a cause."""
@@ -91,6 +93,11 @@ class LocalIncidents:
         incident = self._state.open_incident(service)
         return incident is not None and incident.is_flapping
 
+    def awaits_end(self, subject: str, *, of_outage: bool) -> bool:
+        """True during the wait of the ledger's outage, or of its warning."""
+        wait = self._waits.get(subject)
+        return wait is not None and wait.is_running and wait.is_of_outage is of_outage
+
     def mutes_due_alert(self, subjects: Iterable[str]) -> bool:
         """True if one of the subjects mutes an alert that would have been sent by now."""
         return self._context is not None and not _overdue_causes(self._context).isdisjoint(subjects)
@@ -111,10 +118,12 @@ class LocalIncidents:
         """Open, change, close and mute incidents. Start afresh if the ledger's incidents have changed."""
         if self._origin is None:
             self.outages = SeenOutages()
-            self.outages.follow(_without_courses(context.state), context, own)
+            self.outages.follow(_without_courses(context), context, own)
         if context.state.incidents is not self._origin:
             self._origin, self._due_boot = context.state.incidents, {}
-            self._state = _without_courses(context.state)
+            self._state, self._waits = _without_courses(context), waits_in(context)
+        for wait in self._waits.values():
+            wait.follow(own, context.now.boot)
         self._seen_down.update(subject for subject in own.down if not is_posted(subject))
         before = self._unmuted()
         self._held = self._verdicts(context, own)
@@ -164,11 +173,14 @@ class LocalIncidents:
             self._state = replace(self._state, services=kept)
             self._changed_wall = {name: wall for name, wall in self._changed_wall.items() if name in kept}
 
-    def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[DueStep]:
+    def due(
+        self, own: OwnVotes, alerted_wall: Mapping[str, float], announced: AbstractSet[int] = frozenset()
+    ) -> Iterator[DueStep]:
         """Yield the steps that are due for outages that are not muted.
 
         The most severe come first, because a long message names only the first few. `alerted_wall` has the
-        time of each service's first unconfirmed alert.
+        time of each service's first unconfirmed alert. `announced` has the ledger's incidents whose alerts
+        still stand: after a recovery, no acknowledgement holds an outage back.
         """
         context = self._context
         if context is None:
@@ -178,10 +190,14 @@ class LocalIncidents:
             if (origin := (self._origin or {}).get(item.incident)) and not outbox.has_eased(origin, item):
                 items.setdefault(item.incident, []).append(item)
         opened = filter(None, map(self._state.open_incident, own.down))
+        acknowledged = {
+            name for name, wait in self._waits.items() if wait.is_acknowledged and wait.incident in announced
+        }
         unmuted = [
             incident
             for incident in opened
             if incident.muted is None and is_outage(incident.service, incident.level)
+            if incident.service not in acknowledged
         ]
         self._due_boot = {
             incident.number: self._due_boot.get(incident.number, context.now.boot) for incident in unmuted
@@ -240,21 +256,23 @@ class LocalIncidents:
         return held
 
 
-def _without_courses(state: State) -> State:
-    """The ledger with each open incident as people were told of it. A lone peer follows no course."""
-    plain = {
-        number: replace(
-            incident,
-            level=problem.level if problem.well_wall else incident.level,
-            severity=problem.severity if problem.well_wall else incident.severity,
-            since_wall=problem.since_wall,
-            is_flapping=False,
-            course=UNSET,
-        )
-        for number, incident in state.incidents.items()
-        if incident.is_open and (problem := incident.problem)
-    }
-    return replace(state, incidents={**state.incidents, **plain}) if plain else state
+def _without_courses(context: Context) -> State:
+    """The ledger as a lone peer continues it, which follows no course.
+
+    An incident is left out if a failure would be news, so that this opens another, without alerts or an
+    acknowledgement. waits.py follows its end.
+    """
+    state = context.state
+    known, rows = dict(state.incidents), dict(state.services)
+    for number, incident in state.incidents.items():
+        if not (incident.is_open and (problem := incident.problem)):
+            continue
+        if is_failure_news(incident, context.settings):
+            del known[number]
+            rows[incident.service] = replace(rows[incident.service], open=False)
+        else:
+            known[number] = replace(incident, since_wall=problem.since_wall, is_flapping=False, course=UNSET)
+    return replace(state, incidents=known, services=rows)
 
 
 @per_pass

@@ -152,11 +152,12 @@ def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
     The primary channel also gets every outage that was not announced before the majority was lost.
     """
     kinds = step.reported_kinds
-    for due in step.incidents.due(step.scope.narrowed(step.own), sent.first_wall) if kinds else ():
+    announced = set() if step.turns.is_behind else step.ledger.incidents
+    for due in step.incidents.due(step.scope.narrowed(step.own), sent.first_wall, announced) if kinds else ():
         incident = due.incident
         if is_posted(incident.service) not in kinds or step.settings.is_switch(due.channel):
             continue
-        is_new = step.turns.is_behind or incident.number not in step.ledger.incidents
+        is_new = incident.number not in announced
         # As in Alertmanager, a group goes only to its receivers, and they get only their groups.
         is_bound = incident.alert and (
             step.group(incident.service, due.channel) or step.is_alertmanager(step.primary)

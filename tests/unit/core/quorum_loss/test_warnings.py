@@ -1,4 +1,4 @@
-"""Outages during a warning, as a peer without a majority reports them."""
+"""Outages during a warning, and problems that await their end, as a peer without a majority reports them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL
 from support.core.day import PAGED_WARNINGS, VOTES, Day
-from support.core.lone_peer import ALONE, WELL, Peer
+from support.core.lone_peer import ALONE, WELL, Peer, restart
 
 from watchtower.core.model import Opinion
 from watchtower.core.settings import WithoutQuorum
@@ -105,3 +105,101 @@ def test_an_outage_does_not_end_while_no_peer_of_the_majority_sees_the_service_u
     peer = down_for_one_peer("up")
     peer.verdicts["shop"] = replace(peer.verdicts["shop"], counts={Opinion.DOWN: 1, Opinion.UNKNOWN: 1})
     assert news(peer, 120, status=WELL) == []
+
+
+RECOVERED = [("chat", "RECOVERED"), ("pager", "RECOVERED")]
+THREE_OUTAGES = (("down", 10), ("up", 600)) * 2 + (("down", 10),)
+"""The third is flapping, and ends after 20 minutes without a failure."""
+RELAPSING = (("down", 30), ("up", 30)) * 3 + (("down", 5),)
+"""It ends after two minutes without a failure, and settles after two with one."""
+
+
+def alone_during(*statuses: tuple[str, float], is_acknowledged: bool = True) -> Peer:
+    """A peer that is about to lose its majority, 15 s after the last of these statuses."""
+    day = Day(PAGED_WARNINGS)
+    for status, for_s in statuses:
+        day.be(status, for_s)
+    if is_acknowledged:
+        day.acknowledge("shop")
+    return peer_of(day)
+
+
+@pytest.mark.parametrize("is_acknowledged", [True, False])
+def test_a_failure_during_the_wait_is_a_new_outage(is_acknowledged: bool) -> None:
+    peer = alone_during(*THREE_OUTAGES, ("up", 600), is_acknowledged=is_acknowledged)
+    assert news(peer, 30, "shop") == DOWN
+    assert news(peer, 300, "shop") == [("standby", "DOWN")]
+    assert news(peer, 1_190, up=SHOP) == []
+    closed = [("pager", "RECOVERED"), ("standby", "RECOVERED")]
+    assert news(peer, 20, up=SHOP) == RECOVERED + closed
+
+
+@pytest.mark.parametrize("status", ["down", "slow"])
+def test_the_end_is_reported_after_the_wait_by_a_peer_that_saw_no_failure(status: str) -> None:
+    peer = alone_during((status, 10), ("up", 10), (status, 10), ("up", 30))
+    assert news(peer, 65, up=SHOP) == []
+    assert news(peer, 20, up=SHOP) == RECOVERED
+    assert news(peer, 10, "shop") == DOWN
+    assert news(peer, 10, up=SHOP) == RECOVERED
+
+
+def test_a_flapping_outage_stays_open_and_acknowledged() -> None:
+    peer = alone_during(*RELAPSING)
+    for _ in range(3):
+        assert news(peer, 30, "shop") + news(peer, 30, up=SHOP) == []
+    assert news(peer, 85, up=SHOP) == []
+    assert news(peer, 600, up=SHOP) == RECOVERED  # by now it is flapping by count, too
+
+
+def test_no_acknowledgement_holds_after_the_recovery_and_a_restart() -> None:
+    peer = alone_during(*RELAPSING)
+    assert news(peer, 30, "shop") + news(peer, 130, up=SHOP) == RECOVERED
+    restart(peer)
+    assert news(peer, 30, "shop") == DOWN
+
+
+def test_a_flapping_outage_that_nobody_has_acknowledged_is_reported_once_more() -> None:
+    peer = alone_during(*RELAPSING, is_acknowledged=False)
+    assert news(peer, 30, "shop") == DOWN
+    assert news(peer, 30, up=SHOP) + news(peer, 30, "shop") == []
+
+
+def test_a_failure_that_lasts_ends_the_acknowledgement() -> None:
+    peer = alone_during(*RELAPSING)
+    assert news(peer, 115, "shop") == []
+    assert news(peer, 10, "shop") == DOWN
+
+
+def test_a_third_outage_that_goes_on_is_not_reported_again() -> None:
+    peer = alone_during(*THREE_OUTAGES)
+    assert news(peer, 400, "shop") == []
+
+
+def test_failed_probes_prolong_the_wait() -> None:
+    peer = alone_during(*RELAPSING, ("up", 30))
+    for _ in range(6):
+        assert news(peer, 29, up=SHOP) + news(peer, 1) == []
+    assert news(peer, 115, up=SHOP) == []
+    assert news(peer, 10, up=SHOP) == RECOVERED
+
+
+def test_a_flapping_warning_stays_open_and_delays_no_other_recovery() -> None:
+    peer = alone_during(("slow", 10), ("up", 10), ("slow", 10))
+    for _ in range(3):
+        assert news(peer, 30, warned=SHOP) + news(peer, 30, up=SHOP) == []
+    assert news(peer, 10, "shop") == DOWN
+    assert news(peer, 10, up=SHOP) == RECOVERED
+
+
+def test_the_end_of_an_outage_leaves_the_warning_that_only_others_saw() -> None:
+    day = Day(PAGED_WARNINGS)
+    for status, for_s in (("cert", 5), ("down", 5), ("cert", 5)):
+        day.be(status, for_s)
+    peer = peer_of(day)
+    (incident,) = peer.state.incidents.values()
+    evidence = tuple(replace(seen, opinion=Opinion.UP) for seen in incident.evidence if seen.peer == "a")
+    incidents = {incident.number: replace(incident, evidence=evidence)}
+    peer.state = replace(peer.state, incidents=incidents, peers={})
+    assert news(peer, 60, up=SHOP) == RECOVERED
+    replaced = {name for _, message in peer.sent for alert in message.alerts for name in alert.replaces}
+    assert {peer.state.notifications[name].kind for name in replaced} == {"worsened"}
