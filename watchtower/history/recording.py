@@ -7,6 +7,7 @@ can know the cluster's statuses. Time in which no peer could is time without dat
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from itertools import pairwise
 from typing import Final
 
 from watchtower.core.alerting import holds, muting
@@ -42,6 +43,12 @@ def knows_verdicts(snap: Snapshot) -> bool:
         and quorum.joined_s(me, view, now) >= STILL_S
         and not quorum.is_resuming(view, now)
     )
+
+
+def _changed_wall(incident: Incident) -> float:
+    """When the incident last changed its status; 0.0 if it has not."""
+    changes = (step.at_wall for before, step in pairwise(incident.timeline) if step.level is not before.level)
+    return max(changes, default=0.0)
 
 
 class Recorder:
@@ -114,13 +121,13 @@ class Recorder:
         waiting = (one.service for one in opened if one.muted and one.muted.why is MuteReason.HELD)
         self._by_cause = dict.fromkeys(waiting, Layer.MAINTENANCE)
         for incident in muting.in_maintenance_by_cause(snap.state):
-            name, waited_s = incident.service, now_wall - incident.opened_wall
+            name = incident.service
             self._by_cause[name] = Layer.MAINTENANCE
             service = None if name in before else snap.settings.services.get(name)
-            if service and 0 <= waited_s <= holds.for_cause_s(service, snap.settings) + EARLY_S:
-                self._spans.add(
-                    Layer.MAINTENANCE, name, [(int(incident.opened_wall) - EARLY_S, int(now_wall))]
-                )
+            # The incident may have been open for a warning.
+            failed_wall = max(incident.opened_wall, _changed_wall(incident))
+            if service and 0 <= now_wall - failed_wall <= holds.for_cause_s(service, snap.settings) + EARLY_S:
+                self._spans.add(Layer.MAINTENANCE, name, [(int(failed_wall) - EARLY_S, int(now_wall))])
 
     def record(self, second: int, services: Collection[str], troubled: Mapping[str, Layer]) -> None:
         """From `second` on, all `services` but the `troubled` are up."""

@@ -10,7 +10,7 @@ from support.web.world import BOOT, NOW, World, http_service, world
 
 from watchtower.core.history.spans import CLUSTER, DAY_S, Cursor, Layer, Spans
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
-from watchtower.core.model import Incident, Instant, Level, Muted, MuteReason, ServiceRow
+from watchtower.core.model import Incident, Instant, Level, Muted, MuteReason, ServiceRow, Step
 from watchtower.core.rules import matching
 from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Window
@@ -89,6 +89,28 @@ def test_an_outage_whose_cause_is_in_maintenance_counts_as_maintenance(
     shop = minute(made).window("shop", 60)
     assert (shop.maintenance_s, shop.down_s) == (maintenance_s, 60 - maintenance_s)
     assert (service_status(made.snap, "shop") is PublicStatus.MAINTENANCE) is bool(maintenance_s)
+
+
+@pytest.mark.parametrize("warned_s", [0, DAY_S])
+def test_the_wait_for_a_cause_in_maintenance_is_no_outage(warned_s: int) -> None:
+    """That holds also if the incident began as a warning."""
+    made, spans = world(http_service("shop")), Spans()
+    recorder = Recorder(spans)
+    made.judge("shop", Level.DOWN, "")
+    steps = (
+        Step(at_wall=NOW - warned_s, level=Level.DEGRADED, reason=""),
+        Step(at_wall=NOW, level=Level.DOWN, reason=""),
+    )
+    times = {"since_wall": NOW - warned_s, "opened_wall": NOW - warned_s}
+    incident = Incident(number=2, service="shop", level=Level.DOWN, reason="", timeline=steps, **times)
+    for second in range(61):
+        muted = Muted(why=MuteReason.MAINTENANCE, text="caused by db (#1)", root=1) if second > 1 else None
+        incidents, rows = {2: replace(incident, muted=muted)}, {"shop": ServiceRow(incident=2, open=True)}
+        state = replace(made.snap.state, incidents=incidents, services=rows)
+        recorder.observe(replace(made.snap, state=state, now=Instant(wall=NOW + second, boot=BOOT)))
+    recorder.flush()
+    shop = Uptime(spans, NOW + 60).window("shop", 60)
+    assert (shop.maintenance_s, shop.down_s) == (60, 0)
 
 
 def test_services_that_stay_up_add_nothing_to_save_or_send() -> None:
