@@ -160,7 +160,11 @@ class Noise:
         is_warning = claim_of(delivery, name) is Claim.WARNING
         failing = facts.failing[name] if is_warning else facts.broken(name)
         problem = _period_at(facts.longer(failing, RELAPSE_S), round(delivery.at))
-        key = delivery.channel, name, is_warning, problem.start
+        # An outage that ends as up is reported as recovered at once, so a warning after that is news.
+        outages = (
+            period[0] for period in periods(facts.broken(name)) if is_warning and period[0] < delivery.at
+        )
+        key = delivery.channel, name, is_warning, max([problem.start, *outages])
         self._alerts[key] += 1
         return problem.start if self._alerts[key] > ALERTS_MAX else 0.0
 
