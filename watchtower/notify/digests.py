@@ -621,8 +621,8 @@ def _ended_listings(sections: _Sections, *, with_cause: bool) -> tuple[Group, ..
             )
         elif row.item.service in failing_again:
             line += ", and is failing again"
-        if muted := wording.still_muted(row.facts.still_muted):
-            line += f"; {muted}"
+        if muted := row.facts.still_muted:
+            line += f"; {wording.still_muted(muted.why)}"
         return line
 
     listings = []

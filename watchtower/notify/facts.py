@@ -14,7 +14,7 @@ import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core import indexes
@@ -299,6 +299,13 @@ class RootCause(Struct, frozen=True):
     incident: Incident | None
 
 
+class StillMuted(Struct, frozen=True):
+    """A silence or maintenance that goes on after a recovery. `only` is the status, if it spares another."""
+
+    why: Muted
+    only: Level | None = None
+
+
 class IncidentFacts(Struct, frozen=True, kw_only=True):
     """An alert or a recovery of one incident. A recovery leaves the fields from `root_causes` on empty."""
 
@@ -310,8 +317,7 @@ class IncidentFacts(Struct, frozen=True, kw_only=True):
     affected: causes.AffectedServices
     """All dependents. Only the channel limits how many are named."""
     is_drill_confirmed: bool
-    still_muted: Muted | None = None
-    """For a recovery, the silence or maintenance that would mute the next failure."""
+    still_muted: StillMuted | None = None
     root_causes: tuple[RootCause, ...] = ()
     grouped: tuple[str, ...] = ()
     """The subjects whose incidents are grouped under this one."""
@@ -382,12 +388,24 @@ def _turns(item: Notification, state: State) -> set[float]:
 
 def _still_muted(
     end: Notification, incident: Incident | None, silences: Silences, settings: Settings
-) -> Muted | None:
-    """What would mute an outage of the subject, or else the same failure again."""
+) -> StillMuted | None:
+    """What would mute an outage of the subject, or else the milder failure that the incident has had."""
     if not end.kind.is_end or incident is None or Ending.of(end.notice.reason) is Ending.CLOSED:
         return None
-    down = replace(incident, level=Level.DOWN, severity=severity(end.service, Level.DOWN, settings))
-    return (None if incident.alert else silences.matching(down)) or silences.matching(incident)
+    if incident.alert:
+        why = silences.matching(incident)
+        return StillMuted(why) if why else None
+
+    def muted(level: Level) -> Muted | None:
+        failing = replace(incident, level=level, severity=severity(end.service, level, settings))
+        return silences.matching(replace(failing, course=UNSET))  # or its problem would decide
+
+    had = (incident.course.warning if incident.course else None) or incident
+    milder = Level.PARTIAL if had.level is Level.PARTIAL else Level.DEGRADED
+    of_milder = muted(milder)
+    if of_outage := muted(Level.DOWN):
+        return StillMuted(of_outage, None if of_milder else Level.DOWN)
+    return StillMuted(of_milder, milder) if of_milder and had.level is milder else None
 
 
 def is_drill_confirmed(subject: str, state: State) -> bool:
@@ -476,7 +494,7 @@ class MemberFacts(Struct, frozen=True, kw_only=True):
     """True if the subject is failing now, perhaps with a later incident."""
     eased: Problem | None = None
     """The item's outage, if that has ended and has left a warning."""
-    still_muted: Muted | None = None
+    still_muted: StillMuted | None = None
 
 
 def _members(items: Iterable[Notification], state: State, settings: Settings) -> tuple[MemberFacts, ...]:

@@ -35,7 +35,7 @@ from watchtower.core.probing import route53
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.notify import wording
-from watchtower.notify.facts import IncidentFacts
+from watchtower.notify.facts import IncidentFacts, StillMuted
 from watchtower.notify.message import (
     AFFECTED,
     BEGAN,
@@ -480,6 +480,8 @@ def _impact(context: _Context) -> str:
 
 # Recoveries
 
+_FAILURES: Final = {Level.DOWN: "outage", Level.PARTIAL: "partial outage", Level.DEGRADED: "warning"}
+
 
 def _recovery(context: _Context) -> Message:
     """A message about an incident that has ended, whether or not its subject has recovered."""
@@ -501,7 +503,7 @@ def _recovery(context: _Context) -> Message:
     last_error = wording.cause(incident.evidence) if incident else ""
     if notice.problem and notice.problem.cause and incident and incident.level is not notice.problem.level:
         former_reason = last_error = clean(notice.problem.cause, LINE_MAX)  # the worst was an earlier outage
-    muted = wording.still_muted(context.facts.still_muted)
+    muted = context.facts.still_muted
     still_failing = [row.title for row in context.facts.affected.rows if row.is_failing]
     first_failing, also_failing = wording.first_and_others([clean(name, LINE_MAX) for name in still_failing])
     return Message(
@@ -529,7 +531,7 @@ def _recovery(context: _Context) -> Message:
             ("Last error", last_error),
             (WHY, context.reason),
             ("Still failing", wording.in_one_line(still_failing)),
-            (MUTED, muted),
+            (MUTED, _muted_by(muted)),
         ),
         evidence=wording.peer_evidence(notice.evidence, context.settings),
         since_wall=incident.since_wall if incident else notice.since_wall,
@@ -544,7 +546,7 @@ def _end_of_outage(context: _Context) -> Message:
     title = f"[{OUTAGE_ENDED}] {context.name} after {context.lasted}, still {notice.level.value}"
     lasted = f" The outage lasted {context.lasted}." if context.began_wall else ""
     cause = wording.headline_cause(notice.evidence, context.cause)
-    muted = wording.still_muted(context.facts.still_muted)
+    muted = context.facts.still_muted
     facts = filled(
         ("Remains", context.cause or context.reason),
         ("Was", clean(notice.problem.cause, LINE_MAX) if notice.problem else ""),
@@ -561,14 +563,21 @@ def _end_of_outage(context: _Context) -> Message:
             text=_muted_remark(muted),
             facts=facts,
         ),
-        facts=filled(*facts, (WHY, context.reason), (MUTED, muted)),
+        facts=filled(*facts, (WHY, context.reason), (MUTED, _muted_by(muted))),
         evidence=wording.peer_evidence(notice.evidence, context.settings),
         since_wall=notice.since_wall,
     )
 
 
-def _muted_remark(muted: str) -> str:
-    return muted and f"Another failure would not be reported: it is {muted}."
+def _muted_by(muted: StillMuted | None) -> str:
+    return wording.still_muted(muted.why) if muted else ""
+
+
+def _muted_remark(muted: StillMuted | None) -> str:
+    if muted is None:
+        return ""
+    failure = _FAILURES[muted.only] if muted.only else "failure"
+    return f"Another {failure} would not be reported: it is {_muted_by(muted)}."
 
 
 def _began_and_lasted(context: _Context) -> tuple[Fact, ...]:

@@ -279,9 +279,9 @@ def flapping_remark(alert: Notification, settings: Settings) -> str:
     return f"{opening} end will be reported after {wait} without a failure."
 
 
-def still_muted(why: Muted | None) -> str:
-    """The silence or maintenance that would mute the next failure, for a recovery; or ""."""
-    return clean(why.text, LINE_MAX) if why else ""
+def still_muted(why: Muted) -> str:
+    """The silence or maintenance that would mute the next failure, for a recovery."""
+    return clean(why.text, LINE_MAX)
 
 
 def unconfirmed(notice: Notice, *, is_alone: bool = False) -> str:
