@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.alerting import groups
 from watchtower.core.ledger.incidents import worst_of
-from watchtower.core.model import Course, Incident, NoticeKind, Problem
+from watchtower.core.model import Course, Incident, Level, NoticeKind, Problem
 from watchtower.core.records.prometheus import Alert, api_fingerprint, fingerprint
 from watchtower.core.rules import matching
 from watchtower.core.settings import Channel, Settings
@@ -29,6 +29,7 @@ _NO_END: Final = "0001-01-01T00:00:00Z"
 def alert_group(facts: AlertGroupFacts, settings: Settings) -> AlertGroup:
     """The group that a notification is about."""
     alerts = [_of_eased(incident, outage, settings) for incident, outage in facts.eased]
+    alerts += (warning_of(incident, settings, is_later=True) for incident in facts.warned)
     for incident, posted in facts.incidents:
         alerts += [*_others_that_end(incident, settings), alert_of(incident, posted, settings)]
     latest = {alert.fingerprint: alert for alert in alerts}
@@ -75,18 +76,25 @@ def _others_that_end(incident: Incident, settings: Settings) -> list[GroupedAler
     if incident.is_open or not (course and course.ended and course.warning):
         return []
     if course.outage:
-        return [_of_probe(replace(incident, course=replace(course, outage=None)), settings)]
+        return [warning_of(incident, settings, is_later=True)]
     # A receiver that was not told of the outages has the warning from before them.
     is_older = course.warning.since_wall == incident.since_wall
-    return [_of_probe(replace(incident, course=Course(warning=course.warning)), settings)] if is_older else []
+    return [warning_of(incident, settings, is_later=False)] if is_older else []
 
 
-def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
+def warning_of(incident: Incident, settings: Settings, *, is_later: bool) -> GroupedAlert:
+    """The incident's warning as an alert, even during an outage. `is_later`: it follows the start of one."""
+    course = Course(warning=incident.course.warning if incident.course else None)
+    return _of_probe(replace(incident, course=course), settings, follows_outage=is_later)
+
+
+def _of_probe(incident: Incident, settings: Settings, *, follows_outage: bool = False) -> GroupedAlert:
     subject, problem = incident.service, incident.problem
     worst = problem or worst_of(incident)
-    if problem and problem.well_wall:
+    # The status of an incident may be that of its other problem.
+    if problem and (problem.well_wall or (not problem.number and incident.level in (Level.UP, Level.DOWN))):
         incident = replace(incident, level=problem.level, reason=problem.cause, evidence=())
-    follows_outage = incident.course and incident.course.ended and not incident.outage_number
+    follows_outage |= bool(incident.course and incident.course.ended and not incident.outage_number)
     service = settings.services.get(subject)
     links = wording.links(subject, settings)
     is_of_service = service is not None and settings.is_monitored(subject)

@@ -11,7 +11,7 @@ function below the record.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET, Struct
@@ -615,6 +615,8 @@ class AlertGroupFacts(Struct, frozen=True, kw_only=True):
     """The incidents, oldest first, each with the latest copy of its Prometheus alert."""
     eased: tuple[tuple[Incident, Problem], ...] = ()
     """The outages in the message that have ended, and have left a warning."""
+    warned: tuple[Incident, ...] = ()
+    """The incidents with an outage whose warning is an alert of its own in the message."""
 
 
 def _alert_group(item: Notification, state: State, silences: Silences) -> AlertGroupFacts | None:
@@ -622,9 +624,16 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
     key = groups.shared_by(parts)
     if key:
         parts += groups.still_firing(state, key, item.channel, silences)
-    numbers = sorted({part.incident for part in parts} & state.incidents.keys())
+    numbers = {part.incident for part in parts} & state.incidents.keys()
     if not numbers:
         return None
+    with_both = {number for number in numbers if _has_outage_and_warning(state.incidents[number])}
+    parts += _of_both_problems(with_both, key, item.channel, state)
+    later = {
+        part.id: part.incident
+        for part in parts
+        if part.incident in with_both and is_later_warning(part, state.incidents[part.incident])
+    }
     eased = [
         (incident, outage)
         for part in sorted(parts, key=lambda part: part.order)
@@ -632,14 +641,38 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
         and (outage := outbox.eased_outage(incident, part))
     ]
     # Nothing would resolve a warning that has no alert on the channel, as when it is muted.
-    warned = {incident.number for incident, _ in eased}
-    unalerted = warned - _alerted(item.channel, warned, state)
-    incidents = (state.incidents[number] for number in numbers if number not in unalerted)
+    remaining = {incident.number for incident, _ in eased}
+    unalerted = remaining - _alerted(item.channel, remaining, state)
+    shown = (numbers - unalerted) & {part.incident for part in parts if part.id not in later}
+    incidents = (state.incidents[number] for number in sorted(shown))
     return AlertGroupFacts(
         key=key,
         incidents=tuple((incident, state.alert_of(incident)) for incident in incidents),
         eased=tuple(eased),
+        warned=tuple(state.incidents[number] for number in sorted(set(later.values()))),
     )
+
+
+def _has_outage_and_warning(incident: Incident) -> bool:
+    return bool(incident.course and incident.course.outage and incident.course.warning)
+
+
+def _of_both_problems(numbers: set[int], key: str, channel: str, state: State) -> Iterator[Notification]:
+    """The sent alerts that a message stands for too: those of its group, and those that a recovery ends."""
+    for item in indexes.of_incidents(state, numbers):
+        if item.channel == channel and outbox.has_left(state, item):
+            is_of_group = bool(key) and item.notice.group == key and outbox.is_open(state, item)
+            incident = state.incidents[item.incident]
+            if is_of_group or not (incident.is_open or outbox.has_eased(incident, item)):
+                yield item
+
+
+def is_later_warning(item: Notification, incident: Incident) -> bool:
+    """True for the alert of a warning that is not replaced by an outage, because one has begun before."""
+    course = incident.course
+    if not (course and course.warning and item.kind.is_alert) or item.outage_number:
+        return False
+    return bool(course.ended or (course.outage and course.outage.since_wall <= item.notice.at_wall))
 
 
 def _alerted(channel: str, numbers: set[int], state: State) -> set[int]:
