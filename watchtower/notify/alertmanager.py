@@ -42,7 +42,7 @@ def group_of(key: str, alerts: list[GroupedAlert], settings: Settings) -> AlertG
     route = groups.route_of(key, settings)
     links = wording.overview(settings, page="")
     return AlertGroup(
-        key=key or fingerprint({one.fingerprint: "" for one in alerts}),
+        key=key or fingerprint({one.first_fingerprint or one.fingerprint: "" for one in alerts}),
         labels=groups.labels_of(route, alerts[0].labels) if route else _common(one.labels for one in alerts),
         alerts=tuple(alerts),
         url=links[0].url.rstrip("/") if links else "",
@@ -104,6 +104,7 @@ def _of_probe(incident: Incident, settings: Settings, *, follows_outage: bool = 
         "runbook_url": service.runbook if service else "",
         "dashboard_url": service.dashboard if service else "",
     }
+    identity = {"cluster": settings.cluster.name, "service": subject}
     return GroupedAlert(
         labels={
             "alertname": "ServiceFailing" if is_of_service else "WatchtowerFailing",
@@ -115,10 +116,8 @@ def _of_probe(incident: Incident, settings: Settings, *, follows_outage: bool = 
         url=next((link.url for link in links if link.kind is LinkKind.STATUS), ""),
         # The labels are not part of the fingerprint, so the alert keeps its identity when it worsens.
         # The warning after an outage is another alert, as the two are in one message.
-        fingerprint=fingerprint(
-            {"cluster": settings.cluster.name, "service": subject}
-            | ({"after": "outage"} if follows_outage else {})
-        ),
+        fingerprint=fingerprint(identity | ({"after": "outage"} if follows_outage else {})),
+        first_fingerprint=fingerprint(identity),
     )
 
 

@@ -205,6 +205,8 @@ class GroupedAlert(Struct, frozen=True, kw_only=True):
     ends_wall: float = 0.0
     url: str = ""
     is_expired: bool = False
+    first_fingerprint: str = ""
+    """That of the subject's first alert, if it has several. They are one group."""
 
 
 class AlertGroup(Struct, frozen=True, kw_only=True):

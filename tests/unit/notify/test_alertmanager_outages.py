@@ -60,3 +60,9 @@ def test_a_warning_that_an_outage_has_replaced_is_resolved_with_it() -> None:
     day = played("{notify: hook}", ("cert", 10), ("down", 10), ("up", 10))
     assert listed(day.bodies()[-1]) == ["resolved critical"]
     assert firing(day.bodies()) == []
+
+
+def test_all_messages_about_an_incident_have_one_group_key() -> None:
+    day = played("{notify: hook}", ("cert", 5), ("down", 10), ("cert", 45), ("up", 10))
+    assert [body["status"] for body in day.bodies()] == ["firing", "firing", "firing", "resolved"]
+    assert len({body["groupKey"] for body in day.bodies()}) == 1
