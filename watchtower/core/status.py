@@ -443,6 +443,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     - `group`: the key of their group, if they share one. `rest`: the other alerts that fire in that group.
     - `news`: the subjects in `rest` for which this recovery is also the first alert.
     - `is_apart`: other groups may be waiting for messages of their own.
+    - `warnings`: for a recovery in Alertmanager's JSON, the ledger's latest incidents that have had one.
+      `warned`: the numbers of those whose recovery the ledger still owes the first channel.
     """
 
     id: str
@@ -471,6 +473,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     rest: tuple[Incident, ...] = ()
     news: tuple[str, ...] = ()
     is_apart: bool = False
+    warnings: tuple[Incident, ...] = ()
+    warned: frozenset[int] = frozenset()
 
     def may_have_arrived(self, channel: str) -> bool:
         """True if the channel may have an earlier attempt at this message, and is to be searched for it."""

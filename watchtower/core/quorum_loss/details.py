@@ -28,7 +28,7 @@ def with_details(step: StepContext, message: Outgoing, alerts: Iterable[Unconfir
     rest = [subject for subject in step.unmuted() if step.group(subject, channel) == key] if key else []
     ledger = step.context.state
     return replace(
-        message,
+        _with_warnings(step, message, subjects),
         incidents=tuple(_incidents(step, message, subjects)),
         state=ledger if step.status.has_quorum else step.incidents.shown_state(ledger, step.own),
         seen_by={name: peer for name, peer in step.own.seen_by.items() if name in subjects},
@@ -38,6 +38,20 @@ def with_details(step: StepContext, message: Outgoing, alerts: Iterable[Unconfir
         rest=tuple(described(step, subject) for subject in rest if subject not in subjects),
         obstacles=step.turns.obstacles(step.status, step.own, step.boot),
     )
+
+
+def _with_warnings(step: StepContext, message: Outgoing, subjects: Iterable[str]) -> Outgoing:
+    """A recovery in Alertmanager's JSON must also say what becomes of the ledger's warnings."""
+    state, channel = step.context.state, message.channels[0]
+    if message.content is not Content.RESOLVED or not step.is_alertmanager(channel):
+        return message
+    latest = (state.incidents.get(state.service(subject).incident) for subject in subjects)
+    warnings = tuple(one for one in latest if one and one.course and one.course.warning)
+    owed = (items[0] for name, _, items in step.ledger.unended() if name == channel) if warnings else ()
+    warned = frozenset(
+        item.incident for item in owed if not item.outage_number and outbox.is_open(state, item)
+    )
+    return replace(message, warnings=warnings, warned=warned)
 
 
 def _thread(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> str:
