@@ -138,10 +138,13 @@ def _of_notice(message: Message) -> AlertGroup:
 
 
 def alertmanager_body(message: Message, channel: Channel) -> dict[str, Any]:
-    """The JSON object. Firing alerts come first, so that `max_alerts` never hides that one fires."""
+    """The JSON object. `max_alerts` keeps the firing alerts first, so that it never hides that one fires."""
     group = message.alert_group or _of_notice(message)
     alerts = group.alerts[: channel.max_alerts or None]
     is_about_us = alerts[0].labels.get("alertname") in ("WatchtowerFailing", "WatchtowerNotice")
+    # A warning may fire under the fingerprint of the outage that ends, and the later entry counts.
+    firing = {one.fingerprint for one in alerts if not one.ends_wall}
+    ordered = sorted(alerts, key=lambda one: not (one.ends_wall and one.fingerprint in firing))
     return {
         **({"title": message.subject} if is_about_us else {}),
         "version": "4",
@@ -164,7 +167,7 @@ def alertmanager_body(message: Message, channel: Channel) -> dict[str, Any]:
                 "fingerprint": one.fingerprint,
                 **({"expired": True} if one.is_expired else {}),
             }
-            for one in alerts
+            for one in ordered
         ],
     }
 

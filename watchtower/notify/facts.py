@@ -632,7 +632,7 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
     later = {
         part.id: part.incident
         for part in parts
-        if part.incident in with_both and is_later_warning(part, state.incidents[part.incident])
+        if part.incident in with_both and _is_later_warning(part, state.incidents[part.incident])
     }
     eased = [
         (incident, outage)
@@ -667,12 +667,20 @@ def _of_both_problems(numbers: set[int], key: str, channel: str, state: State) -
                 yield item
 
 
-def is_later_warning(item: Notification, incident: Incident) -> bool:
+def _is_later_warning(item: Notification, incident: Incident) -> bool:
     """True for the alert of a warning that is not replaced by an outage, because one has begun before."""
     course = incident.course
     if not (course and course.warning and item.kind.is_alert) or item.outage_number:
         return False
     return bool(course.ended or (course.outage and course.outage.since_wall <= item.notice.at_wall))
+
+
+def has_later_warning(incident: Incident, channel: str, state: State) -> bool:
+    """True if the channel may have the incident's warning firing as another alert than its outages."""
+    items = (item for item in indexes.of_incidents(state, (incident.number,)) if item.channel == channel)
+    return any(
+        _is_later_warning(item, incident) and (incident.is_open or item.is_retracted) for item in items
+    )
 
 
 def _alerted(channel: str, numbers: set[int], state: State) -> set[int]:

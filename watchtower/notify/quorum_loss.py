@@ -22,6 +22,7 @@ from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify import alertmanager, digests
+from watchtower.notify.facts import has_later_warning
 from watchtower.notify.layout import layout_of
 from watchtower.notify.message import (
     BEGAN,
@@ -92,6 +93,8 @@ def describe(
         alerts = [
             _grouped_alert(incident, message, settings) for incident in outgoing.incidents + outgoing.rest
         ]
+        if channel == outgoing.channels[0]:
+            alerts += _warnings(outgoing, settings)
         message = replace(message, alert_group=alertmanager.group_of(outgoing.group, alerts, settings))
     message = _with_working_links(message, outgoing, settings)
     return replace(
@@ -202,6 +205,25 @@ def _grouped_alert(incident: Incident, message: Message, settings: Settings) -> 
         return alert
     mark = f"Sent by peer {settings.me} alone. {message.caveat}".rstrip()
     return replace(alert, annotations={UNCONFIRMED: f"{mark} {OTHER_PEERS_NOTE}"} | alert.annotations)
+
+
+def _warnings(outgoing: Outgoing, settings: Settings) -> Iterator[GroupedAlert]:
+    """The ledger's warnings in a recovery. Each fires only if the ledger will resolve it.
+
+    It keeps the fingerprint that the ledger has given it, as the ledger may never learn of this message.
+    """
+    ends = {incident.service: incident for incident in outgoing.incidents if not incident.is_open}
+    for incident in outgoing.warnings:
+        end = ends.get(incident.service)
+        if end is None:
+            continue
+        is_later = has_later_warning(incident, outgoing.channels[0], outgoing.state)
+        if leaves_warning(end) and incident.number in outgoing.warned:
+            degraded = replace(incident, level=Level.DEGRADED, reason=end.timeline[-1].reason, evidence=())
+            yield alertmanager.warning_of(degraded, settings, is_later=is_later)
+        elif is_later and not leaves_warning(end):  # or else it ends under the fingerprint of the outage
+            ended = replace(incident, closed_wall=end.closed_wall)
+            yield alertmanager.warning_of(ended, settings, is_later=True)
 
 
 def _with_working_links(message: Message, outgoing: Outgoing, settings: Settings) -> Message:

@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
+from support.core.builders import WALL
 from support.core.day import FILE, Day
+from support.core.lone_peer import ALONE, WELL, Peer
+
+from watchtower.core.commands import Retract
+from watchtower.core.settings import WithoutQuorum
+from watchtower.notify.alertmanager import alertmanager_body
+from watchtower.notify.quorum_loss import describe
 
 HOOK = FILE.replace("notify:\n", 'notify:\n  hook: {url: "json://hook.test", format: alertmanager}\n', 1)
 GROUPED = ", group_by: [team], group_wait: 1s, group_interval: 1s"
@@ -66,3 +74,70 @@ def test_all_messages_about_an_incident_have_one_group_key() -> None:
     day = played("{notify: hook}", ("cert", 5), ("down", 10), ("cert", 45), ("up", 10))
     assert [body["status"] for body in day.bodies()] == ["firing", "firing", "firing", "resolved"]
     assert len({body["groupKey"] for body in day.bodies()}) == 1
+
+
+# Without a majority
+
+SHOP = ("shop",)
+LEDGERS = {
+    "an outage during a warning": (("cert", 50), ("down", 10)),
+    "only a warning": (("cert", 50),),
+    "a warning after an outage": (("down", 10), ("cert", 100)),
+    "a warning behind an outage": (*FLAPPING, ("cert", 40), ("down", 5)),
+}
+
+
+def alone(day: Day) -> Peer:
+    """A peer that has lost its majority, and has seen the shop down."""
+    cluster = replace(day.settings.cluster, without_quorum=WithoutQuorum(after_s=10.0, notify="chat"))
+    peer = Peer(replace(day.settings, cluster=cluster), day.book.state)
+    peer.now = day.now_s
+    peer.failed_wall = WALL + peer.now
+    peer.live(5, WELL, "shop")
+    peer.live(30, ALONE, "shop")
+    return peer
+
+
+def bodies_of(peer: Peer) -> list[dict]:
+    settings, wall = peer.settings, WALL + peer.now
+    messages = (describe(one, settings, wall, may_repeat=False) for name, one in peer.sent if name == "hook")
+    return [alertmanager_body(message, settings.channels["hook"]) for message in messages]
+
+
+@pytest.mark.parametrize("then", ["up", "cert"])
+@pytest.mark.parametrize("steps", LEDGERS.values(), ids=LEDGERS)
+def test_a_lone_peer_fires_the_warning_that_remains_and_the_majority_resolves_it(
+    steps: tuple, then: str
+) -> None:
+    day = played("{notify: hook}", *steps)
+    peer = alone(day)
+    peer.live(30, ALONE, warned=SHOP)
+    received = day.bodies() + bodies_of(peer)
+    assert received[-1]["status"] == "firing"
+    assert sorted(listed(received[-1])) == ["firing warning", "resolved critical"]
+    assert firing(received) == ["warning"]
+
+    day.now_s = peer.now
+    day.got.clear()
+    if ids := tuple(name for _, one in peer.sent for alert in one.alerts for name in alert.replaces):
+        day.book.must("a", Retract(ids=ids, at_wall=WALL + peer.now))
+    day.be(then, 200)
+    assert set(firing(received + day.bodies())) == ({"warning"} if then == "cert" else set())
+    day.be("up", 200)
+    assert firing(received + day.bodies()) == []
+
+
+@pytest.mark.parametrize("steps", LEDGERS.values(), ids=LEDGERS)
+def test_the_recovery_from_a_lone_peer_resolves_the_warning_too(steps: tuple) -> None:
+    day = played("{notify: hook}", *steps)
+    peer = alone(day)
+    peer.live(30, ALONE, warned=SHOP)
+    peer.live(30, ALONE, up=SHOP)
+    assert firing(day.bodies() + bodies_of(peer)) == []
+
+
+def test_a_lone_peer_fires_no_warning_that_nothing_would_resolve() -> None:
+    day = played("{match: {severity: critical}, notify: hook}, {notify: chat}", ("cert", 50), ("down", 10))
+    peer = alone(day)
+    peer.live(30, ALONE, warned=SHOP)
+    assert listed(bodies_of(peer)[-1]) == ["resolved critical"]
