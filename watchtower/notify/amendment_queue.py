@@ -228,8 +228,15 @@ class AmendmentQueue:
         """Find the first messages that are new, or are about the incidents that have changed."""
         known = self._firsts
         self._firsts = {one.message.id: one for one in amendments.firsts(state, known.values())}
+        # A new message takes over the warning that an earlier one shows.
+        new = (first for key, first in self._firsts.items() if key not in known)
+        of_warnings = numbers | {part.incident for first in new for part in first.parts}
         for key, first in self._firsts.items():
-            if changed := first.open_incidents & numbers if key in known else first.open_incidents:
+            if key in known:
+                changed = (first.open_incidents & numbers) | (first.warned.keys() & of_warnings)
+            else:
+                changed = first.open_incidents.union(first.warned)
+            if changed:
                 stored = filter(None, map(state.incidents.get, sorted(changed)))
                 self._news.setdefault(key, {}).update({one.number: one for one in stored})
 

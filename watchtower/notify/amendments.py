@@ -12,14 +12,24 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Final
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from watchtower.core import indexes
 from watchtower.core.formatting import listed
 from watchtower.core.ledger import outbox, timeline
 from watchtower.core.ledger.acknowledgements import members_of
 from watchtower.core.ledger.incidents import Move, move
-from watchtower.core.model import Acknowledgement, Incident, Level, NoticeKind, Notification, Stage, State
+from watchtower.core.model import (
+    Acknowledgement,
+    Incident,
+    Level,
+    NoticeKind,
+    Notification,
+    Problem,
+    Stage,
+    State,
+)
 from watchtower.core.settings import Settings
 from watchtower.core.status import Outgoing
 from watchtower.notify import handling, quorum_loss
@@ -45,11 +55,14 @@ PRUNED_KEPT: Final = 20
 
 
 class First(Struct, frozen=True):
-    """A bot's alert or digest. `parts` are its alerts, or their recoveries once resolved.
+    """A bot's alert, end of an outage, or digest. `parts` are its alerts, or their ends once they have ended.
 
     `incidents` are those that it has alerted of, as last seen. `is_edited`: it may no longer be as posted.
     `acknowledged_walls`: when each was last acknowledged, if ever. `joint`: their `joint_walls`.
     `changed_wall`: the time of the latest change that an edit shows.
+    `warned`: the incidents that it shows as left with a warning, for as long as it is the newest about them.
+    So a warning of weeks keeps one such message up to date in each channel, however many outages it has.
+    An incident is None there until the message is first `updated`.
     """
 
     message: Notification
@@ -61,11 +74,17 @@ class First(Struct, frozen=True):
     acknowledged_walls: dict[int, float] = {}
     joint: set[float] = set()
     changed_wall: float = 0.0
+    warned: dict[int, Incident | None] = {}
 
     @property
     def has_ended(self) -> bool:
-        """True once all its incidents have ended."""
+        """True once all its alerts have ended."""
         return not self.open_incidents
+
+    @property
+    def is_final(self) -> bool:
+        """True if nothing will change it again."""
+        return self.has_ended and not self.warned
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -129,27 +148,25 @@ class Amendment(Struct, frozen=True, kw_only=True):
     def is_awaited(self) -> bool:
         """True if somebody has acted, and may be waiting to see the effect."""
         if isinstance(self.version, Handling):
-            return self.version.is_by_hand or not self.version.lines
+            return self.version.is_by_hand or not (self.version.lines or self.version.warned)
         return bool(self.page)
 
 
 def firsts(state: State, before: Iterable[First]) -> list[First]:
-    """The alerts and digests of bots, oldest first. New ones have yet to be `updated`.
+    """The alerts, ends of outages and digests of bots, oldest first. New ones have yet to be `updated`.
 
     `before` is the previous result: the ledger may prune a message in the very entry that ends its incident.
     """
     known = {
         first.message.id: first
         for first in before
-        if not first.has_ended or first.message.id in state.notifications
+        if not first.is_final or first.message.id in state.notifications
     }
     for item in _posted_by_bots(state, known):
-        if item.kind.is_alert:
-            known[item.id] = First(item, (item,), _open_in([item]))
-        elif item.kind is NoticeKind.DIGEST:
-            members = tuple(stored_members(item, state))
-            if numbers := _open_in(members):
-                known[item.id] = First(item, members, numbers)
+        parts = tuple(stored_members(item, state)) if item.kind is NoticeKind.DIGEST else (item,)
+        first = First(item, parts, _open_in(parts), warned=dict.fromkeys(_eased_in(parts)))
+        if not first.is_final:
+            known[item.id] = first
     ordered = sorted(known.values(), key=lambda first: first.message.order)
     pruned = (
         first.message
@@ -177,6 +194,10 @@ def _open_in(parts: Iterable[Notification]) -> frozenset[int]:
     return frozenset(one.incident for one in parts if one.kind.is_alert)
 
 
+def _eased_in(parts: Iterable[Notification]) -> list[int]:
+    return [one.incident for one in parts if one.kind is NoticeKind.EASED]
+
+
 def updated(
     first: First, news: Mapping[int, Incident], state: State, settings: Settings, now_wall: float
 ) -> First:
@@ -184,27 +205,70 @@ def updated(
 
     `news` are those that are new to it or have changed. The ledger may have pruned them since.
     """
-    incidents = {**first.incidents, **news}
-    parts = tuple(_latest(part, incidents.get(part.incident), state, now_wall) for part in first.parts)
+    incidents = first.incidents | {number: news[number] for number in news if number in first.open_incidents}
+    latest = [_latest(part, incidents.get(part.incident), state, now_wall) for part in first.parts]
+    parts, warned = _with_warnings(first, latest, news, state)
     numbers = _open_in(parts)
     still_open = [incidents[number] for number in sorted(numbers)]
     ended = len(incidents) - len(numbers)
     digest = state.notifications.get(first.message.id) if first.message.members else None
     members = members_of(state, digest) if digest and numbers else None
-    shown = handling.of(still_open, len(incidents), ended, settings.alerting.timezone, members)
-    was_silenced = any(timeline.was_silenced_since(one, first.message.created_wall) for one in still_open)
-    is_edited = first.is_edited or was_silenced or bool(shown.lines) or not numbers
+    timezone = settings.alerting.timezone
+    if numbers:
+        shown = handling.of(still_open, len(incidents), ended, timezone, members)
+    elif warning := warned.get(first.message.incident):
+        shown = handling.after_outage(warning, timezone)
+    else:
+        shown = Handling()
+    followed = (*still_open, *filter(None, warned.values()))
+    was_silenced = any(timeline.was_silenced_since(one, first.message.created_wall) for one in followed)
+    is_edited = first.is_edited or was_silenced or bool(shown.lines) or parts != first.parts
     acknowledged_walls = _acknowledged_walls(incidents)
     return replace(
         first,
         parts=parts,
         open_incidents=numbers,
         incidents=incidents,
-        handling=shown,
+        handling=replace(shown, warned=frozenset(warned)),
         is_edited=is_edited,
         acknowledged_walls=acknowledged_walls,
         joint=joint_walls(incidents[number] for number in acknowledged_walls),
-        changed_wall=_changed_wall(first.message, parts, still_open),
+        changed_wall=_changed_wall(first.message, parts, followed),
+        warned=warned,
+    )
+
+
+def _with_warnings(
+    first: First, latest: Iterable[Notification], news: Mapping[int, Incident], state: State
+) -> tuple[tuple[Notification, ...], dict[int, Incident | None]]:
+    """The `latest` parts with a recovery for each warning that has ended, and the next `First.warned`."""
+    parts = []
+    warned: dict[int, Incident | None] = {}
+    for part in latest:
+        number = part.incident
+        is_followed = part.kind is NoticeKind.EASED and (
+            number in first.warned or number in first.open_incidents
+        )
+        incident = news.get(number) or first.warned.get(number)
+        if not (is_followed and incident and _is_newest(part, state)):
+            parts.append(part)
+        elif incident.is_open:
+            parts.append(part)
+            warned[number] = incident
+        else:  # it keeps the times of the outage, as the channel may never have been told of the warning
+            parts.append(_recovery(part, incident, incident.closed_wall, part.notice.problem))
+    return tuple(parts), warned
+
+
+def _is_newest(part: Notification, state: State) -> bool:
+    """False once the channel has a later message about the open incident, or is to get the outage's end."""
+    return not any(
+        outbox.has_arrived(state, other)
+        or (other.kind is NoticeKind.EASED and outbox.is_unfinished(state, other))
+        for other in indexes.of_incidents(state, (part.incident,))
+        if other.channel == part.channel
+        and other.order > part.order
+        and other.kind is not NoticeKind.RESOLVED
     )
 
 
@@ -234,13 +298,20 @@ def _latest(part: Notification, last_seen: Incident | None, state: State, now_wa
         )
         return replace(part, kind=NoticeKind.EASED, notice=notice, is_retracted=UNSET)
     incident = last_seen if last_seen and not last_seen.is_open else None
+    problem = (incident and incident.problem) or part.notice.problem
+    return _recovery(part, incident, incident.closed_wall if incident else now_wall, problem)
+
+
+def _recovery(
+    part: Notification, incident: Incident | None, at_wall: float, problem: Problem | UnsetType
+) -> Notification:
     notice = replace(
         part.notice,
         level=Level.UP,
         reason=incident.timeline[-1].reason if incident and incident.timeline else "",
-        at_wall=incident.closed_wall if incident else now_wall,
+        at_wall=at_wall,
         evidence=(),
-        problem=(incident and incident.problem) or part.notice.problem,
+        problem=problem,
     )
     return replace(part, kind=NoticeKind.RESOLVED, notice=notice, is_retracted=UNSET)
 
@@ -254,7 +325,7 @@ def edit(first: First) -> Amendment:
         opened=first.opened,
         at_wall=first.changed_wall,
         content=first,
-        version=None if first.has_ended else first.handling,
+        version=None if first.is_final else first.handling,
     )
 
 
@@ -369,12 +440,11 @@ def describe(amendment: Amendment, state: State, settings: Settings) -> Message:
     if isinstance(content, Outgoing) and version is not None:  # it still fires
         notes = (OTHER_PEERS_NOTE,)
     message = replace(message, opened=amendment.opened, notes=notes, mentions=(), is_broadcast=False)
-    if isinstance(version, Handling):
-        return handling.shown(message, version)
+    has_ended = content.has_ended if isinstance(content, First) else amendment.is_edit and version is None
     channel = settings.channels.get(amendment.channel)
-    if amendment.is_edit and channel and channel.template:  # its text may be the same as for the alert
-        return replace(message, notes=(message.summary,))
-    return message
+    if has_ended and channel and channel.template:  # its text may be the same as for the alert
+        message = replace(message, notes=(message.summary,))
+    return handling.shown(message, version) if isinstance(version, Handling) else message
 
 
 def _in_place_of(first: First, at_wall: float, state: State, settings: Settings) -> Message:
@@ -388,7 +458,7 @@ def _in_place_of(first: First, at_wall: float, state: State, settings: Settings)
         parts[part.id] = _as_now(
             replace(part, kind=kind, is_retracted=UNSET), first.incidents.get(part.incident)
         )
-    incidents = {number: replace(first.incidents[number], ack=None) for number in done}
+    incidents = {number: replace(first.incidents[number], ack=None) for number in done & first.open_incidents}
     state = replace(state, incidents=state.incidents | incidents)
     item = parts.get(first.message.id, first.message)
     if item.kind is NoticeKind.DIGEST:

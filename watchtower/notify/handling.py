@@ -26,7 +26,7 @@ class Handling(Struct, frozen=True, kw_only=True):
 
     `word` is "acknowledged", "silenced" or "recovering" if no open incident needs attention. `done` holds the
     numbers of the acknowledged ones. `left` is how many a digest's link would acknowledge. `is_by_hand`: the
-    `lines` are about what a person has done.
+    `lines` are about what a person has done. `warned`: the incidents that it shows as left with a warning.
     """
 
     lines: tuple[str, ...] = ()
@@ -34,6 +34,7 @@ class Handling(Struct, frozen=True, kw_only=True):
     done: frozenset[int] = frozenset()
     left: int = 0
     is_by_hand: bool = False
+    warned: frozenset[int] = frozenset()
 
 
 def of(
@@ -49,8 +50,11 @@ def of(
     open_numbers = {incident.number for incident in incidents}
     if worsened := open_numbers.intersection(incident.number for incident in members.worsened):
         counted.append(("worsened or changed since", len(worsened)))
-    if recovering := sum(map(_is_recovering, incidents)):
-        counted.append(("not down at the moment; the end is announced once that has lasted", recovering))
+    recovering = Counter(
+        "down" if one.outage_number else "failing" for one in incidents if _is_recovering(one)
+    )
+    for word, count in recovering.items():
+        counted.append((f"not {word} at the moment; the end is announced once that has lasted", count))
     if ended:
         counted.append(("ended", ended))
     return Handling(
@@ -60,6 +64,15 @@ def of(
         left=len(members.unacknowledged),
         is_by_hand=bool(by_hand),
     )
+
+
+def after_outage(incident: Incident, timezone: str) -> Handling:
+    """The state of a message that says that an outage has ended, and has left the incident's warning."""
+    if not incident.outage_number:
+        return of([incident], 1, 0, timezone)
+    # The next outage has had no message, as when it is muted. Its acknowledgement is not about this one.
+    lines = ("another outage has begun since", _silence(incident))
+    return Handling(lines=tuple(_line(text, 1, 1) for text in lines if text))
 
 
 def _actions(incidents: Sequence[Incident], timezone: str) -> list[tuple[str, int]]:
@@ -79,8 +92,8 @@ def _line(text: str, count: int, total: int) -> str:
 
 
 def _is_recovering(incident: Incident) -> bool:
-    """True in the wait of a flapping outage, which may be half an hour. A short wait is worth no edit."""
-    return bool(incident.outage_number) and incident.is_flapping and incident.awaits_end
+    """True in the wait of a flapping problem, which may be half an hour. A short wait is worth no edit."""
+    return incident.is_flapping and incident.awaits_end
 
 
 def _word(incidents: Sequence[Incident], open_count: int) -> str:
