@@ -358,7 +358,9 @@ def of_incident(
             ),
         )
     is_first_problem = incident and not (incident.course and (incident.course.ended or incident.warning_ack))
-    if item.kind is NoticeKind.FIRING and incident and is_first_problem:
+    if incident and incident.outage_number and _is_later_warning(item, incident):
+        facts = replace(facts, incident=replace(incident, ack=None))  # that is the outage's
+    elif item.kind is NoticeKind.FIRING and incident and is_first_problem:
         facts = replace(facts, previous=_previous_incident(incident, state))
     if item.kind is NoticeKind.FLAPPING:
         window_s = flapping.flap_window_s(subject, settings)
