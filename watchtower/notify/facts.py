@@ -626,6 +626,8 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
     key = groups.shared_by(parts)
     if key:
         parts += groups.still_firing(state, key, item.channel, silences)
+    if item.kind is NoticeKind.MISSED:
+        parts += _present_alerts({part.service for part in parts}, item.channel, state)
     numbers = {part.incident for part in parts} & state.incidents.keys()
     if not numbers:
         return None
@@ -653,6 +655,13 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
         eased=tuple(eased),
         warned=tuple(state.incidents[number] for number in sorted(set(later.values()))),
     )
+
+
+def _present_alerts(subjects: set[str], channel: str, state: State) -> list[Notification]:
+    """The channel's open alerts about the subjects. An earlier outage has the same fingerprint."""
+    numbers = {incident.number for incident in filter(None, map(state.open_incident, subjects))}
+    sent = (item for item in indexes.of_incidents(state, numbers) if item.channel == channel)
+    return [item for item in sent if outbox.has_left(state, item) and outbox.is_open(state, item)]
 
 
 def _has_outage_and_warning(incident: Incident) -> bool:

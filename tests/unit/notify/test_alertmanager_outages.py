@@ -141,3 +141,16 @@ def test_a_lone_peer_fires_no_warning_that_nothing_would_resolve() -> None:
     peer = alone(day)
     peer.live(30, ALONE, warned=SHOP)
     assert listed(bodies_of(peer)[-1]) == ["resolved critical"]
+
+
+@pytest.mark.parametrize(("status", "severity"), [("down", "critical"), ("cert", "warning")])
+def test_the_summary_of_a_missed_outage_resolves_no_present_alert(status: str, severity: str) -> None:
+    day = played("{notify: hook}")
+    day.broken = {"hook"}
+    for before, for_s in (("down", 30), ("up", 90), (status, 30)):
+        day.be(before, for_s)
+    day.broken = set()
+    day.be(status, 250)
+    assert "missed" in [message.kind for message in day.messages("hook")]
+    of_shop = [body for body in day.bodies() if body["commonLabels"].get("service") == "shop"]
+    assert firing(of_shop) == [severity]
