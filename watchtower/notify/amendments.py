@@ -198,6 +198,13 @@ def _eased_in(parts: Iterable[Notification]) -> list[int]:
     return [one.incident for one in parts if one.kind is NoticeKind.EASED]
 
 
+def _as_shown(incident: Incident, *, of_outage: bool) -> Incident:
+    """The wait of an outage says nothing about the warning that stands behind it."""
+    if of_outage or not (incident.course and incident.outage_number and incident.awaits_end):
+        return incident
+    return replace(incident, course=replace(incident.course, outage=None))
+
+
 def updated(
     first: First, news: Mapping[int, Incident], state: State, settings: Settings, now_wall: float
 ) -> First:
@@ -209,7 +216,8 @@ def updated(
     latest = [_latest(part, incidents.get(part.incident), state, now_wall) for part in first.parts]
     parts, warned = _with_warnings(first, latest, news, state)
     numbers = _open_in(parts)
-    still_open = [incidents[number] for number in sorted(numbers)]
+    of_outages = {part.incident for part in parts if part.outage_number}
+    still_open = [_as_shown(incidents[number], of_outage=number in of_outages) for number in sorted(numbers)]
     ended = len(incidents) - len(numbers)
     digest = state.notifications.get(first.message.id) if first.message.members else None
     members = members_of(state, digest) if digest and numbers else None

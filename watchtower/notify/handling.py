@@ -55,6 +55,8 @@ def of(
     )
     for word, count in recovering.items():
         counted.append((f"not {word} at the moment; the end is announced once that has lasted", count))
+    if intermittent := sum(one.awaits_end and _has_failed_probes(one) for one in incidents):
+        counted.append(("not down at the moment, but some of its probes have kept failing", intermittent))
     if ended:
         counted.append(("ended", ended))
     return Handling(
@@ -93,7 +95,11 @@ def _line(text: str, count: int, total: int) -> str:
 
 def _is_recovering(incident: Incident) -> bool:
     """True in the wait of a flapping problem, which may be half an hour. A short wait is worth no edit."""
-    return incident.is_flapping and incident.awaits_end
+    return incident.is_flapping and incident.awaits_end and not _has_failed_probes(incident)
+
+
+def _has_failed_probes(incident: Incident) -> bool:
+    return bool(incident.problem and incident.problem.probe_failed_wall)
 
 
 def _word(incidents: Sequence[Incident], open_count: int) -> str:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL
 from support.core.day import FILE, Day
 
-from watchtower.core.model import Instant, Outcome
+from watchtower.core.model import Instant, Opinion, Outcome, Vote
 from watchtower.notify import amendments
 from watchtower.notify.amendment_queue import AmendmentQueue
 from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
@@ -164,3 +164,21 @@ def test_the_alert_of_a_flapping_warning_shows_whether_it_fails_now() -> None:
     assert day.edits[day.last().delivery_id].notes[0].startswith("Not failing at the moment")
     day.be("slow", 10)
     assert day.shown()[-2] == "shop is degraded"
+
+
+def test_a_warning_behind_a_flapping_outage_is_not_shown_as_recovering() -> None:
+    day = Workspace()
+    for status, for_s in (("down", 10), ("up", 10), ("down", 10), ("up", 20), ("slow", 30)):
+        day.be(status, for_s)
+    assert day.shown()[-2:] == ["Recovering: shop is down", "shop is degraded"]
+
+
+def test_an_outage_whose_probes_keep_failing_is_not_shown_as_recovering() -> None:
+    day = Workspace()
+    day.be("down", 10)
+    vote = Vote(opinion=Opinion.UP, suspect=True, failed_probes=(5, 10), keeps_failing=True)
+    day.votes_of = {"c": {"shop": vote}}
+    day.be("up", 20)
+    shown = day.edits[day.last().delivery_id]
+    assert (shown.outline.headline, shown.tone) == ("shop is down", day.last().tone)
+    assert shown.notes[0] == "Not down at the moment, but some of its probes have kept failing"
