@@ -608,6 +608,7 @@ def _title_without_cause(rows: list[_Row]) -> str:
 def _ended_listings(sections: _Sections, *, with_cause: bool) -> tuple[Group, ...]:
     """A listing for each way in which incidents have ended."""
     failing_again = {row.item.service for row in sections.firing}
+    down_again = {row.item.service for row in sections.firing if row.item.outage_number}
 
     def line_of(row: _Row) -> str:
         line = row.full
@@ -615,7 +616,7 @@ def _ended_listings(sections: _Sections, *, with_cause: bool) -> tuple[Group, ..
             line += f" after {rounded_duration(row.failed_s)}"
         if with_cause and row.was:
             line += f" (was: {row.was})"
-        if row.item.kind is NoticeKind.EASED:
+        if row.item.kind is NoticeKind.EASED and row.item.service not in down_again:
             line += f", still {row.item.notice.level.value}" + (
                 f" ({cause})" if (cause := _short_cause(row)) else ""
             )

@@ -193,6 +193,8 @@ def _changed(context: _Context) -> _Opening:
     opening = _Opening("CHANGED", f"[CHANGED] {context.name} {context.level}", context.phrase())
     if not (notice.problem and notice.problem.additions):
         return opening
+    if notice.outage:
+        return replace(opening, remark="It has failed again.")
     down = next((vote for vote in notice.evidence if vote.opinion is Opinion.DOWN), None)
     if down is None:
         return replace(opening, remark="Another of its conditions fails.")
@@ -441,6 +443,8 @@ def _before(context: _Context) -> str:
     earlier = (step for step in facts.incident.timeline if step.at_wall < context.notice.at_wall)
     starts = [next(steps) for _, steps in groupby(earlier, key=lambda step: step.level)]
     other = next((step for step in reversed(starts) if step.level is not context.notice.level), None)
+    if other and other.level is Level.DOWN and other is not starts[-1]:
+        return f"down until {context.time(starts[starts.index(other) + 1].at_wall)}"
     return f"{other.level.value} since {context.time(other.at_wall)}" if other else ""
 
 

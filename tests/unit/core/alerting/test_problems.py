@@ -10,6 +10,7 @@ from support.core.builders import WALL
 from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
 
 from watchtower.core import commands as c
+from watchtower.core.formatting import utc
 from watchtower.core.ledger import outbox, pruning
 from watchtower.core.model import Level, Matcher, Opinion, ResultKind, Signal, Vote
 from watchtower.core.records.chaos import Run
@@ -480,6 +481,23 @@ def test_probes_that_one_peer_loses_keep_no_page_open(well: str) -> None:
     day.be(well, 5)
     day.be("down", 10)
     assert fail_probes(day, well, 2, ResultKind.TIMEOUT) == end(well)
+
+
+def test_a_reminder_of_the_warning_says_when_the_outage_before_it_ended() -> None:
+    day = Day(FILE + "alerting: {repeat: 3m}")
+    day.be("cert", 10)
+    day.be("down", 20)
+    assert "reminder" in day.be("cert", 200)
+    assert dict(day.last().facts)["Before"].startswith(f"down until {utc(WALL + 30, '%Y-%m-%d %H:%M:%S')}")
+
+
+def test_a_digest_calls_no_service_degraded_that_is_down_again() -> None:
+    grouped = "notify: chat, group_by: [team], group_wait: 1s, group_interval: 160s}"
+    day = Day(FILE.replace("notify: on-call}", grouped))
+    for status, for_s in (("cert", 10), ("down", 60), ("cert", 90), ("down", 30)):
+        day.be(status, for_s)
+    (ended,) = (group for group in day.last().groups if group.title.startswith("Outage ended"))
+    assert ended.lines[0].endswith("and is failing again")
 
 
 # What will be muted says so
