@@ -79,6 +79,8 @@ def test_all_messages_about_an_incident_have_one_group_key() -> None:
 # Without a majority
 
 SHOP = ("shop",)
+WAIT_S = 130
+"""The end of a flapping outage waits for four intervals."""
 LEDGERS = {
     "an outage during a warning": (("cert", 50), ("down", 10)),
     "only a warning": (("cert", 50),),
@@ -111,7 +113,7 @@ def test_a_lone_peer_fires_the_warning_that_remains_and_the_majority_resolves_it
 ) -> None:
     day = played("{notify: hook}", *steps)
     peer = alone(day)
-    peer.live(30, ALONE, warned=SHOP)
+    peer.live(WAIT_S, ALONE, warned=SHOP)
     received = day.bodies() + bodies_of(peer)
     assert received[-1]["status"] == "firing"
     assert sorted(listed(received[-1])) == ["firing warning", "resolved critical"]
@@ -131,7 +133,7 @@ def test_a_lone_peer_fires_the_warning_that_remains_and_the_majority_resolves_it
 def test_the_recovery_from_a_lone_peer_resolves_the_warning_too(steps: tuple) -> None:
     day = played("{notify: hook}", *steps)
     peer = alone(day)
-    peer.live(30, ALONE, warned=SHOP)
+    peer.live(WAIT_S, ALONE, warned=SHOP)
     peer.live(30, ALONE, up=SHOP)
     assert firing(day.bodies() + bodies_of(peer)) == []
 
@@ -139,7 +141,7 @@ def test_the_recovery_from_a_lone_peer_resolves_the_warning_too(steps: tuple) ->
 def test_a_lone_peer_fires_no_warning_that_nothing_would_resolve() -> None:
     day = played("{match: {severity: critical}, notify: hook}, {notify: chat}", ("cert", 50), ("down", 10))
     peer = alone(day)
-    peer.live(30, ALONE, warned=SHOP)
+    peer.live(WAIT_S, ALONE, warned=SHOP)
     assert listed(bodies_of(peer)[-1]) == ["resolved critical"]
 
 
