@@ -6,7 +6,7 @@ The status of an incident is always exact. Its `Course` decides about its messag
    and acknowledgement. Messages are about the outage while one is open, and else about the warning.
 2. What people were told covers that problem, its worst status and its failing conditions, and no more. A new
    outage, a worse status, another condition and a failure that lasts after flapping are news. So is a
-   failure for which the acknowledgement was not given.
+   failure of an outage for which the acknowledgement was not given.
 3. A problem stays open until it has not failed for its wait. A failure within the wait is the same problem.
    During the wait the escalation stands still, and only the news of a warning is sent.
 
@@ -195,8 +195,10 @@ def following(context: Context, incident: Incident, status: Status) -> Course:
     if course.outage:
         outage = _well(context, incident, course.outage, status)
         course = replace(course, outage=outage)
-        # Probes that keep failing belong to the outage, also if they amount to a partial one.
-        is_warning = status.level is not Level.UP and not status.keeps_failing
+        is_warning = status.level is not Level.UP
+        if status.keeps_failing:  # such probes belong to the outage, also if they amount to a partial one
+            status = replace(status, conditions=status.conditions - {DOWN_FOR_SOME})
+            is_warning &= bool(status.conditions)
         if not is_warning or context.now.wall < warns_wall(incident.service, outage, context.settings):
             return course
         course = replace(course, warning=course.warning or _begun(context, incident, status, 0))
@@ -235,7 +237,17 @@ def settles_wall(subject: str, problem: Problem, settings: Settings) -> float:
     )
     if problem.well_wall or not counts:
         return math.inf
-    return problem.failed_wall + max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(subject, settings))
+    return problem.failed_wall + lasting_s(subject, settings)
+
+
+def lasting_s(subject: str, settings: Settings) -> float:
+    """A failure that lasts this long is more than flapping."""
+    return max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(subject, settings))
+
+
+def shortest_wait_s(subject: str, settings: Settings) -> float:
+    """The least time for which a flapping problem must not fail before it has ended."""
+    return WAIT_MIN_INTERVALS * interval_s(subject, settings)
 
 
 def _begun(context: Context, incident: Incident, status: Status, number: int) -> Problem:
@@ -359,8 +371,8 @@ def _is_known(context: Context, incident: Incident, problem: Problem) -> bool:
 
 
 def _is_uncovered(context: Context, incident: Incident, problem: Problem, since_wall: float) -> bool:
-    """True if the acknowledgement does not cover the problem's failure that began at `since_wall`."""
-    if incident.ack is None:
+    """True if the acknowledgement does not cover the outage's failure that began at `since_wall`."""
+    if incident.ack is None or not problem.number:
         return False
     if has_ended(problem, since_wall):  # no peer was there to announce the end
         return True
@@ -399,7 +411,7 @@ def _well(context: Context, incident: Incident, problem: Problem, status: Status
         problem = replace(problem, flapping=Flapping.RESUMED)
     ends_wall = problem.well_wall + _wait_s(context, incident, problem, status)
     if problem.probe_failed_wall:
-        wait_s = WAIT_MIN_INTERVALS * interval_s(incident.service, context.settings)
+        wait_s = shortest_wait_s(incident.service, context.settings)
         ends_wall = max(ends_wall, problem.probe_failed_wall + wait_s)
     return replace(problem, ends_wall=ends_wall)
 
@@ -433,7 +445,7 @@ def _wait_s(context: Context, incident: Incident, problem: Problem, status: Stat
 
 def flapping_wait_s(subject: str, problem: Problem, settings: Settings) -> float:
     """How long a flapping problem must not fail before it has ended, unless `alerting.flap` is set."""
-    return min(max(2 * problem.gap_s, WAIT_MIN_INTERVALS * interval_s(subject, settings)), WAIT_MAX_S)
+    return min(max(2 * problem.gap_s, shortest_wait_s(subject, settings)), WAIT_MAX_S)
 
 
 def _with_conditions(context: Context, subject: str, course: Course, status: Status) -> Course:

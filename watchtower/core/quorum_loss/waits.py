@@ -2,6 +2,7 @@
 
 The end of such a problem is reported only after its wait, which this peer's probes prolong. A failure during
 the wait is a new outage here: the ledger would report it once it has lasted, and cannot be written now.
+That outage ends the wait, so that its page cannot hide a later one.
 """
 
 from __future__ import annotations
@@ -32,18 +33,17 @@ class Wait:
 
     def __init__(self, incident: Incident, problem: Problem, context: Context) -> None:
         subject, settings, now = incident.service, context.settings, context.now
-        interval_s = problems.interval_s(subject, settings)
         self.incident = incident.number
         self.is_of_outage = bool(problem.number)
         self.is_running = True
         self.is_acknowledged = incident.ack is not None and problems.is_down(incident)
         self._subject = subject
         self._not_down_boot = now.boot
-        self._lasting_s = max(problems.LASTING_MIN_S, problems.LASTING_INTERVALS * interval_s)
+        self._lasting_s = problems.lasting_s(subject, settings)
         self._failure_s = self._probe_s = 0.0
         if problem.flapping:
             self._failure_s = problems.flapping_wait_s(subject, problem, settings)
-            self._probe_s = problems.WAIT_MIN_INTERVALS * interval_s
+            self._probe_s = problems.shortest_wait_s(subject, settings)
         left_s = problem.ends_wall - now.wall if problem.well_wall else self._failure_s
         self._ends_boot = now.boot + min(left_s, problems.WAIT_MAX_S)  # a clock may have been ahead
 
@@ -53,6 +53,8 @@ class Wait:
         if self._subject not in own.down:
             self._not_down_boot = boot
         self.is_acknowledged &= self.is_running and boot - self._not_down_boot < self._lasting_s
+        if self.is_of_outage and self._subject in own.down and not self.is_acknowledged:
+            self.is_running, self._ends_boot = False, boot
         is_warned = self._subject in own.warned
         if not self.is_running or self._subject in own.up or (is_warned and self.is_of_outage):
             return

@@ -406,6 +406,18 @@ def test_the_acknowledgement_of_a_warning_during_the_wait_covers_no_failure(is_f
     assert (day.incident("shop").ack is None) is is_for_warning
 
 
+def test_an_acknowledged_outage_changes_nothing_about_the_flapping_warning_around_it() -> None:
+    day = Day()
+    for status in ("slow", "up") * 3:
+        day.be(status, 10)
+    day.acknowledge("shop")
+    of_warning = day.incident("shop").ack
+    day.be("down", 200)
+    day.acknowledge("shop")
+    assert day.be("slow", 40) == ["eased", "pager closes"]
+    assert day.incident("shop").ack == of_warning
+
+
 @BETWEEN
 def test_an_acknowledgement_ends_with_a_wait_that_passed_while_no_peer_ran(well: str) -> None:
     day = flapping(well)
@@ -473,6 +485,15 @@ def test_requests_that_keep_failing_are_no_new_warning_behind_their_outage(well:
     assert day.be(well, 200) == []
     day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=vote.since_wall)}}
     assert day.be(well, 5) == ["firing" if well == "up" else "changed"]
+
+
+@pytest.mark.parametrize(("well", "warning", "kind"), [("up", "cert", "firing"), ("cert", "both", "changed")])
+def test_requests_that_keep_failing_hide_no_new_warning(well: str, warning: str, kind: str) -> None:
+    day = flapping(well)
+    vote = replace(VOTES["down"], since_wall=WALL + day.now_s, failed_probes=(5, 10), keeps_failing=True)
+    day.votes_of = {"c": {"shop": vote}}
+    assert day.be(well, 150) == []
+    assert day.be(warning, 5) == [kind]
 
 
 @BETWEEN

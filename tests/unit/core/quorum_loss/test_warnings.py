@@ -129,9 +129,9 @@ def test_a_failure_during_the_wait_is_a_new_outage(is_acknowledged: bool) -> Non
     peer = alone_during(*THREE_OUTAGES, ("up", 600), is_acknowledged=is_acknowledged)
     assert news(peer, 30, "shop") == DOWN
     assert news(peer, 300, "shop") == [("standby", "DOWN")]
-    assert news(peer, 1_190, up=SHOP) == []
     closed = [("pager", "RECOVERED"), ("standby", "RECOVERED")]
     assert news(peer, 20, up=SHOP) == RECOVERED + closed
+    assert news(peer, 900, up=SHOP) + news(peer, 30, "shop") == DOWN
 
 
 @pytest.mark.parametrize("status", ["down", "slow"])
@@ -158,10 +158,9 @@ def test_no_acknowledgement_holds_after_the_recovery_and_a_restart() -> None:
     assert news(peer, 30, "shop") == DOWN
 
 
-def test_a_flapping_outage_that_nobody_has_acknowledged_is_reported_once_more() -> None:
+def test_a_flapping_outage_that_nobody_has_acknowledged_is_reported_again() -> None:
     peer = alone_during(*RELAPSING, is_acknowledged=False)
     assert news(peer, 30, "shop") == DOWN
-    assert news(peer, 30, up=SHOP) + news(peer, 30, "shop") == []
 
 
 def test_a_failure_that_lasts_ends_the_acknowledgement() -> None:
