@@ -109,6 +109,10 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
         is_noted = "keeps failing" in line or (line == self.subject and "It keeps failing" in self.text)
         return is_noted or "FLAPPING" in line
 
+    def is_partial_warning(self, service: str) -> bool:
+        """Whether it calls the service partial. That is an outage if it is critical."""
+        return "PARTIAL" in self.about(service) and (self.is_summary or "Severity: critical" not in self.text)
+
     def leaves_warning(self, service: str) -> bool:
         """Whether it says that only the outage of the service has ended."""
         lists = (part for part in self.text.split("\n\n") if part.startswith("Outage ended ("))
@@ -201,7 +205,7 @@ def _name(line: str, text: str) -> str:
     """The service that a line begins with. An alert from Prometheus is known by its pod."""
     if _OWN.match(line):
         return OWN
-    name = re.split(r"[ :,]", line)[0]
+    name = re.split(r"[ :,;]", line)[0]
     pod = _POD.search(text) if name == "PodRestarts" else None
     return pod[1] if pod else name
 
@@ -222,7 +226,7 @@ class Reader:
                 said[name] = self._warned.get(name, said[name])
             elif word is not Word.DOWN:
                 self._warned.pop(name, None)
-            elif claim_of(delivery, name) is Claim.WARNING or "PARTIAL" in delivery.about(name):
+            elif claim_of(delivery, name) is Claim.WARNING or delivery.is_partial_warning(name):
                 self._warned[name] = word, delivery
         self.last |= said
         if delivery.is_confirmed:
