@@ -198,8 +198,10 @@ def _changed(context: _Context) -> _Opening:
     down = next((vote for vote in notice.evidence if vote.opinion is Opinion.DOWN), None)
     if down is None:
         return replace(opening, remark="Another of its conditions fails.")
-    remark = f"Peer {clean(down.peer, NAME_MAX)} sees it down: {wording.cause((down,))}."
-    return replace(opening, remark=remark, evidence=(down,))
+    seen = f"Peer {clean(down.peer, NAME_MAX)} sees it down"
+    if wording.failed_probes(notice.evidence):
+        seen = "Some of its requests fail"
+    return replace(opening, remark=f"{seen}: {wording.cause((down,))}.", evidence=(down,))
 
 
 def _reminder(context: _Context) -> _Opening:

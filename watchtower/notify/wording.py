@@ -260,8 +260,7 @@ def score(evidence: tuple[Evidence, ...]) -> str:
 
 def failed_probes(evidence: tuple[Evidence, ...]) -> str:
     """`4 of the last 10 probes failed` for a service that fails some of its requests, or ""."""
-    counts = (item.failed_probes for item in evidence if item.failed_probes and item.opinion is Opinion.DOWN)
-    counted = max(counts, default=None)
+    counted = max((item.failed_probes for item in evidence if item.failed_probes), default=None)
     return failed_probes_text(counted) if counted else ""
 
 

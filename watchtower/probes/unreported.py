@@ -77,8 +77,7 @@ def _significant_fields(vote: Vote | None) -> tuple[object, ...] | None:
     if vote is None:
         return None
     answer = "" if phrases.dns_answer(vote.text) is None else vote.text
-    is_intermittent = vote.opinion is Opinion.DOWN and bool(vote.failed_probes)
-    pattern = is_intermittent, vote.keeps_failing
+    pattern = bool(vote.failed_probes), vote.keeps_failing
     return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, pattern
 
 

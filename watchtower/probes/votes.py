@@ -188,7 +188,8 @@ class Vantage:
         was_failing = track.is_failing
         recheck_s = self._record(result, track, now)
         track = self._tracks[name]  # `_record` may have replaced it
-        if name in self._notable or name in self._compared or not track.is_plain:
+        is_counted = name in self._listed and self._listed[name].failed_probes
+        if name in self._notable or name in self._compared or is_counted or not track.is_plain:
             self._notable[name] = self._touched[name] = None
         if track.is_failing is not was_failing:
             self._others.suspects.discard(name)

@@ -11,6 +11,7 @@ from watchtower.core.model import EVIDENCE_TEXT_MAX, ResultKind, Vote
 from watchtower.core.records.revisions import Revision
 from watchtower.core.settings import ProbeSettings, Service
 from watchtower.core.targets import PeerTarget
+from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.probes.track import Track
 
 SUSPECT = Vote(opinion=UP, suspect=True)
@@ -165,6 +166,19 @@ def test_an_up_vote_is_explicit_while_others_see_trouble(trouble: Vote) -> None:
     watch.others_see({}, "b")
     watch.settle()
     assert watch.book.state.row("a").votes == {}
+
+
+def test_the_count_of_failed_probes_is_withdrawn_when_they_are_past() -> None:
+    watch = Watch("web")
+    watch.book.state = replace(watch.book.state, gate=PROBLEMS_SINCE)
+    watch.all_up()
+    watch.others_see({"web": down()}, "b")
+    watch.see("web", DOWN, UP, DOWN, UP, UP)
+    assert watch.vote("web").failed_probes == (2, 6)
+    for _ in range(10):
+        watch.see("web", UP)
+        watch.settle()
+    assert not watch.vote("web").failed_probes
 
 
 def test_an_up_vote_is_explicit_during_an_incident() -> None:

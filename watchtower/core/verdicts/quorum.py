@@ -94,9 +94,13 @@ def judge(
 
 
 def failed_probes(votes: Sequence[Vote]) -> tuple[int, int] | None:
-    """The count of a failing peer, if the service fails some of its requests."""
-    down = (vote for vote in _intermittent(votes) if vote.opinion is Opinion.DOWN)
-    return max((vote.failed_probes for vote in down if vote.failed_probes), default=None)
+    """The highest count of a peer, if one sees the service down and it fails some of its requests.
+
+    A balancer that takes turns may give that peer the dead backend every time, so any peer's count will do.
+    """
+    if not any(vote.opinion is Opinion.DOWN for vote in votes):
+        return None
+    return max((vote.failed_probes for vote in _intermittent(votes) if vote.failed_probes), default=None)
 
 
 def _intermittent(votes: Sequence[Vote]) -> list[Vote]:

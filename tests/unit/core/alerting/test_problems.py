@@ -453,6 +453,18 @@ def test_a_service_that_fails_some_requests_is_described_so() -> None:
     assert day.until(200).last().outline.headline == "shop fails from some locations"
 
 
+@BETWEEN
+def test_a_peer_that_always_gets_the_dead_backend_is_not_blamed(well: str) -> None:
+    """Behind a balancer that takes turns, the probes of another peer fail too, and its rechecks succeed."""
+    day = Day()
+    day.be(well, 5)
+    in_turn = replace(VOTES.get(well, Vote(opinion=Opinion.UP)), failed_probes=(5, 10))
+    day.votes_of = {"a": {"shop": replace(VOTES["down"], since_wall=WALL + 5)}, "c": {"shop": in_turn}}
+    day.be(well, 130)
+    assert "(HTTP 503) 5 of the last 10 probes failed" in day.last().subject
+    assert "of its requests" in day.last().summary
+
+
 def fail_probes(day: Day, well: str, rounds: int, kind: ResultKind = ResultKind.STATUS) -> list[str]:
     """Once in each interval a probe of one peer fails, and its recheck succeeds."""
     vote = VOTES.get(well, Vote(opinion=Opinion.UP))
