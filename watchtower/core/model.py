@@ -49,7 +49,7 @@ UNPROVEN_KEPT: Final = 50
 DRILL_PREFIX: Final = "drill/"
 """A fire drill on the channel `chat` is an incident of the subject `drill/chat`."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 19
+COMMAND_VERSION: Final = 20
 
 
 class Instant(Struct, frozen=True, kw_only=True):

@@ -128,3 +128,7 @@ RARE_PRUNING_SINCE: Final = 18
 PROBLEMS_SINCE: Final = 19
 """An incident has a `course`: its outages and its warning each have their own alerts, pages and end. Votes
 name the failing conditions, and count the failed probes."""
+
+TOGETHER_SINCE: Final = 20
+"""Alerts that follow each other on a channel for people wait for a digest, and dependents wait for a minute
+after the recovery of their cause."""
