@@ -392,8 +392,8 @@ def _(patch):
     def faulty_recorded(state, item, entry, command):
         return recorded(state, item, entry, replace(command, retry_after_s=0.0))
 
-    def faulty_with_channel(state, name, command):
-        return learned(state, name, replace(command, retry_after_s=0.0))
+    def faulty_with_channel(state, item, command):
+        return learned(state, item, replace(command, retry_after_s=0.0))
 
     patch(outbox, "_recorded", faulty_recorded)
     patch(outbox, "_with_channel", faulty_with_channel)

@@ -839,7 +839,7 @@ class ChannelRow(Struct, frozen=True, kw_only=True):
     `recent`: when the latest attempts reached it.
     `hour`, `hour_sent`: hours since 1970, and the messages delivered or possibly delivered in that hour.
     `trouble`, `trouble_wall`: a permanent error, or "", and since when.
-    `accepted_wall`: the last delivery.
+    `accepted_wall`: the last delivery. `alerted`: the same for each `outbox.sort_of` alerts.
     """
 
     retry_at_wall: float = field(default=0.0, name="rest_until_wall")
@@ -851,6 +851,7 @@ class ChannelRow(Struct, frozen=True, kw_only=True):
     trouble: str = ""
     trouble_wall: float = 0.0
     accepted_wall: float = 0.0
+    alerted: dict[str, float] | UnsetType = UNSET
 
 
 def last_accepted_wall(rows: Mapping[str, ChannelRow], name: str, now_wall: float) -> float:

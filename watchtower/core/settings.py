@@ -326,6 +326,10 @@ PAGERS: Final = frozenset(
      "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates")
 )  # fmt: skip
 """Schemes of on-call services, which merge messages with the same key into a page that must be closed."""
+PROGRAMS: Final = frozenset(
+    ("json", "jsons", "form", "forms", "xml", "xmls", "amqp", "amqps", "mqtt", "mqtts", "syslog", "rsyslog")
+)
+"""Schemes of webhooks, brokers and logs."""
 
 
 class Channel(Struct, frozen=True, kw_only=True):
@@ -429,6 +433,11 @@ class Channel(Struct, frozen=True, kw_only=True):
     def is_pager(self) -> bool:
         """True for an on-call service."""
         return self.schema in PAGERS
+
+    @property
+    def is_for_people(self) -> bool:
+        """True for a chat, mail, push or on-call service, where each message interrupts somebody."""
+        return self.schema not in PROGRAMS and not self.dead_mans_switch
 
     @property
     def written_schema(self) -> str:

@@ -10,13 +10,14 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from functools import cache, partial
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import changes
-from watchtower.core.alerting import queue
+from watchtower.core.alerting import digest_waits, queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
 from watchtower.core.ledger.pagers import is_shared
 from watchtower.core.model import (
@@ -509,10 +510,12 @@ def _busy_channels(state: State, settings: Settings, now_wall: float) -> Iterato
     for name, row in state.channels.items():
         if any(0 <= now_wall - wall < EVERY_S for wall in row.recent):
             yield name
+    waits = cache(partial(digest_waits.until_walls, state, settings, now_wall=now_wall))
     for item in queue.sendable(state, settings):
         name, row = item.channel, state.channels.get(item.channel, ChannelRow())
         channel = channel_state(
             settings.channels.get(name), name, row, turns=(item.sender,), closed={}, now_wall=now_wall
         )
-        if item.stage is Stage.CLAIMED or next_attempt(item, channel, now_wall).at_wall < now_wall + EVERY_S:
+        due_wall = next_attempt(item, replace(channel, waits=waits(name)), now_wall).at_wall
+        if item.stage is Stage.CLAIMED or due_wall < now_wall + EVERY_S:
             yield name

@@ -32,7 +32,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.alerting import muting, queue
+from watchtower.core.alerting import digest_waits, muting, queue
 from watchtower.core.alerting.delivery import (
     LATE_MAX,
     ChannelState,
@@ -701,7 +701,8 @@ class Timers:
         channel = channel_state(configured, name, row, turns=(me,), closed={}, now_wall=now.wall)
         if channel.slowed and name not in self._urgent:
             self._urgent[name] = urgent_messages(self._state, name)
-        return replace(channel, urgent=self._urgent.get(name, frozenset()))
+        waits = digest_waits.until_walls(self._state, settings, name, now.wall)
+        return replace(channel, urgent=self._urgent.get(name, frozenset()), waits=waits)
 
     def due_boot(
         self, item: Notification, channel: ChannelState, now: Instant, *, is_moot: bool = False

@@ -7,14 +7,14 @@ Flapping is no such reason for an outage.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import dropwhile
 from typing import Final
 
 from simulation import audience, placement
 from simulation.audience import Promise
 from simulation.plans import PODS
-from simulation.receivers import OWN, Delivery
+from simulation.receivers import OWN, Claim, Delivery, Word, claim_of, read
 from simulation.rules.facts import Facts, Seconds, periods
 from simulation.targets import NAMED, PARTLY
 
@@ -28,6 +28,8 @@ MILD_S: Final = 300
 """The same for what is not critical. A channel also pauses this long after a permanent error."""
 RECONNECT_S: Final = 60
 """After its cause has recovered, a service waits a minute at most."""
+DIGEST_S: Final = 15
+"""The longest wait of a message for others that fail or recover with it (guarantee 19)."""
 PAGE_S: Final = 4
 """The most that a slow request to a pager, or one outside the ledger, keeps the next one waiting."""
 CRASH_LOOP_STARTS: Final = 4
@@ -55,6 +57,7 @@ def overdue(
     *,
     extra_s: float = 0.0,
     is_critical: bool = True,
+    waited_s: Callable[[range], float] = lambda _: 0.0,
 ) -> Iterator[range]:
     """The periods of `wrong` that last too long. At the end of a run, the healing has ended all faults."""
     troubles = troubled(facts, channels)
@@ -63,7 +66,7 @@ def overdue(
         calm = counted - troubles
         if period[-1] == facts.end:
             calm |= counted & facts.since(facts.healed_at + 1)
-        spare_s = extra_s + slowed_s(facts, channels, period, is_critical=is_critical)
+        spare_s = extra_s + waited_s(period) + slowed_s(facts, channels, period, is_critical=is_critical)
         if (
             len(calm) > calm_s(facts, service) + spare_s
             or len(counted) > troubled_s(facts, service, period) + spare_s
@@ -96,6 +99,45 @@ def troubled_s(facts: Facts, service: str, period: Iterable[int]) -> float:
     alone_s = len(facts.without_majority.intersection(period))
     waited_s = min(alone_s, facts.settings.cluster.without_quorum.after_s + CALM_S)
     return found_s(facts, service) + TROUBLED_S + waited_s
+
+
+def alert_waits_s(facts: Facts, promise: Promise, period: range) -> float:
+    """Guarantee 19: an alert waits after one that was as severe, and a step after a digest."""
+    wait_s = _digest_s(facts, promise.service)
+    for delivery in facts.deliveries:
+        if delivery.channel in promise.channels and period[0] - wait_s <= delivery.at < period[-1]:
+            claims = [claim_of(delivery, name) for name, word in read(delivery).items() if word is Word.DOWN]
+            is_as_severe = any(promise.is_warning or claim is not Claim.WARNING for claim in claims)
+            if (
+                is_as_severe
+                and not delivery.closes
+                and facts.settings.channels[delivery.channel].is_for_people
+            ):
+                return wait_s
+    is_after_digest = promise.is_step and _was_in_digest(facts, promise.service, (), period[-1])
+    return wait_s if is_after_digest else 0.0
+
+
+def recovery_waits_s(facts: Facts, name: str, channel: str, at: float) -> float:
+    """Guarantee 19: the recoveries of a digest's members wait for each other, except on a pager."""
+    configured = facts.settings.channels[channel]
+    does_wait = configured.is_for_people and not configured.is_pager
+    return _digest_s(facts, name) if does_wait and _was_in_digest(facts, name, (channel,), at) else 0.0
+
+
+def _digest_s(facts: Facts, name: str) -> float:
+    return min(interval_s(facts, name), DIGEST_S)
+
+
+def _was_in_digest(facts: Facts, name: str, channels: Sequence[str], at: float) -> bool:
+    """Whether a digest has reported the failure that the last messages before that time were about."""
+    last: dict[str, bool] = {}
+    for delivery, word in facts.statements(name, *channels):
+        if delivery.at < at and word is Word.DOWN:
+            last[delivery.channel] = last.get(delivery.channel, False) or delivery.is_summary
+        elif delivery.at < at and word is not Word.PAST and not delivery.leaves_warning(name) and name != OWN:
+            last[delivery.channel] = False
+    return any(last.values())
 
 
 # The reasons for which the clock stops

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -43,8 +44,9 @@ def alerted(facts: Facts) -> Iterator[Breach]:
         stopped |= _after_unknown_end(facts, promise)
         extra_s = _waits_s(facts, promise) + promise.held_s
         is_critical = not promise.is_warning
+        waited_s = partial(clock.alert_waits_s, facts, promise)
         for period in clock.overdue(
-            facts, wrong, stopped, name, channels, extra_s=extra_s, is_critical=is_critical
+            facts, wrong, stopped, name, channels, extra_s=extra_s, is_critical=is_critical, waited_s=waited_s
         ):
             what = "has a warning" if promise.is_warning else "is down"
             text = f"{name} {what}, and {' or '.join(channels)} does not show it {_when(period)}"
@@ -122,6 +124,7 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
     if not is_critical:
         stopped |= facts.without_majority
     held_s = max(audience.held_s(facts.shape, name) for name in names)
+    held_s += max(clock.recovery_waits_s(facts, name, by.channel, by.at + 1) for name in names)
     slowest = max(names, key=lambda name: clock.found_s(facts, name))
     warned = {name: facts.warned(name) & wrong for name in names}
     lateness = {"": wrong.difference(*warned.values()), "warning": wrong}
@@ -183,6 +186,8 @@ def _recent(facts: Facts, name: str, delivery: Delivery) -> range:
         stopped |= facts.without_majority
         allowed_s = clock.troubled_s(facts, name, before)
     allowed_s += audience.held_s(facts.shape, name) + clock.slowed_s(facts, channels, [at], is_critical=False)
+    if read(delivery)[name] is Word.UP:
+        allowed_s += clock.recovery_waits_s(facts, name, delivery.channel, delivery.at)
     counted = [0, *(second for second in before if second not in stopped)]
     return range(counted[-round(allowed_s) :][0], at + 1)
 

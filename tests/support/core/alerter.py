@@ -10,7 +10,7 @@ from support.core.checked_passes import CheckedAgenda, CheckedObserver, agenda_p
 
 from watchtower.config.loader import load
 from watchtower.core import commands as c
-from watchtower.core.alerting import muting, queue
+from watchtower.core.alerting import digest_waits, muting, queue
 from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import COMMAND_VERSION, Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
@@ -112,6 +112,7 @@ class Alerter:
             one
             for one in queue.sendable(book.state, settings)
             if not muting.unwanted(book.state, settings, one, wall)
+            if one.id not in digest_waits.until_walls(book.state, settings, one.channel, wall)
         ]
         for item in {one.channel: one for one in wanted[::-1]}.values():
             assert book.claim(item, item.sender, policy_rev=book.state.policy_rev).ok

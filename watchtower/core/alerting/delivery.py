@@ -10,8 +10,9 @@ It is used by `decide` (who sends, what falls back), by the dispatcher (when) an
     rejected              after BACKOFF_S, or the channel's Retry-After if that is longer
     ambiguous             after BACKOFF_S; after LATE_MAX possible copies, after LATE_BACKOFF_S
 
-The limits and breakers of the channel add to that. So does a permanent error of a channel with a fallback: it
-is tried only every TROUBLED_RETRY_S. The fallback gets a copy (`_fallback_reason`), and the original stays.
+The limits and breakers of the channel add to that, and digest_waits.py before the first attempt. A channel
+with a permanent error and a fallback is tried only every TROUBLED_RETRY_S. The fallback gets a copy
+(`_fallback_reason`), and the original stays.
 
 Two more waits are the sender's (notify/claims.py): for older notifications of the same lane, and after an
 ambiguous attempt for its claim to expire, which takes about 16 s. `outcome_of` and `_ending_without_request`
@@ -51,7 +52,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.rules import oncall
 from watchtower.core.settings import Channel, Rate, Settings
-from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE
+from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE, TOGETHER_SINCE
 
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 DEFERRALS_MAX: Final = 3
@@ -71,6 +72,8 @@ FALLBACK_AFTER_S: Final = {Severity.CRITICAL: 55.0, Severity.WARNING: 300.0, Sev
 """The deadlines leave the fallback a few seconds to deliver a critical alert within a minute."""
 SLOWED_S: Final = {Severity.CRITICAL: 45.0, Severity.WARNING: 290.0, Severity.INFO: 290.0}
 """The pause between messages beyond the hourly limit; shorter than FALLBACK_AFTER_S."""
+TOGETHER_MAX_S: Final = 15.0
+"""The longest wait of a message for others that belong into one digest with it."""
 GATHER_S: Final = 5.0
 BUSY_PER_MINUTE: Final = 10
 """Recoveries are gathered for GATHER_S on a channel that is this busy and has used half its hourly limit."""
@@ -102,7 +105,8 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     `elsewhere`: ids already copied to the fallback. `dead`: ids given up, or refused for their content.
     `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
     pager. `is_near_limit`: a storm is using up its hourly limit. `urgent`: its `urgent_messages`, while
-    it is slowed.
+    it is slowed. `waits`: its `digest_waits.until_walls`, which only senders and the API fill in.
+    `fallback_waits`: a copy for its fallback may have such a wait.
     """
 
     name: str
@@ -122,6 +126,8 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     elsewhere: frozenset[str] = frozenset()
     is_pager: bool = False
     copies_recoveries: bool = True
+    waits: dict[str, float] = {}
+    fallback_waits: bool = False
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -150,6 +156,8 @@ def _channel_delays(item: Notification, channel: ChannelState) -> Iterator[Delay
     if is_gathered(item, channel):
         since_wall = min(item.created_wall, channel.latest_wall)
         yield Delay(since_wall + GATHER_S, "the channel is near its hourly limit")
+    if item.id in channel.waits:
+        yield Delay(channel.waits[item.id], "it waits for others, to be sent with them in one digest")
 
 
 def _is_drill(item: Notification) -> bool:
@@ -382,7 +390,10 @@ def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_w
     `gated` is what delays it now, or "".
     """
     after_s = FALLBACK_AFTER_S[item.notice.severity]
-    is_delayed = bool(gated) or item.failures > 0 or item.lane in channel.stuck
+    is_failing = item.failures > 0 or item.lane in channel.stuck
+    if is_failing and item.stage is Stage.DIGESTED and channel.fallback_waits:
+        after_s -= TOGETHER_MAX_S  # the copies need that time to become one digest again
+    is_delayed = bool(gated) or is_failing
     since_wall = outbox.waits_since_wall(item, now_wall)
     if is_delayed and now_wall - since_wall > after_s:
         return _reason_text(
@@ -481,6 +492,7 @@ def channel_states(
             fallback=fallbacks.get(name, ""),
             is_pager=settings.is_pager_to_all(name, state.gate),  # any peer may have to close its pages
             copies_recoveries=fallback is None or (fallback.resolved and not fallback.is_pager),
+            fallback_waits=fallback is not None and fallback.is_for_people and state.gate >= TOGETHER_SINCE,
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(copied.get(name, ())),

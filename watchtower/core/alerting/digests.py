@@ -1,7 +1,7 @@
-"""Fewer messages for busy or failing channels: digests, and the notice of the hourly limit.
+"""Fewer messages in a storm: digests, and the notice of the hourly limit.
 
-An alert for an idle channel is sent at once. Only alerts queued for a busy channel are grouped, in lane
-order, into its latest unsent digest or a new one. A digest that is refused for its content is halved.
+Alerts that wait for others (digest_waits.py) or for a busy channel are grouped, in lane order, into an
+unsent digest or a new one. A digest that is refused for its content is halved.
 The groups of routes are kept apart, unless there are too many.
 """
 
@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import indexes, phrases
-from watchtower.core.alerting import muting, queue, routing
+from watchtower.core.alerting import digest_waits, muting, queue, routing
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import (
     Context,
@@ -40,7 +40,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
-from watchtower.core.versions import DIGEST_PAGES_SINCE
+from watchtower.core.versions import DIGEST_PAGES_SINCE, TOGETHER_SINCE
 
 WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
@@ -60,7 +60,8 @@ def digests(context: Context) -> Iterator[Command]:
         if name in context.settings.channels:
             yield from _drop_outdated(context, items)
         if name in context.settings.alert_channels:
-            channel = channels(context)[name]
+            waits = digest_waits.until_walls(context.state, context.settings, name, context.now.wall)
+            channel = replace(channels(context)[name], waits=waits)
             yield from _limit_notice(context, channel)
             yield from _digest(context, channel, items)
             yield from _split(context, channel, items)
@@ -68,26 +69,34 @@ def digests(context: Context) -> Iterator[Command]:
 
 def _digest(context: Context, channel: ChannelState, items: list[Notification]) -> Iterator[Command]:
     """Move queued alerts into a digest. `items` are the channel's unfinished messages, oldest first."""
-    known = _unsent_digest(context, channel.name)
+    unsent = _unsent_digests(context, channel)
     singled_out = [item for item in items if item.is_singled_out]
     refuses_all = len(singled_out) > REFUSED_MAX
     if singled_out and not refuses_all:
         # A digest with these items would be refused too, and later items of their lanes would block it.
         blocked = _blocked_lanes(context.state, singled_out)
         items = [item for item in items if item.lane not in blocked and item not in singled_out]
-        if known is not None and blocked & lanes(context.state, known):
-            known = None
+        unsent = [digest for digest in unsent if not blocked & lanes(context.state, digest)]
     joining = _joinable(context, channel, items)
+    if channel.waits and not channel.slowed and not _is_busy(channel, items, context.now.wall):
+        # The others are about to be sent, and would take the waiting ones with them.
+        leaving = {item.lane for item in joining if item.id not in channel.waits}
+        joining = [item for item in joining if item.lane not in leaving]
     failing_digest = next(filter(_is_failing_digest, items), None)
     if failing_digest is not None and (channel.trouble or refuses_all):
         # The digest itself may be what is rejected, so a few alerts are tried singly. The rest is still
         # grouped, because the outbox is limited and shared by all channels.
         joining = _without_first(joining, WAITING_MAX)
-        if known is not None and known.id == failing_digest.id:
-            known = None
-    for page, alerts in _by_page(context, channel, joining, known):
-        if _has_room(context.state, channel, known, page, alerts):
-            yield _coalesced(context, channel, alerts, known, page)
+        unsent = [digest for digest in unsent if digest.id != failing_digest.id]
+    latest = unsent.pop() if unsent else None
+    for older in unsent:
+        for page, alerts in _by_page(context, channel, joining, older):
+            if _has_room(context.state, channel, older, page, alerts):
+                yield _coalesced(context, channel, alerts, older, page)
+                return
+    for page, alerts in _by_page(context, channel, joining, latest):
+        if _has_room(context.state, channel, latest, page, alerts):
+            yield _coalesced(context, channel, alerts, latest, page)
             return
         if _is_storm(alerts, channel, items, context.now.wall):
             yield _coalesced(context, channel, alerts, None, page)
@@ -312,29 +321,33 @@ def _without_first(joining: list[Notification], count: int) -> list[Notification
     return [item for item in joining if item.lane not in first]
 
 
-def _unsent_digest(context: Context, channel: str) -> Notification | None:
-    """The latest digest of the channel, if alerts can still join it."""
-    digests = [
-        item for item in notifications_by_subject(context).get(DIGEST_SUBJECT, ()) if item.channel == channel
-    ]
-    latest = max(digests, key=lambda item: item.order, default=None)
-    if latest is None or is_part(latest) or latest.notice.group:
-        return None
-    return latest if outbox.is_waiting(latest) else None
+def _unsent_digests(context: Context, channel: ChannelState) -> list[Notification]:
+    """The digests of the channel that alerts can still join, oldest first.
+
+    That is only the latest, except on a pager, where each page needs a digest of its own.
+    """
+    of_all = notifications_by_subject(context).get(DIGEST_SUBJECT, ())
+    digests = sorted((item for item in of_all if item.channel == channel.name), key=lambda item: item.order)
+    if not (channel.is_pager and context.state.gate >= TOGETHER_SINCE):
+        digests = digests[-1:]
+    return [item for item in digests if outbox.is_waiting(item) and not (is_part(item) or item.notice.group)]
 
 
 def _is_storm(
     joining: list[Notification], channel: ChannelState, items: list[Notification], now_wall: float
 ) -> bool:
-    """True if the channel is busy and many alerts wait, or several that its fallback has already."""
-    is_in_flight = any(item.stage in (Stage.CLAIMED, Stage.UNCERTAIN) for item in items)
-    fails = any(item.failures for item in items)
-    if channel.slowed or any(is_gathered(item, channel) for item in joining):
+    """True if several alerts wait for others, many for a busy channel, or several that its fallback has."""
+    if channel.slowed or any(is_gathered(item, channel) or item.id in channel.waits for item in joining):
         return len(joining) > 1
-    if not (is_in_flight or fails or channel.opens_wall(now_wall) > now_wall):
+    if not _is_busy(channel, items, now_wall):
         return False
     elsewhere = sum(item.id in channel.elsewhere for item in joining)
     return len(joining) > WAITING_MAX or elsewhere > 1
+
+
+def _is_busy(channel: ChannelState, items: list[Notification], now_wall: float) -> bool:
+    is_in_flight = any(item.stage in (Stage.CLAIMED, Stage.UNCERTAIN) for item in items)
+    return is_in_flight or any(item.failures for item in items) or channel.opens_wall(now_wall) > now_wall
 
 
 def _notice(context: Context, channel: ChannelState, alerts: list[Notification]) -> Notice:

@@ -14,7 +14,7 @@ from watchtower.core import indexes, phrases
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT, enqueue, is_waiting, worth_sending
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import NoticeKind, Notification, Stage, State
-from watchtower.core.versions import DIGEST_SPLITS_SINCE, PARTIAL_DIGESTS_SINCE
+from watchtower.core.versions import DIGEST_SPLITS_SINCE, PARTIAL_DIGESTS_SINCE, TOGETHER_SINCE
 
 MEMBERS_MAX: Final = 1_000
 
@@ -54,7 +54,7 @@ def _refusal(
     is_single = before + len(members) == 1 < len(command.members)
     if not members or is_unknown or is_single or before + len(members) > MEMBERS_MAX:
         return "nothing to tell, something unknown, or too much for one digest"
-    if known is not None and not (is_waiting(known) and not is_part(known) and _is_youngest(state, known)):
+    if known is not None and (not is_waiting(known) or is_part(known) or _overtakes(state, known, members)):
         return "the digest may have left, is a part, or is not the latest of its channel"
     if any(not _may_join(item, draft.channel) for item in members):
         return "not all of them wait for this channel"
@@ -63,9 +63,14 @@ def _refusal(
     return ""
 
 
-def _is_youngest(state: State, digest: Notification) -> bool:
+def _overtakes(state: State, digest: Notification, members: list[Notification]) -> bool:
+    """True if the new members of `digest` might pass what a younger digest has of their lanes."""
     digests = (item for item in indexes.of_incidents(state, (0,)) if item.lane == digest.lane)
-    return all(item.order <= digest.order for item in digests)
+    younger = [item for item in digests if item.order > digest.order]
+    if state.gate < TOGETHER_SINCE:
+        return bool(younger)
+    joining = {item.lane for item in members}
+    return any(joining & lanes(state, item) for item in younger if not item.stage.finished)
 
 
 def _may_join(item: Notification, channel: str) -> bool:

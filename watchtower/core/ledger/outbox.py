@@ -44,12 +44,14 @@ from watchtower.core.versions import (
     MARKED_IDS_SINCE,
     RESERVED_PLACES_SINCE,
     STORMS_SINCE,
+    TOGETHER_SINCE,
 )
 
 UNFINISHED_MAX: Final = 2_000
 RESERVED: Final = 50
 """Each channel has this many places even in a full outbox, so that another's backlog cannot block it."""
 REPEATED: Final = frozenset((NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.CHANGED))
+_NEW: Final = (NoticeKind.FIRING, NoticeKind.WORSENED, NoticeKind.SETTLED)
 _WITHDRAWN: Final = frozenset((Stage.CANCELLED, Stage.SUPERSEDED))
 _NEVER_SHED: Final = (
     NoticeKind.RESOLVED,
@@ -194,11 +196,12 @@ def settle(state: State, entry: Entry, command: c.Settle) -> Applied:
     if settled == item:
         return state, refuse("nothing changes")
     state = _put(state, _recorded(state, settled, entry, command))
-    return _with_channel(state, item.channel, command), DONE
+    return _with_channel(state, item, command), DONE
 
 
-def _with_channel(state: State, name: str, command: c.Settle) -> State:
-    """Update the channel's row by the outcome of an attempt."""
+def _with_channel(state: State, item: Notification, command: c.Settle) -> State:
+    """Update the row of the item's channel by the outcome of an attempt."""
+    name = item.channel
     outcome = command.outcome
     is_accepted = outcome is Outcome.ACCEPTED
     is_taken = outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS)
@@ -214,7 +217,14 @@ def _with_channel(state: State, name: str, command: c.Settle) -> State:
     if not is_accepted:
         trouble = (command.detail or outcome.value) if command.is_permanent else ""
         row = model.refused(row, command.at_wall, retry_after_s=command.retry_after_s, trouble=trouble)
+    if is_accepted and state.gate >= TOGETHER_SINCE and (sorts := _sorts_in(state, item)):
+        row = replace(row, alerted={**(row.alerted or {}), **dict.fromkeys(sorts, command.at_wall)})
     return replace(state, channels={**state.channels, name: row})
+
+
+def _sorts_in(state: State, message: Notification) -> list[str]:
+    parts = (part for part in with_members(state, [message]) if may_wait_for_others(part))
+    return sorted({sort_of(part.kind, part.notice.severity) for part in parts if part.kind.is_alert})
 
 
 def _accepted(item: Notification, *, is_current: bool) -> Notification:
@@ -285,6 +295,16 @@ def drop(transaction: Transaction, command: c.Drop) -> str:
 def lane_of(service: str, channel: str) -> str:
     """The lane of a service on a channel. Items of one lane are delivered in order."""
     return f"{service} {channel}"
+
+
+def may_wait_for_others(item: Notification) -> bool:
+    """False for what alerting/digest_waits.py leaves alone. A route's group has waits of its own."""
+    return item.kind.is_of_incident and not item.notice.group and not item.service.startswith(DRILL_PREFIX)
+
+
+def sort_of(kind: NoticeKind, severity: Severity) -> str:
+    """Alerts of one sort wait for each other. A message about something known delays nothing new."""
+    return f"{severity.value} {'new' if kind in _NEW else kind.value}"
 
 
 def transition_key(item: Notification, channel: str) -> TransitionKey:

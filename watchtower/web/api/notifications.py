@@ -17,7 +17,7 @@ from aiohttp import web
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from watchtower.core.alerting import groups
+from watchtower.core.alerting import digest_waits, groups
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.delivery import ChannelState, next_attempt
@@ -506,7 +506,11 @@ def _gates(snap: Snapshot) -> _Gates:
     alerter = snap.view.me if lease.released else lease.holder or snap.view.me
     context = Context(state, snap.settings, replace(snap.view, me=alerter), snap.now)
     due = {row: groups.due_wall(context, row) for row in groups.held(context)}
-    return _Gates(channels(context), outbox.lane_heads(state), due)
+    by_name = {
+        name: replace(channel, waits=digest_waits.until_walls(state, snap.settings, name, snap.now.wall))
+        for name, channel in channels(context).items()
+    }
+    return _Gates(by_name, outbox.lane_heads(state), due)
 
 
 def _wait_reason(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str, float]:
