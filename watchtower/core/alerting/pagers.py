@@ -131,7 +131,8 @@ def _page(context: Context, incident: Incident, new: _Alert, items: list[Notific
     earlier = earlier or [alert for alert in proposed if alert.channel == new.channel]
     if not earlier:
         page = _first_page(context, incident, new, [*sent, *proposed], items)
-        return page or _page_beside_others(context, incident, new, all_sent, items)
+        all_alerts = [*all_sent, *_proposed(context, incident.service)]
+        return page or _page_beside_others(context, incident, new, all_alerts, items)
     stale = {
         _extra_or_first(alert.page)
         for alert in earlier
