@@ -832,6 +832,13 @@ def by_stage(item: Notification) -> tuple[Stage, bool] | None:
 # Channels and fire drills
 
 
+class Alerted(Struct, frozen=True, kw_only=True, gc=False):
+    """When a channel accepted an alert, and its subject, or that of all digests."""
+
+    at_wall: float
+    subject: str
+
+
 class ChannelRow(Struct, frozen=True, kw_only=True):
     """Delivery state of a channel, updated whenever any peer settles an attempt, by that peer's clock.
 
@@ -839,7 +846,7 @@ class ChannelRow(Struct, frozen=True, kw_only=True):
     `recent`: when the latest attempts reached it.
     `hour`, `hour_sent`: hours since 1970, and the messages delivered or possibly delivered in that hour.
     `trouble`, `trouble_wall`: a permanent error, or "", and since when.
-    `accepted_wall`: the last delivery. `alerted`: the same for each `outbox.sort_of` alerts.
+    `accepted_wall`: the last delivery. `alerted`: the last one of each `outbox.sort_of` alerts.
     """
 
     retry_at_wall: float = field(default=0.0, name="rest_until_wall")
@@ -851,7 +858,7 @@ class ChannelRow(Struct, frozen=True, kw_only=True):
     trouble: str = ""
     trouble_wall: float = 0.0
     accepted_wall: float = 0.0
-    alerted: dict[str, float] | UnsetType = UNSET
+    alerted: dict[str, Alerted] | UnsetType = UNSET
 
 
 def last_accepted_wall(rows: Mapping[str, ChannelRow], name: str, now_wall: float) -> float:

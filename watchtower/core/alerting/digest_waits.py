@@ -5,8 +5,9 @@ that does not wait.
 
     the message                   waits
     an alert, step or reminder    until `wait_s` after the channel's last one of that sort, unless it is more
-                                  severe
+                                  severe, or that one was about the same subject alone
     a step, reminder or recovery  for `wait_s`, if its alert was in a digest whose other members may follow
+    a summary of missed outages   as long as their alerts would have
 
 The waits follow from the ledger alone, so they survive a failover. digests.py combines what waits.
 """
@@ -44,15 +45,21 @@ def until_walls(state: State, settings: Settings, name: str, now_wall: float) ->
     found: dict[str, float] = {}
     of_lanes: dict[str, float] = {}
     for message in reversed(queued):
-        parts = list(outbox.carried_by(state, message)) or [message]
+        parts = _parts(state, message)
         until_wall = math.inf if _can_grow(message) else 0.0
         for part in parts:
             if until_wall > now_wall:
                 until_wall = min(until_wall, of_lanes.get(part.lane, math.inf), waits.until_wall(part))
-        of_lanes |= {part.lane: until_wall for part in parts}
+        if message.kind is not NoticeKind.MISSED:  # it is in no lane of its members
+            of_lanes |= {part.lane: until_wall for part in parts}
         if until_wall > now_wall:
             found[message.id] = until_wall
     return found
+
+
+def _parts(state: State, message: Notification) -> list[Notification]:
+    """The members of a digest or a summary, or else the message."""
+    return list(filter(None, map(state.notifications.get, message.members))) or [message]
 
 
 def _can_grow(message: Notification) -> bool:
@@ -88,9 +95,10 @@ class _Waits:
         return until_wall
 
     def _previous_wall(self, item: Notification) -> float:
-        """When the channel last accepted an alert of the same sort that was as severe; 0.0 if never."""
+        """When the channel last accepted an alert of this sort and severity about something else, or 0.0."""
         as_severe = (severity for severity in Severity if severity.rank <= item.notice.severity.rank)
-        walls = (self._alerted.get(outbox.sort_of(item.kind, severity), 0.0) for severity in as_severe)
+        latest = (self._alerted.get(outbox.sort_of(item.kind, severity)) for severity in as_severe)
+        walls = (alerted.at_wall for alerted in latest if alerted and alerted.subject != item.service)
         return max((wall for wall in walls if wall <= self._latest_wall), default=0.0)
 
     def _follows_digest(self, item: Notification) -> bool:

@@ -125,10 +125,19 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
         made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush redates it
         has_waited = made_wall <= outbox.closed_wall(state, item) - WAITED_S
-        if name and name not in known and (has_waited or not known or item.lane in unended):
+        is_unknown = not _is_known(context, item, known)
+        if name and name not in known and (has_waited or is_unknown or item.lane in unended):
             known.add(name)
             missed.setdefault((name, _group(settings, item, name)), []).append(item)
     return missed
+
+
+def _is_known(context: Context, item: Notification, notified: set[str]) -> bool:
+    """True if the `notified` channels can stand for the item's. A webhook gets what people still wait for."""
+    channels = context.settings.channels
+    if item.channel in channels and channels[item.channel].is_for_people:
+        return any(name not in channels or channels[name].is_for_people for name in notified)
+    return bool(notified)
 
 
 def _counts_as_recovery(settings: Settings, item: Notification) -> bool:

@@ -25,6 +25,7 @@ from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
     UNFINISHED,
+    Alerted,
     Arrival,
     Attempt,
     ChannelRow,
@@ -218,7 +219,8 @@ def _with_channel(state: State, item: Notification, command: c.Settle) -> State:
         trouble = (command.detail or outcome.value) if command.is_permanent else ""
         row = model.refused(row, command.at_wall, retry_after_s=command.retry_after_s, trouble=trouble)
     if is_accepted and state.gate >= TOGETHER_SINCE and (sorts := _sorts_in(state, item)):
-        row = replace(row, alerted={**(row.alerted or {}), **dict.fromkeys(sorts, command.at_wall)})
+        latest = Alerted(at_wall=command.at_wall, subject=item.service)
+        row = replace(row, alerted={**(row.alerted or {}), **dict.fromkeys(sorts, latest)})
     return replace(state, channels={**state.channels, name: row})
 
 

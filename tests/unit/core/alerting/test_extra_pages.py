@@ -14,11 +14,12 @@ from support.core.builders import WALL
 
 from watchtower.core import phrases
 from watchtower.core.alerting import queue
+from watchtower.core.alerting.delivery import TOGETHER_MAX_S
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
-from watchtower.core.versions import EXTRA_PAGES_SINCE, PROBLEMS_SINCE
+from watchtower.core.versions import EXTRA_PAGES_SINCE, PROBLEMS_SINCE, TOGETHER_SINCE
 from watchtower.notify.acknowledged_pages import LedgerPages
 from watchtower.notify.render import SHARED_NOTE
 
@@ -137,7 +138,7 @@ def test_a_step_does_not_wake_again_when_the_incident_eases() -> None:
 def test_the_step_of_a_digest_is_one_page(notify: str, expected: list[str]) -> None:
     it = OnCall(f"notify: {notify}")
     it.storm()
-    assert it.woken(15, degraded=NAMES) == [f"{one} warning" for one in expected]
+    assert it.woken(15 + TOGETHER_MAX_S, degraded=NAMES) == [f"{one} warning" for one in expected]
     it.recover()
 
 
@@ -147,7 +148,7 @@ def test_outages_during_a_shared_warning_page_as_they_would_without_it(grouped: 
         before = len(it.pages)
         return [
             it.woken(5, down=NAMES[:1], degraded=warned),
-            it.woken(5, down=NAMES[:2], degraded=warned),
+            it.woken(TOGETHER_MAX_S, down=NAMES[:2], degraded=warned),
             (it.woken(40, down=NAMES[1:2], degraded=warned), len(it.pages) - before),
             (it.woken(40, degraded=warned), len(it.pages) - before),
         ]
@@ -161,7 +162,9 @@ def test_outages_during_a_shared_warning_page_as_they_would_without_it(grouped: 
 
 
 def test_a_shared_page_names_its_other_incidents() -> None:
+    """Before steps wait for each other, the first one opens the page."""
     it = OnCall("notify: teams")
+    it.book.state = replace(it.book.state, gate=TOGETHER_SINCE - 1)
     it.storm()
     it.woken(5, degraded=NAMES)
     assert it.messages("platform")[0].notes == (
@@ -229,6 +232,14 @@ def test_a_fallback_of_the_same_account_is_woken() -> None:
     it.broken = set()
     assert it.woken(down=ONE) == ["web critical"]
     it.recover()
+
+
+def test_a_warning_and_an_outage_that_fall_back_at_once_have_a_page_each() -> None:
+    it = OnCall("notify: web")
+    it.broken = {"web"}
+    it.woken(degraded=ONE)
+    it.woken(65, down=ONE)
+    assert len({one.thread for one in it.messages("spare") if one.service == "s1"}) == 2
 
 
 def test_closing_continues_after_a_failure() -> None:
@@ -400,7 +411,7 @@ def test_a_shared_page_is_acknowledged_with_its_last_open_member(grouped: str) -
     assert it.escalating() == 0
     for name in NAMES[1:]:
         it.withdraw(name)
-    assert it.woken(8, degraded=NAMES[1:]) == ["web warning"]
-    it.woken(8, degraded=NAMES)
+    assert it.woken(8 + TOGETHER_MAX_S, degraded=NAMES[1:]) == ["web warning"]
+    it.woken(8 + TOGETHER_MAX_S, degraded=NAMES)
     assert it.messages("web")[-1].thread not in it.acknowledged
     it.recover(130)  # s1 has returned at once, and is flapping

@@ -1,0 +1,195 @@
+"""What fails together is told together, with default timers."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+from support.core.builders import WALL
+from support.core.day import Day
+
+from watchtower.core.alerting import digest_waits
+from watchtower.core.model import Alerted
+from watchtower.core.versions import TOGETHER_SINCE
+
+NAMES = [f"s{number}" for number in range(10)]
+FILE = """
+notify:
+  chat: slack://T1/B1/C1
+  hook: json://hook.test
+  pager: {url: "jira://key/%23first", fallback: spare}
+  spare: opsimate://key@spare.test
+  standby: pagerduty://key@token
+escalation:
+  on-call: [{notify: [chat, hook, pager]}, {after: 1m, notify: standby}]
+services: {SERVICES, other: "http://other.test"}
+routes: [{match: {severity: critical}, notify: on-call}, {notify: [chat, pager]}]
+""".replace("SERVICES", ", ".join(f'{name}: "http://{name}.test"' for name in NAMES))
+
+
+class Storm(Day):
+    """Probes find one service a second."""
+
+    def __init__(self, text: str = FILE) -> None:
+        super().__init__(text)
+        self.until(1)
+
+    def wait(self, until_s: float) -> Storm:
+        self.be("up", until_s - self.now_s, "nothing")
+        return self
+
+    def spread(self, status: str, names: list[str] = NAMES) -> Storm:
+        for name in names:
+            self.be(status, 1, name)
+        return self
+
+    def told(self, channel: str, since_s: float = 0.0) -> list[tuple[float, str, int]]:
+        """The time since its first message, the kind and the number of services of each."""
+        got = [(at_s, one) for at_s, name, one in self.got if name == channel and at_s >= since_s]
+        got = [(at_s, one) for at_s, one in got if not one.service.startswith("channel/")]
+        return [(at_s - got[0][0], one.kind, len(one.members) or 1) for at_s, one in got]
+
+    def delay_s(self, status: str, name: str, channel: str) -> float:
+        """Change one service. How much later than at once the channel gets a message about it."""
+        began_s, before = self.now_s, len(self.got)
+        self.be(status, 20, name)
+        about = (
+            at_s
+            for at_s, to, one in self.got[before:]
+            if to == channel and name in (one.service, *(member.service for member in one.members))
+        )
+        return next(about) - began_s - AT_ONCE_S
+
+
+AT_ONCE_S = 0.5
+"""A status must hold for a moment."""
+TWO = [(0, "firing", 1), (15, "digest", 9)]
+
+
+@pytest.mark.parametrize("channel", ["chat", "pager"])
+def test_the_first_alert_leaves_at_once_and_the_others_as_one_digest(channel: str) -> None:
+    assert Storm().delay_s("down", "s0", channel) == 0
+    assert Storm().spread("down").wait(40).told(channel) == TWO
+
+
+def test_a_webhook_gets_each_alert_at_once() -> None:
+    assert Storm().spread("down").wait(40).told("hook") == [(at_s, "firing", 1) for at_s in range(10)]
+
+
+def test_a_group_keeps_its_own_waits() -> None:
+    grouped = FILE.replace("notify: on-call}", "notify: chat, group_by: [service], group_wait: 0s}")
+    assert [at_s for at_s, _, _ in Storm(grouped).spread("down").wait(40).told("chat")] == list(range(10))
+
+
+def test_nothing_waits_until_every_peer_knows_the_rule() -> None:
+    storm = Storm()
+    storm.book.state = replace(storm.book.state, gate=TOGETHER_SINCE - 1)
+    assert storm.spread("down").told("pager") == storm.told("hook")
+
+
+def test_each_digest_begins_another_wait_and_a_quiet_wait_ends_them() -> None:
+    storm = Storm().spread("down", NAMES[:4]).wait(20).spread("down", NAMES[4:]).wait(50)
+    assert storm.told("pager") == [(0, "firing", 1), (15, "digest", 3), (30, "digest", 6)]
+    assert storm.delay_s("down", "other", "pager") == 0
+
+
+def test_a_single_follower_keeps_its_own_message() -> None:
+    assert Storm().spread("down", NAMES[:2]).wait(30).told("chat") == [(0, "firing", 1), (15, "firing", 1)]
+
+
+def test_the_wait_is_one_interval_if_that_is_shorter() -> None:
+    storm = Storm(f"{FILE}defaults: {{interval: 5s, timeout: 2s}}\n").spread("down", NAMES[:4]).wait(20)
+    assert storm.told("pager") == [(0, "firing", 1), (5, "digest", 3)]
+
+
+@pytest.mark.parametrize("channel", ["chat", "pager"])
+@pytest.mark.parametrize("name", ["other", "s5"], ids=["unrelated", "behind its own warning"])
+def test_an_outage_during_a_storm_of_warnings_is_not_delayed(channel: str, name: str) -> None:
+    storm = Storm().spread("slow")
+    storm.be("down", 1.5, name)
+    assert (storm.last(channel).service, storm.last(channel).severity) == (name, "critical")
+
+
+def test_outages_and_warnings_that_alternate_open_one_page_each() -> None:
+    storm = Storm()
+    for name, status in zip(NAMES, ["down", "slow"] * 5, strict=True):
+        storm.be(status, 1, name)
+    assert [count for _, _, count in storm.wait(40).told("pager")] == [1, 4, 5]
+
+
+def test_a_step_or_an_alert_of_the_same_service_delays_no_outage() -> None:
+    storm = Storm(FILE.replace("notify: standby", "notify: pager"))
+    storm.be("down", 63, "s0")
+    assert storm.last("pager").kind == "escalation"
+    assert storm.delay_s("down", "other", "pager") == 0
+    storm.spread("down", ["s1"]).be("up", 3, "s1")
+    assert storm.delay_s("down", "s1", "pager") == 0
+
+
+def test_the_steps_of_a_digest_stay_together() -> None:
+    assert Storm().spread("down").wait(100).told("standby") == [(0, "escalation", 1), (16, "digest", 9)]
+    storm = Storm().spread("down")
+    storm.acknowledge("s0")
+    assert storm.wait(100).told("standby") == [(0, "digest", 9)]
+
+
+def test_steps_after_a_webhook_come_together_too() -> None:
+    storm = Storm(FILE.replace("[chat, hook, pager]", "hook")).spread("down").wait(100)
+    assert storm.told("standby") == [(0, "escalation", 1), (15, "digest", 9)]
+
+
+def test_recoveries_stay_together_and_pages_close_at_once() -> None:
+    storm = Storm().spread("down")
+    storm.be("down", 30, "s0")
+    storm.spread("up")
+    assert storm.pages == set()
+    assert storm.wait(90).told("chat", since_s=40) == [(0, "resolved", 1), (16, "digest", 9)]
+
+
+def test_other_recoveries_do_not_wait() -> None:
+    """Neither that of a service that was alerted by itself, nor that of the last member of a digest."""
+    storm = Storm().spread("down", NAMES[:3]).wait(35).spread("down", ["other"])
+    assert storm.delay_s("up", "s1", "chat") == 15
+    assert storm.delay_s("up", "other", "chat") == 0
+    assert storm.delay_s("up", "s2", "chat") == 0
+
+
+def test_a_new_outage_ends_the_wait_of_its_recovery() -> None:
+    storm = Storm().spread("down").wait(40)
+    storm.be("up", 3, "s5")
+    storm.be("down", 2, "s5")
+    assert [kind for _, kind, _ in storm.told("chat", since_s=40)] == ["resolved", "firing"]
+
+
+@pytest.mark.parametrize("lasts_s", [2, 8])
+def test_an_outage_that_ends_while_it_waits_is_in_a_summary(lasts_s: float) -> None:
+    storm = Storm().spread("down", ["s0"])
+    storm.be("down", lasts_s, "s1")
+    storm.be("up", 20, "s1")
+    assert [kind for _, kind, _ in storm.told("chat")] == ["firing", "missed"]
+    assert storm.told("pager") == [(0, "firing", 1)]
+
+
+def test_brief_outages_share_one_summary() -> None:
+    storm = Storm().spread("down").spread("up").wait(60)
+    assert [kind for _, kind, _ in storm.told("chat")].count("missed") == 1
+    assert all(any(name in str(one) for one in storm.messages("chat")) for name in NAMES)
+
+
+def test_a_fallback_gets_few_pages_within_a_minute() -> None:
+    storm = Storm()
+    storm.broken = {"pager"}
+    told = storm.spread("down").wait(65).told("spare")
+    assert sum(count for _, _, count in told) == len(NAMES)
+    assert len(told) <= 3
+
+
+@pytest.mark.parametrize("ahead_s", [5, 3_600])
+def test_a_clock_that_was_ahead_delays_nothing(ahead_s: float) -> None:
+    storm = Storm().spread("down", NAMES[:3])
+    state, now_wall = storm.book.state, WALL + storm.now_s
+    assert digest_waits.until_walls(state, storm.settings, "pager", now_wall)
+    assert not digest_waits.until_walls(state, storm.settings, "pager", WALL - ahead_s)
+    row = state.channels["pager"]
+    misdated = dict.fromkeys(row.alerted, Alerted(at_wall=now_wall + ahead_s, subject="s0"))
+    state = replace(state, channels={"pager": replace(row, alerted=misdated)})
+    assert not digest_waits.until_walls(state, storm.settings, "pager", now_wall)
