@@ -30,6 +30,7 @@ from watchtower.core.alerting import (
     assignment,
     context,
     delivery,
+    digest_waits,
     groups,
     holds,
     incidents,
@@ -2157,6 +2158,12 @@ def _(patch):
 def _(patch):
     """Each failure of a service that keeps failing has its own page."""
     patch(problems, "_keeps_failing", lambda *_: False)
+
+
+@fault("each-of-many-pages", PlanFile("each-of-many-pages"))
+def _(patch):
+    """Services that fail at the same moment open a page each."""
+    patch(digest_waits, "until_walls", lambda *_, **__: {})
 
 
 @fault(

@@ -20,7 +20,6 @@ def _is(wanted: str) -> Callable[[str, Breach, Facts], bool]:
 KNOWN_FAULTS: Final[dict[str, Callable[[str, Breach, Facts], bool]]] = {
     "reconnecting-dependents-page": _is("noise reconnecting"),
     "slow-need-is-not-named": _is("mentioned need"),
-    "each-of-many-pages": _is("noise failed together"),
 }
 
 

@@ -31,10 +31,10 @@ from watchtower.clock import SystemClock
 from watchtower.config import estimate
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.tolerated import IS_PLACEHOLDER
-from watchtower.core.alerting import mentions, muting, routing
+from watchtower.core.alerting import digest_waits, mentions, muting, routing
 from watchtower.core.commands import Answer, Command
 from watchtower.core.diagnostics.doctor import Tried
-from watchtower.core.formatting import duration_text, plural
+from watchtower.core.formatting import duration_text, listed, plural
 from watchtower.core.model import Level, State
 from watchtower.core.rules import matching
 from watchtower.core.rules.heartbeat import schedule_text
@@ -48,6 +48,7 @@ from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
 from watchtower.revisions.host_file import HostFile
 
+CHANNELS_NAMED_MAX: Final = 3
 SERVICES_SHOWN_MAX: Final = 200
 KINDS_SHOWN_MAX: Final = 4
 PAUSED_SHOWN_MAX: Final = 50
@@ -252,6 +253,7 @@ def _print_services(settings: Settings, loads: list[estimate.Load]) -> None:
     print_table("Services", ("service", "type", "probed", *times, "notify"), rows, optional=("if refused",))
     if len(services) > SERVICES_SHOWN_MAX:
         click.echo(f"... and {len(services) - SERVICES_SHOWN_MAX} more")
+    _print_digest_wait(settings)
     columns = ("peer", "probes/s", "by type", "CPU, % of a core", "sockets at most", "processes at most")
     print_table("Load, estimated", columns, map(_load_row, loads))
     if settings.spread:
@@ -262,6 +264,17 @@ def _print_services(settings: Settings, loads: list[estimate.Load]) -> None:
         )
     if settings.paused:
         click.echo(f"Paused by `enabled: false`: {', '.join(settings.paused[:PAUSED_SHOWN_MAX])}.")
+
+
+def _print_digest_wait(settings: Settings) -> None:
+    """Print what the times of the table leave out when several services fail."""
+    names = [name for name, channel in settings.alert_channels.items() if channel.is_for_people]
+    if names and len(settings.watched) > 1:
+        wait_s = max(digest_waits.wait_s(service.name, settings) for service in settings.watched)
+        click.echo(
+            f"If several fail together, the first is sent at once to {listed(names, CHANNELS_NAMED_MAX)}. "
+            f"The others follow in one digest, up to {wait_s:g} s later."
+        )
 
 
 def _service_row(service: Service, settings: Settings) -> Row:

@@ -235,8 +235,9 @@ def test_a_fallback_of_the_same_account_is_woken() -> None:
 
 
 def test_a_warning_and_an_outage_that_fall_back_at_once_have_a_page_each() -> None:
-    it = OnCall("notify: web")
-    it.broken = {"web"}
+    it = OnCall("notify: chat")
+    it.reload("chat: json://chat.test", "chat: {url: 'json://chat.test', fallback: spare}")
+    it.broken = {"chat"}
     it.woken(degraded=ONE)
     it.woken(65, down=ONE)
     assert len({one.thread for one in it.messages("spare") if one.service == "s1"}) == 2
