@@ -150,8 +150,18 @@ class Track:
                 return self.service.confirm.recheck_s
         elif BADNESS[result.opinion] and now_boot - took_s < self._awaited_boot - _TIMING_ERROR_S:
             return max(0.0, self._awaited_boot - now_boot) if recheck_s is None else recheck_s
+        elif self._has_unconfirmed_condition(result):
+            # Without a standing warning the vote would be suspect now, and the held alert would name this.
+            return recheck_s
         self._awaited_boot, self.is_awaited = math.inf, False
         return recheck_s
+
+    def _has_unconfirmed_condition(self, result: Result) -> bool:
+        """Whether a condition fails that the degraded vote does not have yet."""
+        old = self._evidence
+        if old is None or not old.opinion is result.opinion is Opinion.DEGRADED:
+            return False
+        return not set(result.conditions) <= set(old.conditions)
 
     def await_probe(self, since_boot: float) -> None:
         """Have the service probed again after each failed probe that has begun before `since_boot`."""

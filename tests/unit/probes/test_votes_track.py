@@ -199,3 +199,23 @@ def test_another_failing_condition_is_confirmed_like_a_failure() -> None:
         )
         seen.append(("".join(made.vote(at_boot).conditions or ()), recheck_s))
     assert seen[1:] == [("c", None), ("c", 1.0), ("c", None), ("c", 1.0), ("ct", None)]
+
+
+@pytest.mark.parametrize(
+    ("probes", "awaited"),
+    [(["ct", "ct"], [True, False]), (["ct", "c"], [True, False]), (["c"], [False])],
+)
+def test_a_held_alert_waits_until_another_condition_is_confirmed(
+    probes: list[str], awaited: list[bool]
+) -> None:
+    made, _ = track("")
+
+    def take(conditions: str, at_boot: float) -> bool:
+        made.take(replace(result("web", DEGRADED, at_boot=at_boot), conditions=tuple(conditions)), at_boot)
+        return made.is_awaited
+
+    take("c", 1)
+    take("c", 2)
+    made.await_probe(3)
+    made.show_awaited()
+    assert [take(conditions, at_boot) for at_boot, conditions in enumerate(probes, 10)] == awaited
