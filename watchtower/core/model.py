@@ -555,6 +555,7 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
 
     Alerts from Prometheus, drills, experiments and the incidents of earlier command versions have no
     `course`. With one, `ack` is that of its `problem`, and `ack_end` the line that has ended the last one.
+    `added_conditions`: the start of each failing condition that has joined its warning later.
     """
 
     number: int
@@ -577,6 +578,7 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
     course: Course | UnsetType = UNSET
     ack_end: Step | UnsetType = UNSET
     warning_ack: WarningAck | UnsetType = UNSET
+    added_conditions: dict[str, float] | UnsetType = UNSET
 
     @property
     def problem(self) -> Problem | None:

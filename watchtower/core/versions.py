@@ -131,4 +131,4 @@ name the failing conditions, and count the failed probes."""
 
 TOGETHER_SINCE: Final = 20
 """Alerts that follow each other on a channel for people wait for a digest, and dependents wait for a minute
-after the recovery of their cause."""
+after the recovery of their cause. An incident records when a condition has joined its warning."""

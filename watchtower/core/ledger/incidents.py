@@ -38,7 +38,13 @@ from watchtower.core.model import (
     finding_of,
 )
 from watchtower.core.phrases import StepKind
-from watchtower.core.versions import ARCHIVE_NOTES_SINCE, LATER_ACKS_SINCE, NOTES_SINCE, WORST_LEVEL_SINCE
+from watchtower.core.versions import (
+    ARCHIVE_NOTES_SINCE,
+    LATER_ACKS_SINCE,
+    NOTES_SINCE,
+    TOGETHER_SINCE,
+    WORST_LEVEL_SINCE,
+)
 
 TIMELINE_KEPT: Final = 50
 TURNS_KEPT: Final = 60
@@ -158,6 +164,8 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
         is_worse = move(incident.level, changed.level) is Move.WORSENED
         return unacknowledged(changed) if is_worse or _has_new_finding(incident, changed) else changed
 
+    if gate >= TOGETHER_SINCE:
+        changed = _with_added_conditions(changed, before, after, command.at_wall)
     begins_outage = bool(after.outage and not before.outage)
     is_outage_worse = _is_worse(before.outage, after.outage, incident.ack)
     warning_ack = incident.warning_ack.ack if incident.warning_ack else incident.ack
@@ -172,6 +180,16 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
         changed = replace(changed, warning_ack=WarningAck(ack=None, end=changed.timeline[-1]))
     is_worse = is_outage_worse if after.outage else is_warning_worse
     return unacknowledged(changed) if is_worse or _has_new_finding(incident, changed) else changed
+
+
+def _with_added_conditions(incident: Incident, before: Course, after: Course, at_wall: float) -> Incident:
+    """Record the start of a condition. If none is known yet, those that appear are as old as the warning."""
+    if not before.conditions or before.conditions == after.conditions:
+        return incident
+    starts = dict.fromkeys(after.failing_conditions - before.failing_conditions, at_wall)
+    starts = (incident.added_conditions or {}) | starts
+    added = {name: starts[name] for name in sorted(after.failing_conditions & starts.keys())}
+    return replace(incident, added_conditions=added or UNSET)
 
 
 def _is_worse(old: Problem | None, new: Problem | None, ack: Acknowledgement | None) -> bool:
