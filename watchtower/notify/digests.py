@@ -16,18 +16,20 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by
 from watchtower.core.dependencies import causes
+from watchtower.core.dependencies.shared_needs import dependent_counts
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, Severity
-from watchtower.core.records.prometheus import SHORT_MAX, Alert, is_posted
+from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.rules import matching
 from watchtower.core.schema.prometheus import alert_summary, shown_labels
 from watchtower.core.settings import Settings
-from watchtower.notify import wording
+from watchtower.notify import need_warnings, wording
 from watchtower.notify.facts import DigestFacts, GroupFacts, MemberFacts, MissedFacts
 from watchtower.notify.message import (
     BEGAN,
     CAUSE,
     LINE_MAX,
+    NEEDS,
     OUTAGE_ENDED,
     WHY,
     Fact,
@@ -190,6 +192,12 @@ def digest(facts: DigestFacts, settings: Settings) -> Message:
     listings = _listings_by_cause(sections.by_cause, settings)
     dependents = _unlisted_dependents(sections.firing, facts, settings)
     remarks = _remarks(sections, facts)
+    firing = list(dict.fromkeys(row.item.service for row in sections.firing))
+    need_counts = dependent_counts(firing, settings)
+    needs = need_warnings.of_digest(
+        facts.need_warnings, need_counts, len(firing), item.notice.at_wall, settings
+    )
+    outline = _outline(sections, listings, dependents, remarks, facts=facts, settings=settings)
 
     lead = sections.lead
     own_thread = facts.threads[lead.item.incident] if lead else f"digest-{item.id}"
@@ -199,8 +207,10 @@ def digest(facts: DigestFacts, settings: Settings) -> Message:
         tone=_tone(sections),
         subject=subject_line(["[DIGEST]", _title(sections, settings)], settings),
         summary=clean(f"{_counted(sections)} in one message.", LINE_MAX),
-        outline=_outline(sections, listings, dependents, remarks, facts=facts, settings=settings),
+        outline=replace(outline, text=f"{needs.text} {outline.text}".strip()),
+        briefs=needs.briefs,
         facts=filled(
+            (NEEDS, needs.text),
             (WHY, clean(item.notice.reason, LINE_MAX)),
             ("Since", _earliest(sections.firing, settings)),
             *((label, wording.in_one_line(names)) for label, names in dependents.values()),
@@ -414,7 +424,7 @@ def _group_name(group: GroupFacts, settings: Settings) -> tuple[Fact, ...]:
     if route is None or incident is None:
         return ()
     own_labels = incident.alert.labels if incident.alert else matching.incident_facts(incident, settings)
-    labels = [_label(name, value) for name, value in labels_of(route, own_labels).items()]
+    labels = [wording.label(name, value) for name, value in labels_of(route, own_labels).items()]
     return filled(("Group", clean(", ".join(labels), LINE_MAX)))
 
 
@@ -493,22 +503,13 @@ def labels_apart(alerts: Mapping[str, tuple[str, Mapping[str, str]]]) -> dict[st
             if label not in common and (label not in _IN_TITLE or len(values[name, label]) > 1)
         ]
         own.sort(key=lambda label: (-len(values[name, label]), _preference(label), label))
-        return tuple(_label(label, labels[label]) for label in own[:LABELS_MAX])
+        return tuple(wording.label(label, labels[label]) for label in own[:LABELS_MAX])
 
     return {subject: apart(*alert) for subject, alert in alerts.items()}
 
 
 def _preference(label: str) -> int:
     return _PREFERRED.index(label) if label in _PREFERRED else len(_PREFERRED)
-
-
-def _label(name: str, value: str) -> str:
-    """Format a label. A long value keeps its suffix, where the names of pods and hosts differ."""
-    half = NAME_MAX // 2
-    value = clean(value, SHORT_MAX)  # half a secret would not be recognized
-    start = value[: half - 1].partition("@")[0]  # and `api:1@sh…` would be mistaken for a secret
-    short = value if len(value) <= NAME_MAX else f"{start}…{value[-half:]}"
-    return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 
 
 def _shared(alerts: Sequence[Mapping[str, str]]) -> dict[str, str]:
@@ -522,7 +523,7 @@ def common_labels(alerts: Sequence[Mapping[str, str]]) -> str:
     names = sorted(
         (name for name in common if name not in _IN_TITLE), key=lambda one: (_preference(one), one)
     )
-    return clean(", ".join(_label(name, common[name]) for name in names), LINE_MAX)
+    return clean(", ".join(wording.label(name, common[name]) for name in names), LINE_MAX)
 
 
 # Lines and groups

@@ -49,7 +49,9 @@ from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
 from watchtower.core.status import Notified
 from watchtower.core.verdicts import chaos
 from watchtower.core.versions import DIGEST_ACKS_SINCE
+from watchtower.notify import recent_warnings
 from watchtower.notify.message import Opened
+from watchtower.notify.recent_warnings import RecentWarning
 
 LARGE: Final = 500
 _ROOT_CAUSES_MAX: Final = 3
@@ -319,6 +321,7 @@ class IncidentFacts(Struct, frozen=True, kw_only=True):
     is_drill_confirmed: bool
     still_muted: StillMuted | None = None
     root_causes: tuple[RootCause, ...] = ()
+    need_warnings: tuple[RecentWarning, ...] = ()
     grouped: tuple[str, ...] = ()
     """The subjects whose incidents are grouped under this one."""
     lost_redundancy: risk.Threat | None = None
@@ -370,6 +373,7 @@ def of_incident(
     return replace(
         facts,
         root_causes=_root_causes(item, _current_causes(state, settings), state),
+        need_warnings=recent_warnings.of_needs([subject], state, settings, item.notice.at_wall),
         grouped=_grouped_under(item.incident, state),
         lost_redundancy=_lost_redundancy(item, state, settings),
         next_failures=_next_failures(item, state, settings),
@@ -527,6 +531,8 @@ class DigestFacts(Struct, frozen=True, kw_only=True):
     members: tuple[MemberFacts, ...]
     is_alone: bool
     """As in IncidentFacts."""
+    need_warnings: tuple[RecentWarning, ...]
+    """Those of the needs of any member."""
     can_acknowledge_all: bool
     """True if all peers know the command that acknowledges a whole digest."""
     failing: frozenset[str]
@@ -546,10 +552,12 @@ def of_digest(item: Notification, state: State, settings: Settings, *, is_alone:
     state = indexes.indexed(state)
     members = _members(outbox.worth_sending(state, item), state, settings)
     numbers = [member.item.incident for member in members]
+    subjects = [member.item.service for member in members]
     return DigestFacts(
         item=item,
         members=members,
         is_alone=is_alone,
+        need_warnings=recent_warnings.of_needs(subjects, state, settings, item.notice.at_wall),
         can_acknowledge_all=not is_alone and state.gate >= DIGEST_ACKS_SINCE,
         failing=frozenset(causes.failing(state.incidents.values())),
         absent_peers=absent_peers(state, settings),

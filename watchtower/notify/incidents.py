@@ -34,7 +34,7 @@ from watchtower.core.model import DRILL_PREFIX, Evidence, Level, Notice, NoticeK
 from watchtower.core.probing import route53
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
-from watchtower.notify import wording
+from watchtower.notify import need_warnings, wording
 from watchtower.notify.facts import IncidentFacts, StillMuted
 from watchtower.notify.message import (
     AFFECTED,
@@ -44,6 +44,7 @@ from watchtower.notify.message import (
     IMPACT,
     LINE_MAX,
     MUTED,
+    NEEDS,
     NOT_DELIVERED,
     OUTAGE_ENDED,
     WHY,
@@ -284,13 +285,15 @@ def _alert(context: _Context, opening: _Opening) -> Message:
     summary = headline
     if context.cause and facts.item.kind not in (NoticeKind.FLAPPING, NoticeKind.SETTLED):
         summary += f": {context.cause}"
+    needs = need_warnings.of_alert(facts.need_warnings, notice.at_wall, context.settings)
     return Message(
         state=opening.state,
         tone=opening.tone or TONES[notice.level],
         subject=subject_line(subject_parts, context.settings),
         summary=clean(f"{summary}. {remark}", LINE_MAX),
-        outline=_alert_outline(context, headline, remark),
-        facts=_alert_facts(context),
+        outline=_alert_outline(context, headline, f"{needs.text} {remark}".strip()),
+        facts=(*filled((NEEDS, needs.text)), *_alert_facts(context)),
+        briefs=needs.briefs,
         groups=(*_affected_listing(facts.affected), *_unknown_services(context)),
         evidence=wording.peer_evidence(notice.evidence, context.settings),
         since_wall=notice.since_wall,

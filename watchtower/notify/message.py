@@ -59,7 +59,9 @@ BEGAN: Final = "Began"
 CAUSE: Final = "Cause"
 GROUPED: Final = "Grouped"
 IMPACT: Final = "Impact"
+IN_COMMON: Final = "In common"
 MUTED: Final = "Muted"
+NEEDS: Final = "Needs"
 NOT_DELIVERED: Final = "Not delivered"
 WHY: Final = "Why"
 
@@ -251,6 +253,7 @@ class Message(Struct, frozen=True, kw_only=True):
     `page` is the status page of a post. The fields from `delivery_id` on are machine-readable; `ended` lists
     the alerts of an on-call service that are closed after it.
 
+    `briefs`: what a text message adds to the subject before anything else.
     `is_unconfirmed`: one peer says this alone. No template or size limit removes that mark, or the `caveat`.
     `is_interactive`: clicks on its buttons reach a peer.
     """
@@ -265,6 +268,7 @@ class Message(Struct, frozen=True, kw_only=True):
     members: tuple[Member, ...] = ()
     evidence: tuple[PeerEvidence, ...] = ()
     notes: tuple[str, ...] = ()
+    briefs: tuple[str, ...] = ()
     links: tuple[Link, ...] = ()
     alert: Alert | None = None
     alert_group: AlertGroup | None = None

@@ -242,7 +242,7 @@ def escaped(text: str) -> str:
 
 
 def short(message: Message, limit: int = SHORT_MAX) -> str:
-    """One SMS: the subject, then time, cause and an action link, each only if it fits whole.
+    """One SMS: the subject, then its briefs, time, cause and an action link, each only if it fits whole.
 
     That is 160 characters, or 70 outside GSM 7. A second segment would cost money and might arrive alone.
     """
@@ -260,14 +260,16 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
 
 def _sms_extras(message: Message) -> list[str]:
     """What follows the subject, the most important first."""
-    extras = []
+    facts = []
     if since_wall := message.outage_since_wall or message.since_wall:
-        extras.append(f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}")
+        facts.append(f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}")
     for label, text in message.facts:
         if label in (CAUSE, AFFECTED):
-            extras.append(_sms_text(f"{label.lower()}: {text}"))
+            facts.append(_sms_text(f"{label.lower()}: {text}"))
     urls = [link.url for link in message.links if link.kind.acknowledges or link.kind is LinkKind.INCIDENTS]
-    return extras + urls[:1]
+    if message.briefs:  # they take the room of the time, and not that of the link
+        return [*(_sms_text(f"- {brief}") for brief in message.briefs), *urls[:1], *facts]
+    return facts + urls[:1]
 
 
 def _cut_with_marks(subject: str, message: Message, room: int) -> str:

@@ -35,7 +35,7 @@ from watchtower.core.model import (
 from watchtower.core.probing import health
 from watchtower.core.probing.route53 import Finding
 from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX
-from watchtower.core.records.prometheus import Alert, alert_title, is_posted
+from watchtower.core.records.prometheus import SHORT_MAX, Alert, alert_title, is_posted
 from watchtower.core.rules import action_links
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.schema.prometheus import alert_links, shown_labels
@@ -196,6 +196,22 @@ def listing(title: str, lines: Sequence[str], total: int) -> Group:
     """A group with the first NAMED_MAX lines of `total` entries, and a line that counts the others."""
     shown = [clean(line, LINE_MAX) for line in lines[:NAMED_MAX]]
     return Group(title=title, lines=with_more(shown, total), omitted=max(total - len(shown), 0))
+
+
+def share(count: int, total: int) -> str:
+    """So many of the members of a digest: `both`, `all 12` or `11 of 12`."""
+    if count < total:
+        return f"{count} of {total}"
+    return "both" if total == 2 else f"all {total}"
+
+
+def label(name: str, value: str) -> str:
+    """Format a label. A long value keeps its suffix, where the names of pods and hosts differ."""
+    half = NAME_MAX // 2
+    value = clean(value, SHORT_MAX)  # half a secret would not be recognized
+    start = value[: half - 1].partition("@")[0]  # and `api:1@sh…` would be mistaken for a secret
+    short = value if len(value) <= NAME_MAX else f"{start}…{value[-half:]}"
+    return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 
 
 def stored_listing(title: str, lines: Sequence[str]) -> tuple[Group, ...]:

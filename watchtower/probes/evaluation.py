@@ -8,13 +8,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
-from zlib import crc32
 
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, ResultKind
-from watchtower.core.probing.conditions import Clause, Condition, Unmet
+from watchtower.core.probing.conditions import Clause, Condition, Unmet, condition_name
 from watchtower.core.probing.reasons import value_prefix
 from watchtower.core.rules.response_status import fails_on_server_error
 from watchtower.core.settings import Service
@@ -65,19 +64,9 @@ def failure_of(
         opinion, basis = Opinion.DEGRADED, _basis(failed, service.warn, facts, secrets)
     failure = _condition_failure(_with_error_status(failed, service, observed), opinion, basis)
     warnings = failed if opinion is Opinion.DEGRADED else ()
-    names = {_name_of(one.place, service.warn) for one in warnings if one.is_certain}
+    places = (one.place for one in warnings if one.is_certain)
+    names = {OF_THE_PROBE if place is None else condition_name(place, service.warn) for place in places}
     return replace(failure, conditions=tuple(sorted(names))[:CONDITIONS_MAX])
-
-
-def _name_of(place: int | None, warn: Sequence[Condition]) -> str:
-    """Identifies a condition by what it tests, so that it stays the same when its limit is edited.
-
-    The name is a checksum, because it goes into the ledger and a field may be of any length.
-    """
-    if place is None:
-        return OF_THE_PROBE
-    fields = [condition.clauses[0].field for condition in warn[: place + 1]]
-    return f"{crc32(f'{fields[-1]} {fields.count(fields[-1])}'.encode(errors='replace')):08x}"
 
 
 def _with_error_status(failed: list[Unmet], service: Service, observed: Observation) -> list[Unmet]:

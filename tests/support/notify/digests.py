@@ -37,6 +37,9 @@ BEGAN = made.BEGAN_WALL
 REFUSED = tuple(
     Evidence(peer=peer, opinion=Opinion.DOWN, text="connection refused", latency_ms=2.0) for peer in "abc"
 )
+SLOW = tuple(
+    Evidence(peer=peer, opinion=Opinion.DEGRADED, text="answered in 4 s (limit 1 s)") for peer in "abc"
+)
 
 
 def settings(dependents: int, *, timezone: str = "Europe/Berlin") -> Settings:
@@ -135,6 +138,12 @@ def dependent_told_late() -> Message:
     return render(item, state(incidents), settings(3))
 
 
+def dependent_of_a_slow_database() -> Message:
+    """A shop fails while its database has only a warning."""
+    incidents = [incident(7, "orders-db", Level.DEGRADED, evidence=SLOW), incident(8, "shop-002")]
+    return render(made.notification(service="shop-002", incident=8), state(incidents), settings(3))
+
+
 def database_recovers() -> Message:
     """The database recovers, but one of its dependents does not."""
     incidents = [incident(7, "orders-db", closed_wall=BEGAN + 900), incident(8, "shop-002")]
@@ -198,6 +207,7 @@ def digest_of_recoveries() -> Message:
 CASES: dict[str, Callable[[], Message]] = {
     "cause_with_dependents": cause_with_dependents,
     "dependent_told_late": dependent_told_late,
+    "dependent_of_a_slow_database": dependent_of_a_slow_database,
     "database_recovers": database_recovers,
     "digest_storm": storm,
     "digest_after_its_cause": digest_after_its_cause_was_told,

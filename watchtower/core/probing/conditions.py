@@ -9,8 +9,9 @@ Other packages use conditions through this module.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
+from zlib import crc32
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -40,6 +41,7 @@ __all__ = [
     "Repeated",
     "Unmet",
     "Value",
+    "condition_name",
     "describe",
     "evaluate",
     "is_negative",
@@ -173,3 +175,12 @@ def _searched_outcome(clause: Clause, actual: object, result: object) -> Outcome
     return Outcome(
         bool(result) != clause.negated, actual, match=result if isinstance(result, Match) else None
     )
+
+
+def condition_name(place: int, warn: Sequence[Condition]) -> str:
+    """Identifies a condition by what it tests, so that it stays the same when its limit is edited.
+
+    The name is a checksum, because it goes into the ledger and a field may be of any length.
+    """
+    fields = [condition.clauses[0].field for condition in warn[: place + 1]]
+    return f"{crc32(f'{fields[-1]} {fields.count(fields[-1])}'.encode(errors='replace')):08x}"
