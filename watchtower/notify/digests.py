@@ -25,9 +25,11 @@ from watchtower.core.schema.prometheus import alert_summary, shown_labels
 from watchtower.core.settings import Settings
 from watchtower.notify import need_warnings, wording
 from watchtower.notify.facts import DigestFacts, GroupFacts, MemberFacts, MissedFacts
+from watchtower.notify.in_common import Failure, InCommon, in_common
 from watchtower.notify.message import (
     BEGAN,
     CAUSE,
+    IN_COMMON,
     LINE_MAX,
     NEEDS,
     OUTAGE_ENDED,
@@ -192,12 +194,18 @@ def digest(facts: DigestFacts, settings: Settings) -> Message:
     listings = _listings_by_cause(sections.by_cause, settings)
     dependents = _unlisted_dependents(sections.firing, facts, settings)
     remarks = _remarks(sections, facts)
-    firing = list(dict.fromkeys(row.item.service for row in sections.firing))
-    need_counts = dependent_counts(firing, settings)
-    needs = need_warnings.of_digest(
-        facts.need_warnings, need_counts, len(firing), item.notice.at_wall, settings
-    )
+    # A digest with alerts is read for those, and its recoveries would dilute what they share.
+    described = {row.item.service: row for row in sections.firing or sections.rows}
+    need_counts = dependent_counts(list(described), settings)
+    warnings = facts.need_warnings if sections.firing else ()
+    needs = need_warnings.of_digest(warnings, need_counts, len(described), item.notice.at_wall, settings)
+    shared = _in_common(list(described.values()), need_counts, facts, settings)
     outline = _outline(sections, listings, dependents, remarks, facts=facts, settings=settings)
+    outline = replace(
+        outline,
+        text=f"{needs.text} {outline.text}".strip(),
+        facts=(*filled((IN_COMMON, shared.text)), *outline.facts),
+    )
 
     lead = sections.lead
     own_thread = facts.threads[lead.item.incident] if lead else f"digest-{item.id}"
@@ -207,10 +215,12 @@ def digest(facts: DigestFacts, settings: Settings) -> Message:
         tone=_tone(sections),
         subject=subject_line(["[DIGEST]", _title(sections, settings)], settings),
         summary=clean(f"{_counted(sections)} in one message.", LINE_MAX),
-        outline=replace(outline, text=f"{needs.text} {outline.text}".strip()),
+        outline=outline,
         briefs=needs.briefs,
+        aside=shared.first,
         facts=filled(
             (NEEDS, needs.text),
+            (IN_COMMON, shared.text),
             (WHY, clean(item.notice.reason, LINE_MAX)),
             ("Since", _earliest(sections.firing, settings)),
             *((label, wording.in_one_line(names)) for label, names in dependents.values()),
@@ -234,6 +244,26 @@ def _sections(facts: DigestFacts, settings: Settings) -> _Sections:
             by_end[_ENDS[row.end]].append(row)
     ended = {end: some for end, some in by_end.items() if some}
     return _Sections(rows=rows, firing=firing, by_cause=_by_cause(firing), ended=ended)
+
+
+def _in_common(
+    rows: list[_Row], need_counts: Mapping[str, int], facts: DigestFacts, settings: Settings
+) -> InCommon:
+    """What most of the rows share, except for what the digest says anyway."""
+    named = {root.subject for row in rows for root in row.facts.root_causes if not row.end}
+    if any(not row.end for row in rows):
+        named.update(warning.service for warning in facts.need_warnings)
+    members = [
+        Failure(row.item.service, "" if row.end or is_posted(row.item.service) else _cause(row))
+        for row in rows
+    ]
+    return in_common(
+        members,
+        {name: count for name, count in need_counts.items() if name not in named},
+        facts.failing,
+        settings,
+        with_labels=not facts.item.notice.group,
+    )
 
 
 def _outline(
@@ -550,7 +580,7 @@ def _member(row: _Row) -> Member:
 
 
 def _by_cause(rows: list[_Row]) -> list[list[_Row]]:
-    """Group rows by root cause, with the cause first. Rows without a common cause form the last group."""
+    """Group rows by root cause, with the cause first. Rows without a known cause form the last group."""
     by_root: dict[str, list[_Row]] = {}
     for row in rows:
         by_root.setdefault(row.root, []).append(row)
@@ -583,16 +613,18 @@ def _listing(title: str, rows: Sequence[_Row], line_of: Callable[[_Row], str], t
 
 def _listings_by_cause(by_cause: list[list[_Row]], settings: Settings) -> list[Group]:
     """A listing for each of the first causes, and one for all the others."""
-    listings = [_listing_of_cause(rows, settings) for rows in by_cause[:GROUPS_MAX]]
+    is_all = len(by_cause) == 1
+    listings = [_listing_of_cause(rows, settings, is_all=is_all) for rows in by_cause[:GROUPS_MAX]]
     if others := [row for rows in by_cause[GROUPS_MAX:] for row in rows]:
         listings.append(_listing(f"and {len(others)} more with other causes", others, _line))
     return listings
 
 
-def _listing_of_cause(rows: list[_Row], settings: Settings) -> Group:
+def _listing_of_cause(rows: list[_Row], settings: Settings, *, is_all: bool = False) -> Group:
+    """The rows of one cause, or those without any. `is_all`: the digest has no other alerts."""
     first, *others = rows
     if all(row.is_root for row in rows):
-        return _listing(_title_without_cause(rows), rows, _line)
+        return _listing(_title_without_cause(rows, is_all=is_all), rows, _line)
     if first.is_root:
         return _listing(f"{_line(first)}, and {len(others)} because of it", others, _line)
     cause = first.facts.root_causes[0]
@@ -600,10 +632,11 @@ def _listing_of_cause(rows: list[_Row], settings: Settings) -> Group:
     return _listing(title, rows, _line)
 
 
-def _title_without_cause(rows: list[_Row]) -> str:
+def _title_without_cause(rows: list[_Row], *, is_all: bool) -> str:
+    """That `needs:` shows no cause does not mean that they have none in common, so the title is neutral."""
     if shared_by(row.item for row in rows):
         return f"In this group ({len(rows)})"
-    return f"{len(rows)} without a common cause" if len(rows) > 1 else "Without a common cause"
+    return f"{'Alerts' if is_all else 'Other alerts'} ({len(rows)})"
 
 
 def _ended_listings(sections: _Sections, *, with_cause: bool) -> tuple[Group, ...]:

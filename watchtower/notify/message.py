@@ -253,7 +253,7 @@ class Message(Struct, frozen=True, kw_only=True):
     `page` is the status page of a post. The fields from `delivery_id` on are machine-readable; `ended` lists
     the alerts of an on-call service that are closed after it.
 
-    `briefs`: what a text message adds to the subject before anything else.
+    `briefs`: what a text message adds to the subject before anything else; `aside`: what follows its link.
     `is_unconfirmed`: one peer says this alone. No template or size limit removes that mark, or the `caveat`.
     `is_interactive`: clicks on its buttons reach a peer.
     """
@@ -269,6 +269,7 @@ class Message(Struct, frozen=True, kw_only=True):
     evidence: tuple[PeerEvidence, ...] = ()
     notes: tuple[str, ...] = ()
     briefs: tuple[str, ...] = ()
+    aside: str = ""
     links: tuple[Link, ...] = ()
     alert: Alert | None = None
     alert_group: AlertGroup | None = None

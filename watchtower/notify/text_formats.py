@@ -267,8 +267,10 @@ def _sms_extras(message: Message) -> list[str]:
         if label in (CAUSE, AFFECTED):
             facts.append(_sms_text(f"{label.lower()}: {text}"))
     urls = [link.url for link in message.links if link.kind.acknowledges or link.kind is LinkKind.INCIDENTS]
-    if message.briefs:  # they take the room of the time, and not that of the link
-        return [*(_sms_text(f"- {brief}") for brief in message.briefs), *urls[:1], *facts]
+    briefs = [_sms_text(f"- {brief}") for brief in message.briefs]
+    asides = [_sms_text(f"- {message.aside}")] if message.aside else []
+    if briefs or asides:  # these and the link matter more than the time
+        return [*briefs, *urls[:1], *asides, *facts]
     return facts + urls[:1]
 
 

@@ -98,7 +98,7 @@ def test_only_the_new_condition_of_a_standing_warning_is_named(
     standing: list[str], now: list[str], named: str
 ) -> None:
     day = Needs()
-    day.warn(700, *standing)
+    day.warn(610, *standing)
     day.warn(20, *now)
     assert opening(day.alert()).endswith(f" s ago: {named}.")
 
@@ -137,7 +137,7 @@ def test_a_flapping_warning_is_named_by_its_latest_failure(is_slow_now: bool) ->
 @pytest.mark.parametrize("how", ["silenced", "acknowledged"])
 def test_a_muted_warning_is_named(how: str) -> None:
     day = Needs()
-    day.warn(700, CERT)
+    day.warn(610, CERT)
     day.silence(3_600) if how == "silenced" else day.acknowledge("shop")
     day.warn(20, CERT, SLOW)
     assert opening(day.alert()).endswith(f": {SLOW}.")
@@ -147,7 +147,7 @@ def test_a_muted_warning_is_named(how: str) -> None:
 def test_a_partial_need_is_not_called_down(has_standing_warning: bool) -> None:
     day = Needs()
     if has_standing_warning:
-        day.warn(700, CERT)
+        day.warn(610, CERT)
     day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL + day.now_s)}}
     day.until(day.now_s + 200)
     assert opening(day.alert()).endswith(" ago: down from some locations, HTTP 503.")
@@ -162,7 +162,7 @@ def test_what_is_new_after_an_outage_is_named(
 ) -> None:
     day = Needs()
     if before:
-        day.warn(700, *before)
+        day.warn(610, *before)
     day.be("down", 60)
     day.warn(after_s, *after)
     assert opening(day.alert("either")).partition(" ago: ")[2].rstrip(".") == named
