@@ -57,6 +57,10 @@ REST: Final = "Still firing in this group"
 LABELS_MAX: Final = 4
 """The maximum number of labels in one line."""
 ENDED_MAX: Final = 50
+FEW: Final = 4
+"""A text message names the alerts of a digest with at most this many."""
+OTHER_RUNBOOKS_MAX: Final = 2
+"""Runbooks are the last thing that a short message gives up, so more would displace the alerts."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
 _IN_TITLE: Final = ("alertname", "instance")
 _PREFERRED: Final = ("pod", "namespace", "reason", "container", "node", "device", "mountpoint")
@@ -216,7 +220,7 @@ def digest(facts: DigestFacts, settings: Settings) -> Message:
         subject=subject_line(["[DIGEST]", _title(sections, settings)], settings),
         summary=clean(f"{_counted(sections)} in one message.", LINE_MAX),
         outline=outline,
-        briefs=needs.briefs,
+        briefs=(*needs.briefs, *_names_beyond_subject(sections)),
         aside=shared.first,
         facts=filled(
             (NEEDS, needs.text),
@@ -308,7 +312,7 @@ def _outline(
             *remarks,
         ),
         groups=(*first_listing, *listings[1:], *ended),
-        links=tuple(_links(lead, len(sections.firing), facts, settings)),
+        links=tuple(_links(lead, sections.firing, facts, settings)),
     )
 
 
@@ -337,9 +341,19 @@ def _remark_on(lead: _Row) -> str:
     return " ".join(sentences)
 
 
-def _links(lead: _Row, firing_count: int, facts: DigestFacts, settings: Settings) -> Iterator[Link]:
-    """The links that acknowledge all alerts, those of the first alert, and those to all incidents."""
+def _names_beyond_subject(sections: _Sections) -> tuple[str, ...]:
+    """The alerts that the subject only counts, if they are few."""
+    if not 0 < len(sections.firing) <= FEW:
+        return ()
+    lead = sections.by_cause[0][0]
+    names = ", ".join(row.brief for row in sections.firing if not (row is lead and lead.is_root))
+    return (f"also {names}" if lead.is_root else names,) if names else ()
+
+
+def _links(lead: _Row, firing: list[_Row], facts: DigestFacts, settings: Settings) -> Iterator[Link]:
+    """The links that acknowledge all alerts, those of the first, other runbooks, and all incidents."""
     item = lead.item
+    firing_count = len(firing)
     absent = facts.absent_peers | wording.unresponsive_peers(item.notice.evidence, settings)
     if firing_count > 1 and facts.can_acknowledge_all:
         yield from wording.acknowledge_all(facts.item.id, firing_count, settings, absent)
@@ -350,11 +364,27 @@ def _links(lead: _Row, firing_count: int, facts: DigestFacts, settings: Settings
             # It names the alert, because it acknowledges none of the others.
             name = f"{link.name} {clean(lead.brief, NAME_MAX)}"
             yield replace(link, kind=LinkKind.ACKNOWLEDGE_FIRST, name=name)
-        elif link.kind is LinkKind.RUNBOOK:
+        elif link.kind in (LinkKind.RUNBOOK, LinkKind.DASHBOARD):
             yield link
     if lead.facts.alert:
         yield from wording.links_of_alert(lead.facts.alert)
+    yield from _other_runbooks(lead, firing)
     yield from wording.overview(settings, absent=absent)
+
+
+def _other_runbooks(lead: _Row, firing: list[_Row]) -> list[Link]:
+    """The first runbooks that the lead does not have. These alerts get no message of their own."""
+    by_url: dict[str, Link | None] = dict.fromkeys(link.url for link in _runbooks(lead))
+    for row in firing[:NAMED_MAX]:
+        for link in _runbooks(row):
+            by_url.setdefault(link.url, replace(link, name=f"{link.name} for {clean(row.brief, NAME_MAX)}"))
+    return [link for link in by_url.values() if link][:OTHER_RUNBOOKS_MAX]
+
+
+def _runbooks(row: _Row) -> list[Link]:
+    alert = row.facts.alert
+    links = wording.links_of_alert(alert) if alert else wording.links(row.item.service, row.settings)
+    return [link for link in links if link.kind is LinkKind.RUNBOOK]
 
 
 def _earliest(rows: list[_Row], settings: Settings) -> str:
@@ -702,7 +732,7 @@ def _line(row: _Row) -> str:
 
 def _title(sections: _Sections, settings: Settings) -> str:
     """The subject of a digest, such as `500 alerts: Orders DB DOWN and 499 more, 3 recovered`."""
-    ended = ", ".join(f"{len(rows)} {end.heading.lower()}" for end, rows in sections.ended.items())
+    ended = ", ".join(_count_in_subject(end, len(rows)) for end, rows in sections.ended.items())
     if not sections.firing:
         names = [row.brief for rows in sections.ended.values() for row in rows]
         return f"{ended}: {listed(names, 2)}" if names else "its incidents are no longer stored"
@@ -714,6 +744,12 @@ def _title(sections: _Sections, settings: Settings) -> str:
         also = " and others" if len(sections.by_cause) > 1 else ""
         title = f"{alerts} because of {name_of(lead.root, settings)}{also}"
     return f"{title}, {ended}" if ended else title
+
+
+def _count_in_subject(end: _End, count: int) -> str:
+    if end is _ENDS[OUTAGE_ENDED]:
+        return f"{plural(count, 'outage')} ended"
+    return f"{count} {end.heading.lower()}"
 
 
 def _counted(sections: _Sections) -> str:

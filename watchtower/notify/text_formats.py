@@ -251,27 +251,31 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
     text = _cut_with_marks(text, message, room)
     if message.body:
         return text
-    for extra in _sms_extras(message):
-        longer = f"{text} {extra}"
-        if _size(longer) <= _room(longer, limit):
-            text = longer
+    for choices in _sms_extras(message):
+        longer = (f"{text} {choice}" for choice in choices)
+        text = next((whole for whole in longer if _size(whole) <= _room(whole, limit)), text)
     return text
 
 
-def _sms_extras(message: Message) -> list[str]:
-    """What follows the subject, the most important first."""
+def _sms_extras(message: Message) -> list[list[str]]:
+    """What follows the subject, the most important first. Of each list, the first that fits is taken."""
     facts = []
     if since_wall := message.outage_since_wall or message.since_wall:
-        facts.append(f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}")
+        facts.append([f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}"])
     for label, text in message.facts:
         if label in (CAUSE, AFFECTED):
-            facts.append(_sms_text(f"{label.lower()}: {text}"))
-    urls = [link.url for link in message.links if link.kind.acknowledges or link.kind is LinkKind.INCIDENTS]
-    briefs = [_sms_text(f"- {brief}") for brief in message.briefs]
-    asides = [_sms_text(f"- {message.aside}")] if message.aside else []
+            facts.append([_sms_text(f"{label.lower()}: {text}")])
+    urls = [link.url for link in message.links if link.kind.acknowledges or link.kind is LinkKind.INCIDENTS][
+        :1
+    ]
+    # The link that acknowledges a whole digest is long, so the list of incidents may have to do.
+    offered = (message.outline and message.outline.links) or ()
+    urls = [link.url for link in offered if link.kind is LinkKind.ACKNOWLEDGE_ALL][:1] + urls
+    briefs = [[_sms_text(f"- {brief}")] for brief in message.briefs]
+    asides = [[_sms_text(f"- {message.aside}")]] if message.aside else []
     if briefs or asides:  # these and the link matter more than the time
-        return [*briefs, *urls[:1], *asides, *facts]
-    return facts + urls[:1]
+        return [*briefs, urls, *asides, *facts]
+    return [*facts, urls]
 
 
 def _cut_with_marks(subject: str, message: Message, room: int) -> str:

@@ -163,8 +163,13 @@ DIFFERENCES = (
     ),
     Difference(
         "In an SMS, that sentence takes the room of dependents or a link.",
-        {"escalation", "escalated-list"},
+        {"escalation"},
         r"(?<=\d UTC) (affected: |https).*",
+    ),
+    differs(
+        "The SMS of a list has another link, or that sentence takes its room.",
+        {"list", "escalated-list"},
+        r"(?<=- also queue) .*",
     ),
     Difference(
         "It also links to its sender, past any load balancer.",
