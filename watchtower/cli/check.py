@@ -31,7 +31,7 @@ from watchtower.clock import SystemClock
 from watchtower.config import estimate
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.tolerated import IS_PLACEHOLDER
-from watchtower.core.alerting import digest_waits, mentions, muting, routing
+from watchtower.core.alerting import digest_waits, holds, mentions, muting, routing
 from watchtower.core.commands import Answer, Command
 from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.formatting import duration_text, listed, plural
@@ -254,6 +254,11 @@ def _print_services(settings: Settings, loads: list[estimate.Load]) -> None:
     if len(services) > SERVICES_SHOWN_MAX:
         click.echo(f"... and {len(services) - SERVICES_SHOWN_MAX} more")
     _print_digest_wait(settings)
+    if settings.graph.needs and holds.follows_probes(settings):
+        click.echo(
+            "A service that fails while a need is down has "
+            f"{holds.AFTER_RECOVERY_S:g} s to recover after that need, and is alerted only then."
+        )
     columns = ("peer", "probes/s", "by type", "CPU, % of a core", "sockets at most", "processes at most")
     print_table("Load, estimated", columns, map(_load_row, loads))
     if settings.spread:

@@ -377,6 +377,7 @@ class Muted(Struct, frozen=True, kw_only=True, gc=False):
 
     `until_wall` is 0 if unknown. `root` is the number of the incident that it is grouped under, or 0.
     `is_paused`: the time limit for grouping is paused, because that cause is in maintenance or silenced.
+    `is_reconnecting`: that cause has recovered, and the service has a minute to follow.
     """
 
     why: MuteReason
@@ -384,6 +385,7 @@ class Muted(Struct, frozen=True, kw_only=True, gc=False):
     until_wall: float = 0.0
     root: int = 0
     is_paused: bool | UnsetType = UNSET
+    is_reconnecting: bool | UnsetType = UNSET
 
     @property
     def is_grouped(self) -> bool:

@@ -686,8 +686,8 @@ class Alerting(Struct, frozen=True, kw_only=True):
         Key(
             duration(0, 300),
             "how long at most the alert of a service with `needs:` [waits](muting.md#waiting-for-a-cause) for"
-            " its cause to appear; `0s`: it does not wait",
-            unset="as long as the probes take, 5s to 1m",
+            " its cause to appear, and after the recovery of that; `0s`: it does not wait",
+            unset="as long as the probes take, 5s to 1m; 1m after a recovery",
         ),
     ] = None
     suppress_s: Annotated[

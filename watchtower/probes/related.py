@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from itertools import chain
@@ -9,7 +10,7 @@ from typing import Final
 
 from watchtower.core.changes import written
 from watchtower.core.dependencies import causes
-from watchtower.core.model import Instant, Level, Opinion, Result, State
+from watchtower.core.model import Incident, Instant, Level, Opinion, Result, State
 from watchtower.core.rules.priority import Priority
 from watchtower.core.settings import UNANSWERED_AFTER_S, Settings
 from watchtower.probes.queues import Priorities
@@ -19,6 +20,8 @@ DEPENDENCY_BATCH: Final = 50
 DEPENDENCY_REPEAT_S: Final = 1.0
 SUSPECT_AFTER_S: Final = 0.5
 """A need that takes longer to answer is voted suspect, in time to keep the alert of its dependent held."""
+LAST_PROBE_S: Final = 2.0
+"""A service that may reconnect is probed this long before its time is up. Its votes may be outdated."""
 
 
 class DependencyProbes:
@@ -44,6 +47,8 @@ class DependencyProbes:
         self._too_soon: set[str] = set()
         self._overdue: set[str] = set()
         self._free_boot: dict[Priority, float] = {}
+        # A heap of the times until which services may reconnect.
+        self._reconnecting: list[tuple[float, str]] = []
 
     def seen(self, settings: Settings, result: Result, results: Mapping[str, Result], now: Instant) -> None:
         """Handle a new result; `results` are the latest ones before it."""
@@ -72,6 +77,7 @@ class DependencyProbes:
         opened, ended = dict[str, bool](), []
         for number in written(before.incidents, state.incidents) if settings.graph.needs else ():
             old, new = before.incidents.get(number), state.incidents[number]
+            self._note_reconnecting(old, new, now)
             if old is None and new.is_open and new.service not in results:
                 opened[new.service] = True
             elif old and old.is_open and (not new.is_open or old.level is Level.DOWN is not new.level):
@@ -80,6 +86,24 @@ class DependencyProbes:
             self._probe_dependents(settings, ended, results, now)
             recovered = {name: False for name in ended if name not in results}
             self.changed(settings, recovered | opened, results, now)
+        self._probe_reconnecting(settings, results, now)
+
+    def _note_reconnecting(self, old: Incident | None, new: Incident, now: Instant) -> None:
+        hold = new.muted
+        if new.is_open and hold and hold.is_reconnecting and (old is None or old.muted != hold):
+            # Both times are the alerter's, whose clock may differ from ours.
+            left_s = hold.until_wall - new.timeline[-1].at_wall
+            heapq.heappush(self._reconnecting, (now.boot + left_s, new.service))
+
+    def _probe_reconnecting(self, settings: Settings, results: Mapping[str, Result], now: Instant) -> None:
+        """Probe the services whose time to reconnect is nearly up. If there are many, begin earlier."""
+        waiting, due = self._reconnecting, []
+        while waiting and waiting[0][0] - now.boot <= LAST_PROBE_S + len(waiting) / causes.PROBES_PER_S:
+            name = heapq.heappop(waiting)[1]
+            if name in settings.services and _fails(results, name):
+                due.append(name)
+        if due:
+            self._schedule(settings, due, now)
 
     def suspected(
         self, settings: Settings, names: tuple[str, ...], results: Mapping[str, Result], now: Instant

@@ -45,6 +45,8 @@ class Alerter:
         self.votes: dict[str, Vote] = {}
         self.votes_of: dict[str, dict[str, Vote]] = {}
         """By peer, where its votes differ."""
+        self.unhealthy: dict[str, str] = {}
+        """By peer, the reason that it reports."""
         self.view, self.observer, self.agenda = (
             View(me="a", started_boot=0.0),
             CheckedObserver(),
@@ -56,6 +58,13 @@ class Alerter:
         """Run this configuration from now on."""
         self.path.write_text(HEAD + text)
         self.settings = replace(load(self.path, peer="a", environ={}), config_hash=HASH, file_hash="")
+
+    def at_version(self, version: int) -> Alerter:
+        """All peers know only this command version. Call it before time passes."""
+        state = self.book.state
+        peers = {name: replace(row, command_version=version) for name, row in state.peers.items()}
+        self.book.state = replace(state, gate=version, peers=peers)
+        return self
 
     def post(self, *names: str, lasts_s: float = 9_999, age_s: float = 0, **labels: str) -> None:
         """Prometheus sends an alert of each name. It ends one with `lasts_s=0`."""
@@ -91,7 +100,12 @@ class Alerter:
             now = Instant(wall=WALL + self.now_s, boot=self.now_s)
             votes = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
             for peer in PEERS:
-                book.report(peer, votes | self.votes | self.votes_of.get(peer, {}), at_wall=now.wall)
+                book.report(
+                    peer,
+                    votes | self.votes | self.votes_of.get(peer, {}),
+                    at_wall=now.wall,
+                    unhealthy_reason=self.unhealthy.get(peer, ""),
+                )
             view = listen(self.view, book.state, now)
             self.view = replace(
                 view, held_verdicts=self.observer.observe(book.state, self.settings, view, now)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from support.core.builders import instant, service, settings
 
 from watchtower.core.dependencies.causes import PROBES_MAX, PROBES_PER_S
-from watchtower.core.model import Incident, Level, Opinion, Result, ResultKind, State
+from watchtower.core.model import Incident, Level, Muted, MuteReason, Opinion, Result, ResultKind, State, Step
 from watchtower.core.schema.parts import Need
 from watchtower.probes.related import DEPENDENCY_BATCH, DependencyProbes
 
@@ -159,3 +159,22 @@ def test_a_need_that_was_probed_just_before_the_first_failure_is_probed_at_the_s
     for boot in (11.5, 13.0):
         related.seen(FILE, failure, WELL | {"shop": failure}, instant(boot))
     assert planned.awaited["db"] == (11.5, 12.0)
+
+
+def test_a_service_that_may_reconnect_is_probed_just_before_its_time_is_up() -> None:
+    """Its next regular probe may come too late to prevent the alert. The alerter's clock differs."""
+    hold = Muted(why=MuteReason.HELD, text="", until_wall=160.0, root=1, is_reconnecting=True)
+    times = {"since_wall": 0.0, "opened_wall": 0.0}
+    timeline = (Step(at_wall=100.0, level=Level.DOWN, reason=""),)
+    held = Incident(
+        number=2, service="shop", level=Level.DOWN, reason="", timeline=timeline, muted=hold, **times
+    )
+    state, results = State(incidents={2: held}), WELL | {"shop": result("shop", Opinion.DOWN)}
+    planned = Planned()
+    probes = planned.probes()
+    probes.applied(FILE, State(), state, results, instant(10.0))
+    probes.applied(FILE, state, state, results, instant(67.0))
+    assert planned.asked == []
+    for boot in (68.0, 69.0):
+        probes.applied(FILE, state, state, results, instant(boot))
+    assert planned.asked == [(("shop",), 0.0)]

@@ -3,6 +3,9 @@
 A hold begins when the service fails, gets worse or is unmuted, and when its cause ends. Its latest end is
 fixed at that moment, so no probe extends or restarts it. It ends earlier once no probe that matters is
 pending. Peers show such probes as suspect votes (probes/related.py).
+
+A service that failed while its cause was down is `_reconnecting` instead. It gets a whole minute after the
+recovery, whatever its probes say, because pools and readiness checks take that long to notice it.
 """
 
 from __future__ import annotations
@@ -17,13 +20,23 @@ from watchtower.core.alerting.context import Context, notifications_of, of_probl
 from watchtower.core.dependencies import causes
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.model import Incident, Level, Muted, MuteReason, Opinion, ResultKind, Vote
+from watchtower.core.model import (
+    CLOCKS_DIFFER_S,
+    Incident,
+    Level,
+    Muted,
+    MuteReason,
+    Opinion,
+    ResultKind,
+    Vote,
+)
 from watchtower.core.rules import placement
 from watchtower.core.schema.graph import names_in
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import UNANSWERED_AFTER_S, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.versions import TOGETHER_SINCE
 from watchtower.core.view import DEBOUNCE_S
 
 EARLY_S: Final = 1.0
@@ -31,6 +44,8 @@ EARLY_S: Final = 1.0
 AGREE_S: Final = 3.0
 """The time for all peers to begin probing, and for their votes to open or close an incident."""
 WAIT_MAX_S: Final = 60.0
+AFTER_RECOVERY_S: Final = 60.0
+"""For this long after its recovery, a cause still explains the services that failed while it was down."""
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 _ENDED: Final = (MuteReason.SILENCED, MuteReason.MAINTENANCE, MuteReason.INHIBITED)
 """These take precedence over a hold, so `held` sees them only when they have just ended."""
@@ -44,9 +59,11 @@ def held(context: Context, incident: Incident) -> Muted | None:
     service = context.settings.services.get(incident.service)
     if service is None or not service.needs or not context.settings.alerting.usual_hold_s:
         return None
-    if incident.number not in context.state.incidents:  # it is about to open
-        return _for_cause(context, service)
     before = incident.muted
+    is_opening = incident.number not in context.state.incidents
+    # The minute was given for the earlier failure, and need not cover a worse one.
+    if is_opening or (before and before.is_reconnecting and muting.has_just_worsened(context, incident)):
+        return _reconnecting(context, incident, service) or _for_cause(context, service)
     if before is not None and before.why is MuteReason.HELD:
         is_running = context.now.wall < ends_wall(context, incident)
         is_running = is_running or service.name in _behind_new_failures(context)
@@ -54,6 +71,9 @@ def held(context: Context, incident: Incident) -> Muted | None:
     if before is not None and before.is_grouped:
         return _after_grouping(context, incident, service, before.root)
     is_just_unmuted = before is not None and before.why in _ENDED
+    may_reconnect = is_just_unmuted or muting.has_just_worsened(context, incident)
+    if may_reconnect and (hold := _reconnecting(context, incident, service)):
+        return hold
     has_news = is_just_unmuted or _may_hold_worsening(context, incident)
     return _for_cause(context, service) if has_news and _needs_pending_s(context, service.name) else None
 
@@ -62,10 +82,77 @@ def _after_grouping(context: Context, incident: Incident, service: Service, root
     """The hold of an incident that is no longer grouped under its cause."""
     if muting.roots(context, incident):  # it still has a cause, so the grouping has timed out
         return None
+    hold = _reconnecting(context, incident, service, root_number)
+    # To probe thousands of dependents may take longer than that.
+    probed_s = _reprobed_within_s(context, service, root_number) + context.settings.alerting.usual_hold_s
+    if hold and hold.until_wall >= context.now.wall + probed_s:
+        return hold
     root = context.state.incidents.get(root_number)
     if root is not None and root.is_open and muting.has_just_worsened(context, incident):
         return _for_cause(context, service)  # the cause may be about to get worse too
     return _after_cause(context, service, root_number)
+
+
+def _reconnecting(context: Context, incident: Incident, service: Service, number: int = 0) -> Muted | None:
+    """The hold for the rest of the minute after a recovery. `number` is the cause that it was grouped under.
+
+    Without one, the failure may have been confirmed only after the recovery, or was muted for another reason.
+    """
+    settings = context.settings
+    if context.state.gate < TOGETHER_SINCE or context.own_votes is not None or not follows_probes(settings):
+        return None
+    recovered = _recovered_needs(context, settings.graph.alike[service.name])
+    if not recovered or not _failed_with_need(context, incident, service):
+        return None
+    root = muting.former_root(context, incident, frozenset(recovered))
+    if root is None and not number:
+        return None
+    until_wall = _within_limit(context, incident, root, max(recovered.values()))
+    if until_wall <= context.now.wall:
+        return None
+    number = root.number if root else number
+    cause = muting.root_text(root) if root else "its cause"
+    text = f"waiting up to {math.ceil(until_wall - context.now.wall)} s: {cause} has recovered"
+    return Muted(why=MuteReason.HELD, text=text, until_wall=until_wall, root=number, is_reconnecting=True)
+
+
+@per_pass
+def _recovered_needs(context: Context, name: str) -> dict[str, float]:
+    """What the service needs, directly or not, and has recovered within the minute; each with that time."""
+    now_wall, found = context.now.wall, {}
+    for need in causes.dependencies_of(context.settings, name):
+        outages = _past_outages(context, need)
+        ended_wall = outages[-1][1] if outages else 0.0
+        if -CLOCKS_DIFFER_S < now_wall - ended_wall < AFTER_RECOVERY_S:
+            found[need] = min(ended_wall, now_wall)
+    return found
+
+
+@per_pass
+def _past_outages(context: Context, name: str) -> list[tuple[float, float]]:
+    return causes.past_outages(context.state, name)
+
+
+def _failed_with_need(context: Context, incident: Incident, service: Service) -> bool:
+    """True if the incident's latest failure began while something that it needs was down."""
+    failed_wall = incident.problem.failed_wall if incident.problem else incident.since_wall
+    # The needs may have been probed only because this service failed.
+    earlier_s = service.timeout_s + context.settings.alerting.usual_hold_s
+    return any(
+        began_wall - earlier_s <= failed_wall <= ended_wall
+        for need in causes.dependencies_of(context.settings, service.name)
+        for began_wall, ended_wall in _past_outages(context, need)
+    )
+
+
+def _within_limit(
+    context: Context, incident: Incident, root: Incident | None, recovered_wall: float
+) -> float:
+    """The end of the minute after `recovered_wall`, or of `alerting.suppress` if that comes first."""
+    until_wall, limit_wall = recovered_wall + AFTER_RECOVERY_S, muting.limit_wall(context, incident)
+    # An acknowledged cause mutes beyond the limit. One that flaps would then do so for ever.
+    was_beyond_limit = limit_wall <= recovered_wall and incident.muted and incident.muted.is_grouped
+    return until_wall if was_beyond_limit and not (root and root.is_flapping) else min(until_wall, limit_wall)
 
 
 def _for_cause(context: Context, service: Service) -> Muted:
@@ -112,6 +199,9 @@ def ends_wall(context: Context, incident: Incident) -> float:
     # One peer is enough: its success makes the others probe.
     may_be_recovering = any(vote.suspect and vote.opinion in _FAILING for vote in votes)
     if may_be_recovering or _is_up(context, service.name):
+        # The last probe of the minute may be the first that succeeds.
+        return until_wall + (_recovery_s(service) if hold.is_reconnecting else 0.0)
+    if hold.is_reconnecting:
         return until_wall
     if hold.root:
         return min(until_wall, _reprobed_wall(context, service, votes, until_wall))
@@ -154,7 +244,7 @@ def for_cause_s(
     the time at which that probe was overdue, when the needs of all but slow services are probed.
     """
     usual_s = settings.alerting.usual_hold_s
-    if not (service.needs and _follows_probes(settings)):
+    if not (service.needs and follows_probes(settings)):
         return usual_s if service.needs else 0.0
     unprobed_s = 2 * UNANSWERED_AFTER_S if is_alone or len(service.voters) == 1 else service.timeout_s
     spent_s = 0 if _is_job(service) else max(0, math.floor(failed_s - unprobed_s))
@@ -164,7 +254,7 @@ def for_cause_s(
 def _after_cause_s(service: Service, settings: Settings) -> float:
     """The longest wait for a probe from before the recovery to end, and for the successes after it."""
     recover, hold_s = service.recover, for_cause_s(service, settings)
-    if not _follows_probes(settings) or _is_job(service):
+    if not follows_probes(settings) or _is_job(service):
         return hold_s
     stale_s = causes.RECONNECT_S + service.timeout_s
     return max(hold_s, min(stale_s + _streak_s(service, recover.successes, recover.recheck_s), WAIT_MAX_S))
@@ -173,12 +263,14 @@ def _after_cause_s(service: Service, settings: Settings) -> float:
 def _until_wall(context: Context, service: Service, hold: Muted) -> float:
     """The latest end of a running hold. A clock that was ahead does not prolong it."""
     longest_s = for_cause_s(service, context.settings)
-    if hold.root:
+    if hold.is_reconnecting:
+        longest_s = AFTER_RECOVERY_S
+    elif hold.root:
         longest_s = _after_cause_s(service, context.settings) + _reprobed_within_s(context, service, 0)
     return min(hold.until_wall, context.now.wall + longest_s)
 
 
-def _follows_probes(settings: Settings) -> bool:
+def follows_probes(settings: Settings) -> bool:
     """False if the file sets the time, or no cause could mute anything."""
     return settings.alerting.hold_s is None and bool(settings.alerting.suppress_s)
 
@@ -195,6 +287,11 @@ def _slowest_needs_s(settings: Settings) -> dict[str, float]:
 def _confirm_s(service: Service) -> float:
     confirm = service.confirm
     return AGREE_S if _is_job(service) else _streak_s(service, confirm.failures, confirm.recheck_s)
+
+
+def _recovery_s(service: Service) -> float:
+    """The time from a first success to the recovery in the ledger, if the service answers at once."""
+    return min((service.recover.successes - 1) * service.recover.recheck_s + AGREE_S, WAIT_MAX_S)
 
 
 def _streak_s(service: Service, count: int, recheck_s: float) -> float:

@@ -21,7 +21,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.alerting import delivery
+from watchtower.core.alerting import delivery, routing
 from watchtower.core.alerting.context import Context, per_pass, severity, severity_now
 from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.commands import Command, Sweep
@@ -429,6 +429,29 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
 def roots(context: Context, incident: Incident) -> tuple[str, ...]:
     """The root causes that may mute the incident."""
     return _causes(context, incident.severity).roots(incident.service, incident.level)
+
+
+def former_root(context: Context, incident: Incident, recovered: frozenset[str]) -> Incident | None:
+    """The latest incident of a cause that would mute `incident`, if the `recovered` were still down."""
+    names = _former_causes(context, incident.severity, recovered).roots(incident.service, incident.level)
+    return context.state.incidents[context.state.service(names[0]).incident] if names else None
+
+
+@per_pass
+def _former_causes(context: Context, least: Severity, recovered: frozenset[str]) -> Causes:
+    state, settings = context.state, context.settings
+    candidates = set()
+    for name in recovered:
+        latest = state.incidents.get(state.service(name).incident)
+        if latest is None:
+            continue
+        down = replace(latest, level=Level.DOWN, severity=severity(name, Level.DOWN, settings), course=UNSET)
+        work = silences(context).matching(down) or latest.muted
+        is_in_maintenance = work is not None and work.why is MuteReason.MAINTENANCE
+        may_suppress = _may_suppress(down, _SEVERITIES[: least.rank + 1], undeliverable_causes(context))
+        if is_in_maintenance or (may_suppress and routing.of(context, down).calls):
+            candidates.add(name)
+    return Causes(settings.graph, _failing(context) | dict.fromkeys(recovered, Level.DOWN), candidates)
 
 
 def limit_wall(context: Context, incident: Incident) -> float:

@@ -132,7 +132,7 @@ def shift_incident(transaction: Transaction, incident: Incident, command: Shift)
     row = before = transaction.state.service(command.service)
     if (incident.level is Level.UP) is not (command.level is Level.UP):
         row = _with_status_change(row, command.at_wall)
-    if command.course and incident.course:
+    if command.course and incident.course and not _is_explained(transaction, incident):
         row = _with_ended_failures(row, incident.course, command.course)
     if row is not before:
         transaction.put_service(command.service, row)
@@ -233,6 +233,18 @@ def _after_outage(incident: Incident) -> Incident:
     return replace(incident, ack=aside.ack, ack_end=aside.end or UNSET, warning_ack=UNSET, grouped=None)
 
 
+def _is_explained(transaction: Transaction, incident: Incident) -> bool:
+    """True if a cause mutes the incident, and nobody was alerted of its problem.
+
+    Such a failure does not count towards flapping, which would delay the recovery of a later outage.
+    """
+    state = transaction.state
+    if state.gate < TOGETHER_SINCE or incident.muted is None or not incident.muted.root:
+        return False
+    items = transaction.notifications_about((incident.number, incident.outage_number))
+    return not any(outbox.announces(state, item) for item in items)
+
+
 def _with_ended_failures(row: ServiceRow, before: Course, after: Course) -> ServiceRow:
     """Record the failure that ends between two courses of an incident, if one does."""
     outage = after.outage or next(reversed(after.ended), None)
@@ -326,7 +338,7 @@ def _grouped(before: Grouped | None, why: Muted | None, at_wall: float) -> Group
     """
     if before is not None and before.paused_wall:
         before = replace(before, paused_s=paused_s(before, at_wall), paused_wall=UNSET)
-    if why is None or not (why.why is MuteReason.SUPPRESSED or why.is_paused):
+    if why is None or not (why.why is MuteReason.SUPPRESSED or why.is_paused or why.is_reconnecting):
         return before
     known = before or Grouped(since_wall=at_wall, root=why.root)
     since_wall, paused_wall = min(known.since_wall, at_wall), at_wall if why.is_paused else UNSET
@@ -417,7 +429,7 @@ def close_incident(transaction: Transaction, incident: Incident, command: Close)
     row = transaction.state.service(command.service)
     if incident.level is not Level.UP:
         row = _with_status_change(row, command.at_wall)
-    if course := incident.course:
+    if (course := incident.course) and not _is_explained(transaction, incident):
         row = _with_failure(
             _with_failure(row, course.outage, command.at_wall), course.warning, command.at_wall
         )
