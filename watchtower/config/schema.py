@@ -150,8 +150,8 @@ _CLUSTER: Final = Section(
     ),
     Key(
         ListOf(Value(parse_reference, "tcp:// or http(s):// URL"), 10),
-        'targets outside the cluster. A peer that reaches none of them is unhealthy, and its "down"'
-        " votes do not count",
+        "targets outside the cluster. A peer that reaches none of them is unhealthy, and does not count the"
+        " failures that a [lost uplink](../internals/probing.md#a-lost-uplink) can explain",
         name="reference",
     ),
     Key(

@@ -83,6 +83,7 @@ def without_refusal(detail: str) -> str:
 FOREIGN_DATA: Final = "its volume holds another peer's data: "
 """A peer reports it as the reason for being unhealthy, so that older peers alert on it too."""
 SLOW_DISK: Final = "the disk is slow: "
+NETWORK_DOWN: Final = "its own network may be down"
 HALF_OPEN: Final = "half-open"
 ANSWER_PREFIX: Final = "DNS answer: "
 """It begins an up vote whose text is reported so that the peers' DNS answers can be compared."""
@@ -465,6 +466,11 @@ def is_plainly_up(reason: str) -> bool:
 def is_disk_full(disk_error: str) -> bool:
     """True if a write has failed for lack of space."""
     return "no space" in disk_error or "quota" in disk_error
+
+
+def may_be_lost_uplink(unhealthy_reason: str) -> bool:
+    """True if a peer is unhealthy because of its network or its resolver. A lost uplink breaks both."""
+    return unhealthy_reason.startswith((NETWORK_DOWN, "its resolver "))
 
 
 def blames_own_resolver(unhealthy_reason: str) -> bool:

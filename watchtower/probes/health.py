@@ -21,6 +21,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from watchtower.clock import wait_event
+from watchtower.core import phrases
 from watchtower.core.model import Basis, Instant, Opinion, Result, ResultKind
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Trouble
@@ -59,11 +60,13 @@ _SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 class Reach(Enum):
     """The outcome of a reference check.
 
+    REFUSED means that no target accepts and one refuses, as behind a firewall that rejects connections.
     UNRESOLVED means that no target has an address. NO_SOCKET means that this process cannot open a socket.
     """
 
     REACHED = auto()
     UNREACHED = auto()
+    REFUSED = auto()
     UNRESOLVED = auto()
     NO_SOCKET = auto()
 
@@ -91,8 +94,8 @@ class Cause(Enum):
 
 
 _ANY_FAILURE: Final = frozenset((Cause.PAUSE, Cause.DISSENT))
-_NO_NETWORK: Final = frozenset((Cause.NETWORK, Cause.REFERENCE_NAMES))
-_NO_CONNECTION: Final = _ANY_FAILURE | _NO_NETWORK | {Cause.PROCESS}
+NO_NETWORK: Final = frozenset((Cause.NETWORK, Cause.REFERENCE_NAMES))
+_NO_CONNECTION: Final = _ANY_FAILURE | NO_NETWORK | {Cause.PROCESS}
 _EXPLAINED_BY: Final[dict[ResultKind | Basis, frozenset[Cause]]] = {
     ResultKind.STATUS: _ANY_FAILURE,
     Basis.CONTENT: _ANY_FAILURE,
@@ -112,7 +115,7 @@ def explanations(result: Result, service: Service) -> frozenset[Cause]:
     is_condition = result.kind is ResultKind.CONDITION
     causes = _EXPLAINED_BY.get(result.basis if is_condition else result.kind, _NO_CONNECTION)
     if service.target.is_proxied():
-        causes |= _NO_NETWORK  # a proxy that has lost its uplink responds with an error page
+        causes |= NO_NETWORK  # a proxy that has lost its uplink responds with an error page
     # A warning implies a response, so the service is not among those that only this peer sees down.
     return causes - _ANY_FAILURE if is_condition and result.opinion is Opinion.DEGRADED else causes
 
@@ -145,10 +148,8 @@ class Health:
         if reach is Reach.REACHED and not self._successes:
             self.reached_boot = began_boot
         self._successes = self._successes + 1 if reach is Reach.REACHED else 0
-        if reach is Reach.UNREACHED:
-            reason = (
-                f"its own network may be down: it cannot reach any address of cluster.reference ({targets})"
-            )
+        if reach in (Reach.UNREACHED, Reach.REFUSED):
+            reason = f"{phrases.NETWORK_DOWN}: it cannot reach any address of cluster.reference ({targets})"
             self._reference_bad = {Cause.NETWORK: reason}
         elif reach is Reach.UNRESOLVED:
             reason = f"its resolver returns no address for cluster.reference ({targets})"
@@ -267,6 +268,8 @@ class Reference:
         self._tasks = TaskSupervisor()
         self._addresses: dict[tuple[str, int], list[AddressInfo]] = {}
         self._lookups: dict[tuple[str, int], asyncio.Task[None]] = {}
+        self._was_refused = False
+        """Whether a target has refused during the current check."""
         self.reload(settings)
 
     def reload(self, settings: Settings) -> None:
@@ -297,9 +300,12 @@ class Reference:
 
     async def _check(self) -> None:
         began_boot, checked = self._clock.now().boot, self._targets
+        self._was_refused = False
         try:
             if await _any([self._reaches(target) for target in checked]):
                 reach = Reach.REACHED
+            elif self._was_refused:
+                reach = Reach.REFUSED
             else:
                 reach = Reach.UNREACHED if any(map(self._addresses.get, checked)) else Reach.UNRESOLVED
         except LocalError:
@@ -329,6 +335,7 @@ class Reference:
             with socket.socket(*address[:3]) as sock:
                 await _connect_in_time(sock, address)
         except ConnectionRefusedError:
+            self._was_refused = True
             return self._are_peers
         except OSError as error:
             if error.errno in _SHORTAGES:

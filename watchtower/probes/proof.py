@@ -1,11 +1,15 @@
-"""The votes that a peer may alert on without a majority. Pure."""
+"""The failures that count although this peer has lost the majority, or its reference targets. Pure."""
 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Collection, Iterable, Mapping
+from enum import IntEnum
 from itertools import islice
 from typing import Final
+
+from msgspec import Struct
 
 from watchtower.core.dependencies.causes import dependencies_of
 from watchtower.core.model import (
@@ -20,6 +24,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import OwnVotes
 from watchtower.core.targets import PeerTarget
 from watchtower.outbound.proxies import is_loopback
+from watchtower.probes.health import Reach
 from watchtower.probes.track import Track
 
 _ANSWERED: Final = (
@@ -35,6 +40,26 @@ CONTROL_PROBES: Final = 3
 UNPROVABLE_PROBES: Final = 50
 """How many failures get an extra probe before anything has responded. Thousands would displace the regular
 probes, without which the peer can conclude nothing."""
+_REJECTIONS: Final = (ResultKind.REFUSED, ResultKind.RESET, ResultKind.TLS, ResultKind.PROTOCOL)
+"""Failures that something has sent: the service, or else a firewall or a captive portal."""
+_PRIVATE: Final = re.compile(r"(10|192\.168|169\.254|172\.(1[6-9]|2\d|3[01]))\.[\d.]+|(f[cd]\w\w|fe80):.*")
+
+
+class Scope(IntEnum):
+    """How far away an address is. An answer from there shows that nearer ones can be reached too."""
+
+    HOST = 0
+    PRIVATE = 1
+    PUBLIC = 2
+
+
+class _Rejection(Struct):
+    """Consecutive probes of one service that have ended with the same kind of `_REJECTIONS`."""
+
+    kind: ResultKind
+    scope: Scope
+    since_boot: float
+    is_proven: bool = False
 
 
 class Proof:
@@ -44,12 +69,51 @@ class Proof:
     a configured reference target, or any service except the other peers. If nothing responds, the peer
     reports that it is cut off. A response over loopback confirms only the failures of other loopback
     services, and of what those need if nothing else responds.
+
+    With a majority, it decides which failures count while no reference target can be reached. The uplink is
+    then probably lost, so a missing answer never counts. A refusal or a wrong answer does, once another
+    service has answered well during it, from the `_scope_needed`.
     """
 
     def __init__(self) -> None:
         self._answered_boot = self._local_answer_boot = -math.inf
         self._local: set[str] = set()
         self._proven: dict[str, float] = {}
+        self._rejections: dict[str, _Rejection] = {}
+        # For each scope, the start of the latest good probe of a service that far away, or farther.
+        self._reached_boot = [-math.inf] * len(Scope)
+        # The scope that each service has shown to be reachable with its latest good answer.
+        self._scopes: dict[str, Scope] = {}
+        self._checked_boot = -math.inf
+        self._reach = Reach.REACHED
+
+    def note_check(self, reach: Reach, began_boot: float) -> None:
+        """Record the outcome of a reference check."""
+        self._reach, self._checked_boot = reach, began_boot
+
+    def is_rejected_by_service(self, service: str) -> bool:
+        """Whether the service itself refuses or answers wrongly, whatever has become of the uplink."""
+        return service in self._rejections and self._rejections[service].is_proven
+
+    def probes_for_rejections(self, tracks: Mapping[str, Track]) -> list[str]:
+        """The probes that can prove a rejection: of itself after an answer, and of a few others before."""
+        provable, awaited = [], set[Scope]()
+        for name, rejection in self._rejections.items():
+            if rejection.is_proven:
+                continue
+            if self._is_rejection_provable(rejection):
+                provable.append(name)
+            else:
+                awaited.add(self._scope_needed(rejection))
+        for needed in sorted(awaited):
+            far_enough = (name for name, scope in self._scopes.items() if scope >= needed)
+            provable += islice((name for name in far_enough if tracks[name].is_plain), CONTROL_PROBES)
+        return provable
+
+    def forget(self, service: str) -> None:
+        """Forget a service that is gone, or is now probed otherwise."""
+        self._rejections.pop(service, None)
+        self._scopes.pop(service, None)
 
     def note_answer(self, boot: float) -> None:
         """Record that the network worked at `boot`."""
@@ -79,12 +143,58 @@ class Proof:
                 self._local_answer_boot = now_boot
             else:
                 self.note_answer(now_boot)
+        if target.proves_network:
+            scope = Scope.HOST if is_near else Scope.PRIVATE if _PRIVATE.fullmatch(host) else Scope.PUBLIC
+            self._note_good_answer(result, track, scope, now_boot)
+            self._note_rejection(result, track, scope, now_boot)
         since_boot = track.down_since_boot
         if not since_boot:
             self._proven.pop(result.service, None)
         elif self._is_provable(result.service, since_boot):
             # The service still fails after something else has responded.
             self._proven[result.service] = since_boot
+
+    def _note_good_answer(self, result: Result, track: Track, scope: Scope, now_boot: float) -> None:
+        if result.opinion not in (Opinion.UP, Opinion.DEGRADED) or result.basis is Basis.ABSENCE:
+            return
+        # A firewall that rejects new connections may still pass pings, lookups and those of a proxy.
+        if "connect" not in result.phases_ms or track.service.target.is_proxied():
+            scope = Scope.HOST
+        self._scopes[result.service] = scope
+        began_boot = now_boot - result.duration_ms / 1000
+        for nearer in range(scope + 1):
+            self._reached_boot[nearer] = max(self._reached_boot[nearer], began_boot)
+
+    def _note_rejection(self, result: Result, track: Track, scope: Scope, now_boot: float) -> None:
+        name = result.service
+        if result.opinion is not Opinion.DOWN:
+            if track.opinion is not Opinion.DOWN and result.opinion is not Opinion.UNKNOWN:
+                self._rejections.pop(name, None)
+            return
+        # A proxy that has lost its uplink fails in any of these ways.
+        if result.kind not in _REJECTIONS or track.service.target.is_proxied():
+            self._rejections.pop(name, None)
+            return
+        rejection = self._rejections.get(name)
+        if rejection is None or (rejection.kind, rejection.scope) != (result.kind, scope):
+            rejection = self._rejections[name] = _Rejection(result.kind, scope, now_boot)
+        rejection.is_proven = rejection.is_proven or self._is_rejection_provable(rejection)
+
+    def _is_rejection_provable(self, rejection: _Rejection) -> bool:
+        """Whether the next such result proves it. Only a check since its start tells what a firewall does."""
+        if self._checked_boot < rejection.since_boot:
+            return False
+        if self._reach is Reach.REACHED:
+            return True
+        return self._reached_boot[self._scope_needed(rejection)] >= rejection.since_boot
+
+    def _scope_needed(self, rejection: _Rejection) -> Scope:
+        """From how far away another service must answer, so that nothing on the way can have sent this."""
+        # If the reference is refused or was not tried, a firewall may reject every connection.
+        if self._reach is not Reach.UNREACHED:
+            return rejection.scope
+        may_be_portal = rejection.scope is Scope.PUBLIC and rejection.kind is not ResultKind.REFUSED
+        return Scope.PUBLIC if may_be_portal else Scope.HOST
 
     def _is_provable(self, service: str, since_boot: float) -> bool:
         """Whether the next failed probe proves a failure that began at `since_boot`."""

@@ -46,7 +46,7 @@ from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
 from watchtower.core.versions import FINDINGS_SINCE, PROBLEMS_SINCE
 from watchtower.core.view import REPORT_EVERY_S
-from watchtower.probes.health import Cause, Health, Reach
+from watchtower.probes.health import NO_NETWORK, Cause, Health, Reach
 from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
 from watchtower.probes.proof import UNPROVABLE_PROBES, Proof
 from watchtower.probes.queues import PacedQueue, Priorities
@@ -162,6 +162,7 @@ class Vantage:
         self._unchecked = sorted(one for one in self._unchecked if one[1] not in names)
         for name in names:
             self._pending.discard(name)
+            self._proof.forget(name)
             for table in (self._notable, self._exceptions, self._touched):
                 table.pop(name, None)
             if track := self._tracks.get(name):
@@ -265,7 +266,11 @@ class Vantage:
         if self._health.reached_boot != before_boot:
             self._prove(self.failing())
             self._touched |= self._notable
-        if reach is Reach.REACHED and self._settings.cluster.reference:
+        if reach is not Reach.REACHED:
+            self._proof.note_check(reach, began_boot)
+            self._prove(self._proof.probes_for_rejections(self._tracks))
+        elif self._settings.cluster.reference:  # the other peers show nothing about the way to a service
+            self._proof.note_check(reach, began_boot)
             self._proof.note_answer(began_boot)
 
     def note_trouble(self, trouble: Trouble) -> None:
@@ -626,6 +631,8 @@ class Vantage:
         if not (is_failure or vote.suspect):
             return vote
         causes = track.explanations
+        if self._proof.is_rejected_by_service(track.service.name):
+            causes -= NO_NETWORK
         if reason := self._trouble_among(causes, track, vote):
             return _unknown(vote, f"unhealthy: {reason}") if is_failure else replace(vote, suspect=False)
         if is_failure and Cause.NETWORK in causes:

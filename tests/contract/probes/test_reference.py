@@ -90,6 +90,7 @@ def test_one_target_that_answers_is_enough(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_the_check_fails_if_no_target_answers() -> None:
+    """One of them refuses, which a firewall may do."""
 
     async def run() -> tuple[list[Reach], float]:
         with full_backlog() as silent:
@@ -98,7 +99,7 @@ def test_the_check_fails_if_no_target_answers() -> None:
             return await notes(wanted, first), time.monotonic() - begun
 
     found, took_s = asyncio.run(run())
-    assert found == [Reach.UNREACHED]
+    assert found == [Reach.REFUSED]
     assert took_s > 1.9
 
 
