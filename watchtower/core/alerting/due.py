@@ -34,6 +34,8 @@ def is_polled(context: Context, subject: str) -> bool:
     if incident and alternated_wall(incident) is not None:
         return True
     held = context.view.held_verdicts.get(subject)
+    if incident is None and held and incidents.may_share_lost_uplink(context, subject, held):
+        return True
     if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
         is_known = incident.course and problems.DOWN_FOR_SOME in incident.course.failing_conditions
         if not (is_known or problems.is_down(incident)):

@@ -42,6 +42,7 @@ from watchtower.core.model import (
     Notification,
     Problem,
     finding_of,
+    trouble_text,
 )
 from watchtower.core.phrases import CloseCause
 from watchtower.core.rules import placement
@@ -49,11 +50,14 @@ from watchtower.core.rules.chaos_builtin import is_catching_up
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
-from watchtower.core.versions import GROUPS_SINCE, HELD_SUMMARIES_SINCE, PLACEMENT_SINCE
+from watchtower.core.versions import GROUPS_SINCE, HELD_SUMMARIES_SINCE, PLACEMENT_SINCE, TOGETHER_SINCE
 from watchtower.core.view import DEBOUNCE_S, HeldVerdict
 
 DEGRADED_DEBOUNCE_S: Final = 5.0
 """Replaces DEBOUNCE_S for a degraded peer or cluster, because peers are often unhealthy for a moment."""
+UPLINK_LOST_S: Final = 10.0
+UPLINK_BACK_S: Final = 15.0
+"""Peers that share an uplink report its loss, and its return, within these times of each other."""
 CLUSTER_DRAFTS_MAX: Final = 10
 """Each draft repeats the reason, which for the cluster may be a long list. announce.py notifies the rest."""
 
@@ -124,7 +128,8 @@ def _transition(context: Context, subject: str, held: HeldVerdict) -> Command | 
     incident = context.state.open_incident(subject)
     if incident is None:
         must_open = incidents.move(None, held.level) is not None and _is_stable(subject, held, context.now)
-        return _open(context, subject, held) if must_open else None
+        is_deferred = must_open and may_share_lost_uplink(context, subject, held)
+        return _open(context, subject, held) if must_open and not is_deferred else None
     is_stable = _is_stable(subject, held, context.now)
     if problems.applies(context, subject):
         return _of_course(context, incident, held, is_stable=is_stable)
@@ -299,6 +304,21 @@ def _is_after_effect(context: Context, subject: str, held: HeldVerdict) -> bool:
     """True if a peer is degraded because an experiment has frozen it, which was alerted already."""
     is_mild = held.level is Level.DEGRADED and subject.startswith(PEER_PREFIX)
     return is_mild and is_catching_up(subject, context.state, context.settings, context.now.wall)
+
+
+def may_share_lost_uplink(context: Context, subject: str, held: HeldVerdict) -> bool:
+    """True if a peer is degraded by a lost uplink that the cluster's incident reports, or is about to."""
+    state, now_boot = context.state, context.now.boot
+    if state.gate < TOGETHER_SINCE or held.level is not Level.DEGRADED or not subject.startswith(PEER_PREFIX):
+        return False
+    reason = state.row(subject.removeprefix(PEER_PREFIX)).unhealthy_reason
+    if not phrases.may_be_lost_uplink(reason) or held.verdict.reason != trouble_text(reason):
+        return False
+    if evaluate.are_most_unhealthy(state, context.settings) or now_boot - held.since_boot < UPLINK_LOST_S:
+        return True
+    # It may be the last to recover. The status of the cluster has changed when the others did.
+    cluster = context.view.held_verdicts.get(CLUSTER_SUBJECT)
+    return cluster is not None and now_boot - cluster.since_boot < UPLINK_BACK_S
 
 
 def _has_other_finding(context: Context, incident: Incident, held: HeldVerdict) -> bool:

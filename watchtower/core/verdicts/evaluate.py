@@ -685,10 +685,10 @@ def _cluster_verdict(
     if quorum.is_resuming(view, now):
         return Verdict(level=None, reason=quorum.waiting_reason(view, now))
     voters = settings.cluster.voter_names
-    unhealthy = [name for name in voters if distrusts_probes(state.row(name).unhealthy_reason)]
+    unhealthy = _unhealthy_voters(state, settings)
     problem = state.row(unhealthy[0]).unhealthy_reason if unhealthy else ""
     is_alone = len(settings.cluster.peers) == 1
-    if len(unhealthy) > len(voters) // 2 and len(voters) > 1:
+    if are_most_unhealthy(state, settings):
         reason = f"{len(unhealthy)} of {len(voters)} peers are unhealthy"
         return Verdict(level=Level.DOWN, reason=f"{reason}: {problem}", since_wall=now.wall)
     current = replace(view, held_verdicts=held_verdicts)
@@ -702,6 +702,17 @@ def _cluster_verdict(
     if unhealthy and is_alone:  # a single peer has no incident of its own
         return unknown.unhealthy_alone(unhealthy[0], problem, view, now)
     return blind or Verdict(level=Level.UP, reason="the cluster can monitor every service")
+
+
+def are_most_unhealthy(state: State, settings: Settings) -> bool:
+    """True if most of several voters are unhealthy, which is an outage of the cluster."""
+    count = len(settings.cluster.voter_names)
+    return count > 1 and len(_unhealthy_voters(state, settings)) > count // 2
+
+
+def _unhealthy_voters(state: State, settings: Settings) -> list[str]:
+    voters = settings.cluster.voter_names
+    return [name for name in voters if distrusts_probes(state.row(name).unhealthy_reason)]
 
 
 def _expected_peers(state: State, view: View, now: Instant) -> set[str]:
