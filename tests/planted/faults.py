@@ -1010,6 +1010,7 @@ def _(patch):
 def _(patch):
     """A dependent has 5 s to recover after its cause, however long its probes take."""
     patch(holds, "_after_cause_s", lambda *_: 5.0)
+    patch(holds, "_reconnecting", lambda *_: None)
 
 
 @fault(

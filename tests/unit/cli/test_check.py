@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
+from pathlib import Path
 
-from watchtower.cli.check import KINDS_SHOWN_MAX, rates_text, upper_bound_text
+import pytest
+from support.core.alerter import Alerter
+
+from watchtower.cli.check import KINDS_SHOWN_MAX, _print_services, rates_text, upper_bound_text
 
 
 @pytest.mark.parametrize(
@@ -28,3 +31,12 @@ def test_rare_kinds_are_counted_not_listed() -> None:
     assert rates_text(rates) == "kind5 0.6, kind4 0.5, kind3 0.4, kind2 0.3, 2 more kinds"
     assert rates_text({"http": 1.0, "exec": 0.5}) == "http 1.0, exec 0.5"
     assert rates_text({}) == "none"
+
+
+@pytest.mark.parametrize(("more", "is_named"), [("", True), ("alerting: {hold: 5s}", False)])
+def test_the_minute_after_a_recovery_is_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], more: str, *, is_named: bool
+) -> None:
+    text = 'services: {db: "tcp://db.test:1", shop: {url: "http://shop.test", needs: db}}\n'
+    _print_services(Alerter(tmp_path, text + more).settings, [])
+    assert ("60 s after the recovery" in capsys.readouterr().out) is is_named
