@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import muting
 from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
 from watchtower.core.dependencies import causes
+from watchtower.core.history.downtime import last_period
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
@@ -30,6 +31,7 @@ from watchtower.core.model import (
     ResultKind,
     Vote,
 )
+from watchtower.core.phrases import CloseCause
 from watchtower.core.rules import placement
 from watchtower.core.schema.graph import names_in
 from watchtower.core.schema.parts import Need
@@ -130,7 +132,19 @@ def _recovered_needs(context: Context, name: str) -> dict[str, float]:
 
 @per_pass
 def _past_outages(context: Context, name: str) -> list[tuple[float, float]]:
-    return causes.past_outages(context.state, name)
+    """The start and end of the latest times that a service was down, if it has recovered from the last."""
+    row = context.state.service(name)
+    outages = list(row.outages or ())
+    incident = context.state.incidents.get(row.incident)
+    if incident is None:  # it was pruned
+        return outages
+    if not incident.is_open and incident.close_cause is not CloseCause.RECOVERED:
+        return []
+    # The row lacks the outages that do not count towards flapping.
+    latest = last_period(incident, Level.DOWN)
+    if latest is None:
+        return outages
+    return [*outages, latest] if latest[1] else []
 
 
 def _failed_with_need(context: Context, incident: Incident, service: Service) -> bool:

@@ -11,9 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.history.downtime import last_period
 from watchtower.core.model import Incident, Level, State
-from watchtower.core.phrases import CloseCause
 from watchtower.core.schema.graph import Graph, names_in
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Settings
@@ -104,22 +102,6 @@ def failing(
 
 def _is_unknown(held: HeldVerdict | None) -> bool:
     return held is None or held.level is Level.UNKNOWN
-
-
-def past_outages(state: State, name: str) -> list[tuple[float, float]]:
-    """The start and end of the latest times that a service was down, if it has recovered from the last."""
-    row = state.service(name)
-    outages = list(row.outages or ())
-    incident = state.incidents.get(row.incident)
-    if incident is None:  # it was pruned
-        return outages
-    if not incident.is_open and incident.close_cause is not CloseCause.RECOVERED:
-        return []
-    # The row lacks the outages that do not count towards flapping.
-    latest = last_period(incident, Level.DOWN)
-    if latest is None:
-        return outages
-    return [*outages, latest] if latest[1] else []
 
 
 def dependencies_of(settings: Settings, *names: str) -> tuple[str, ...]:
