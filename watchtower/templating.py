@@ -95,6 +95,11 @@ def check(source: str) -> None:
         raise InvalidTemplate(f"it cannot be rendered: {error}", "see docs/reference/templates.md") from None
 
 
+def uses(source: str, *names: str) -> bool:
+    """Whether a template that has passed `check` reads one of these variables."""
+    return any(node.name in names for node in _environment().parse(source).find_all(nodes.Name))
+
+
 def render(source: str, values: Mapping[str, Any]) -> str:
     """Render a template that has passed `check`.
 

@@ -58,6 +58,14 @@ def channel(template: ChannelTemplate | None) -> Channel:
     return Channel(name="chat", url=Secret("json://127.0.0.1"), schema="json", template=template)
 
 
+@pytest.mark.parametrize("body", ["{{ title }}: {{ summary }}", "{{ standard }}", OWN.body])
+def test_a_digest_names_its_services_whatever_the_template(body: str) -> None:
+    digest = next(message for case in storms.CASES.values() if len((message := case()).members) > 1)
+    chat = replace(channel(ChannelTemplate(body=body)), schema="slack")
+    name = digest.groups[-1].names[0]
+    assert apply_template(digest, chat).body.count(name) == plain(digest).count(name) > 0
+
+
 def test_a_message_reads_as_its_template_says_in_every_format() -> None:
     message = render(
         made.notification(), made.state(), made.settings(public_url="https://status.example.com")
