@@ -40,6 +40,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.versions import (
     ATTEMPT_DURATIONS_SINCE,
     MARKED_IDS_SINCE,
@@ -300,8 +301,12 @@ def lane_of(service: str, channel: str) -> str:
 
 
 def may_wait_for_others(item: Notification) -> bool:
-    """False for what alerting/digest_waits.py leaves alone. A route's group has waits of its own."""
-    return item.kind.is_of_incident and not item.notice.group and not item.service.startswith(DRILL_PREFIX)
+    """False for what alerting/digest_waits.py leaves alone. A route's group has waits of its own.
+
+    Drills and the outages that experiments make up are timed, and must delay no real alert.
+    """
+    is_real = not item.service.startswith((DRILL_PREFIX, TEST_OUTAGE))
+    return item.kind.is_of_incident and not item.notice.group and is_real
 
 
 def sort_of(kind: NoticeKind, severity: Severity) -> str:

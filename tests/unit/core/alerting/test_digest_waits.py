@@ -8,7 +8,8 @@ from support.core.builders import WALL
 from support.core.day import Day
 
 from watchtower.core.alerting import digest_waits
-from watchtower.core.model import Alerted
+from watchtower.core.model import DRILL_PREFIX, Alerted
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.versions import TOGETHER_SINCE
 
 NAMES = [f"s{number}" for number in range(10)]
@@ -181,6 +182,15 @@ def test_a_fallback_gets_few_pages_within_a_minute() -> None:
     told = storm.spread("down").wait(65).told("spare")
     assert sum(count for _, _, count in told) == len(NAMES)
     assert len(told) <= 3
+
+
+@pytest.mark.parametrize("subject", [f"{DRILL_PREFIX}pager", TEST_OUTAGE])
+def test_what_only_tests_the_channel_does_not_wait(subject: str) -> None:
+    storm = Storm().spread("down", NAMES[:2])
+    state = storm.book.state
+    (waiting,) = (item for item in state.queued() if item.channel == "pager")
+    state = replace(state, notifications={waiting.id: replace(waiting, service=subject)})
+    assert not digest_waits.until_walls(state, storm.settings, "pager", WALL + storm.now_s)
 
 
 @pytest.mark.parametrize("ahead_s", [5, 3_600])
