@@ -169,8 +169,8 @@ def test_open_pages_cover_what_is_down(waves: Waves, measured: Callable[[str], N
     with wave("80 recover, 80 fail, the alerter is killed"):
         alerter, before = cluster.alerter(), len(pager.received)
         waves.change(recover="ab", fail="de")
-        # The third request has arrived, and its answer takes ANSWER_S.
-        pager.log.wait_for(before + 3, WAVE_S * 3)
+        # The digest has arrived, and its answer takes ANSWER_S.
+        pager.log.wait_for(before + 2, WAVE_S * 3)
         cluster.kill(alerter)
 
     with wave("80 recover, 80 fail again"):

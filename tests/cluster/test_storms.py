@@ -28,6 +28,9 @@ TIMED_COUNT = 500
 ASKED_TO_WAIT_S = 10.0
 """Longer than it takes another peer to get the lease."""
 
+EVERY_S = 15.0
+"""Longer than the wait for the first digest, which the channel therefore rejects."""
+
 ASKED = "asked"
 
 Measured = Callable[[str], None]
@@ -99,7 +102,7 @@ def run(storm: Storm, measured: Measured, *, kill_when: str, recovers: bool) -> 
         cluster = storm.cluster()
         with running(cluster, timeout_s=60):
             wait_for(lambda: all_are(cluster, "up", count), 60, "all are up", every_s=0.3)
-            sink.limit = Limit(retry_after_s=ASKED_TO_WAIT_S)
+            sink.limit = Limit(every_s=EVERY_S, retry_after_s=ASKED_TO_WAIT_S)
             listeners = Listeners(cluster)
             began = storm.fail()
             sink.log.wait_for(1, 60)

@@ -78,7 +78,7 @@ from watchtower.core.verdicts import evaluate, heartbeats, other_configs, quorum
 from watchtower.core.versions import (
     PAGE_OPENERS_SINCE,
 )
-from watchtower.notify import claims, digests, facts, render, urgency, watchdog, wording
+from watchtower.notify import claims, digests, facts, recent_warnings, render, urgency, watchdog, wording
 from watchtower.notify.claims import Claims, Found, Timers, Trace
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending
@@ -2165,6 +2165,18 @@ def _(patch):
 def _(patch):
     """Services that fail at the same moment open a page each."""
     patch(digest_waits, "until_walls", lambda *_, **__: {})
+
+
+@fault("reconnecting-dependents-page", PlanFile("reconnecting-dependents-page"))
+def _(patch):
+    """Dependents page while they reconnect to a cause that has recovered."""
+    patch(holds, "_reconnecting", lambda *_: None)
+
+
+@fault("slow-need-is-not-named", PlanFile("slow-need-is-not-named"))
+def _(patch):
+    """The alerts of its dependents say nothing of a need that has become slow."""
+    patch(recent_warnings, "of_needs", lambda *_: ())
 
 
 @fault(

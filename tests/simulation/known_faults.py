@@ -12,15 +12,8 @@ from typing import Final
 from simulation.rules.facts import Facts
 from simulation.rules.safety import Breach
 
-
-def _is(wanted: str) -> Callable[[str, Breach, Facts], bool]:
-    return lambda rule, _breach, _facts: rule == wanted
-
-
-KNOWN_FAULTS: Final[dict[str, Callable[[str, Breach, Facts], bool]]] = {
-    "reconnecting-dependents-page": _is("noise reconnecting"),
-    "slow-need-is-not-named": _is("mentioned need"),
-}
+KNOWN_FAULTS: Final[dict[str, Callable[[str, Breach, Facts], bool]]] = {}
+"""By name, whether the fault explains a breach of a rule, such as `noise reconnecting`."""
 
 
 def known_fault(checker: str, breach: Breach, facts: Facts) -> str:

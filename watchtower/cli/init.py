@@ -61,7 +61,7 @@ cluster:
   # Choose hosts in different zones, or better with different providers. Two of three must be running.
   peers:
 {peers}
-  # A peer that reaches none of these has a network problem of its own, and its votes do not count.
+  # A peer that reaches none of these has a network problem of its own, and its timeouts do not count.
   # reference: ["tcp://1.1.1.1:53", "tcp://8.8.8.8:53"]
 
 http:
