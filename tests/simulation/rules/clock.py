@@ -191,8 +191,6 @@ def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
     An outage that leaves a warning waits for one interval. A problem that people were told keeps coming waits
     for twice the longest gap between its failures.
     """
-    failing = facts.failing[name] if is_warning else facts.broken(name)
-    called = facts.called_flapping(name, is_warning=is_warning)
     eased = facts.longer(facts.broken(name), interval_s(facts, name)) & facts.longer(
         facts.warned(name), found_s(facts, name)
     )
@@ -201,14 +199,29 @@ def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
         window = (facts.settings.alerting.flap or Flap()).window
         service = facts.settings.services.get(name)
         window_s = max(MILD_S, window * (service.interval_s if service else DEFAULT_INTERVAL_S))
+        called = facts.called_flapping(name, is_warning=is_warning)
         return stopped | (called & facts.longer(facts.failing[name], window_s))
     # It may turn out only after its alert that the probes of a service keep failing.
     stopped |= facts.longer(_keeps_failing(facts, name), FLAPPING_INTERVALS * interval_s(facts, name))
+    for told, failure, gap_s in flapping_gaps(facts, name, is_warning=is_warning):
+        wait_s = max(2 * (gap_s + found_s(facts, name)), FLAPPING_INTERVALS * interval_s(facts, name))
+        waiting = facts.during([(failure[-1], failure[-1])], min(wait_s, FLAPPING_WAIT_MAX_S))
+        stopped.update(second for second in waiting if second in told)
+    return stopped
+
+
+def flapping_gaps(facts: Facts, name: str, *, is_warning: bool) -> Iterator[tuple[range, range, float]]:
+    """For each failure of a flapping problem: while people were told so, the failure, and the longest gap."""
+    called = facts.called_flapping(name, is_warning=is_warning)
+    if not called:
+        return
+    failing = facts.failing[name] if is_warning else facts.broken(name)
     # The peers cannot have missed these failures, so no gap that they have seen spans one.
     steady = facts.warned(name) if is_warning else facts.down[name]
     seen = set().union(*(period for period in periods(steady) if len(period) > found_alone_s(facts, name)))
     memory_s = max(MILD_S, FLAPPING_MEMORY_INTERVALS * interval_s(facts, name)) + found_s(facts, name)
     problems = periods(facts.longer(failing, FLAPPING_INTERVALS * interval_s(facts, name)))
+    resumed_at, earlier_gap_s = facts.earlier_gaps.get((name, is_warning), (0, 0.0))
     for told in periods(called):
         # Its alert may have been muted at first.
         began = next((problem[0] for problem in problems if told[0] in problem), told[0])
@@ -219,11 +232,7 @@ def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
         ]
         for failure in failures:
             gap_s = max(map(len, periods(set(range(failures[0][0], failure[-1])) - seen)), default=0)
-            wait_s = max(2 * (gap_s + found_s(facts, name)), FLAPPING_INTERVALS * interval_s(facts, name))
-            stopped |= facts.during(
-                [(failure[-1], failure[-1])], min(wait_s, FLAPPING_WAIT_MAX_S)
-            ).intersection(told)
-    return stopped
+            yield told, failure, max(gap_s, earlier_gap_s if told[0] < resumed_at <= told[-1] else 0.0)
 
 
 def _keeps_failing(facts: Facts, name: str) -> Seconds:

@@ -62,6 +62,9 @@ class Facts:
         """When a peer runs, and nothing keeps it from probing."""
         self.watchers = Counter(second for seconds in self.watching.values() for second in seconds)
         self.steady = {round(second.at) for second in history.seconds if second.is_steady}
+        self.earlier_gaps: dict[tuple[str, bool], tuple[int, float]] = {}
+        """Only in an excerpt of a longer run. By service and whether it is the warning that flaps: a second
+        of that flapping, and its longest gap until then, which may lie before the excerpt."""
 
     def _by_name(self, names: Callable[[Second], Iterable[str]]) -> dict[str, Seconds]:
         found = defaultdict[str, Seconds](set)
