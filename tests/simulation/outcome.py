@@ -214,19 +214,25 @@ def _of_twin(warned: History, twin: Plan) -> list[Violation]:
 @contextmanager
 def simulated(plan: Plan, *, keeps_trace: bool = False) -> Iterator[tuple[History, Replay]]:
     """Run a plan on its level, the real Raft or the ideal log. Its faults stay planted within the block."""
-    is_ideal = plan.level == "ideal"
+    with prepared(plan):
+        world = OrdinaryWorld if plan.shape.is_ordinary else IdealWorld if plan.level == "ideal" else World
+        history = world(plan, keeps_trace=keeps_trace).run()
+        # The replay uses the same planted faults, so a broken ledger must be detected by its effects.
+        yield history, Replay(history)
+
+
+@contextmanager
+def prepared(plan: Plan) -> Iterator[None]:
+    """Within the block, the product has the plan's planted faults and the pace of its level."""
     with ExitStack() as stack:
         # A run leaves few cycles, and looking for them took a third of its time.
         gc.disable()
         stack.callback(gc.enable)
-        if is_ideal:
+        if plan.level == "ideal":
             stack.enter_context(paced())
         for name in plan.without:
             stack.enter_context(FAULTS[name].planted())
-        world = OrdinaryWorld if plan.shape.is_ordinary else IdealWorld if is_ideal else World
-        history = world(plan, keeps_trace=keeps_trace).run()
-        # The replay uses the same planted faults, so a broken ledger must be detected by its effects.
-        yield history, Replay(history)
+        yield
     gc.collect()
 
 

@@ -136,8 +136,7 @@ class World:
         setattr(adapter, "CHUNK_BYTES_MAX", PART_BYTES)  # noqa: B010 - a constant of the product
         try:
             self._schedule()
-            self.time.run(self.faults_s + self.healing_s)
-            self._outlast_flapping()
+            self._play()
             self._finish()
         finally:
             incidents.move = move
@@ -151,6 +150,10 @@ class World:
         for spell in self.history.spells:
             spell.until = min(spell.until, self.time.now)
         return self.history
+
+    def _play(self) -> None:
+        self.time.run(self.faults_s + self.healing_s)
+        self._outlast_flapping()
 
     def _outlast_flapping(self) -> None:
         """Go on until the all-clear for a second notice is overdue."""
