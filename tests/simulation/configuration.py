@@ -103,14 +103,14 @@ def shared(version: str) -> str:
 def channels(shape: Shape) -> tuple[str, ...]:
     """The channels of the file."""
     if shape.is_ordinary:
-        return file.CHANNELS
+        return file.HISTORY_CHANNELS if shape.services else file.CHANNELS
     return tuple(CHANNEL_KINDS)[: {"": 4, "all": 6, "groups": None}[shape.features]]
 
 
 def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:
     """What `me` reads from its file."""
     if shape.is_ordinary:
-        return file.settings(me, peers, version)
+        return file.settings(me, peers, version, shape.services)
     found = _plain(me, peers, version, shape)
     found = _with_all_features(found) if shape.features else found
     found = _with_paging_steps(found) if shape.steps else found

@@ -73,6 +73,8 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `acks`: `pagers` passes acknowledgements on to the pagers.
     - `closed`: the service that is well while it cannot be reached.
     - `busy`: the most seconds that a job of the thread for alerting without a majority takes.
+    - `services`: with `features ordinary`, the file has this many services of a history (histories/) instead.
+    - `gate`: the command version at which all peers stay, or 0 for the newest.
     """
 
     witness: str = ""
@@ -91,6 +93,8 @@ class Shape(Struct, frozen=True, kw_only=True):
     acks: str = ""
     closed: str = ""
     busy: float = 0.0
+    services: int = 0
+    gate: int = 0
 
     @property
     def has_groups(self) -> bool:

@@ -36,6 +36,7 @@ from watchtower.cluster.raft.engine import Engine
 from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage.folder import Storage
+from watchtower.core.agenda import Agenda
 from watchtower.core.commands import Answer, Command, Join
 from watchtower.core.model import Level, Opinion, Result, State
 from watchtower.core.settings import Service, Settings
@@ -184,7 +185,7 @@ class Process:
             use=self.peer.use,
             is_withdrawn=lambda _revision: False,  # the simulated operator waits for no answer
         )
-        if self.host.is_older:
+        if self.host.is_older or world.plan.shape.gate:
             self.cluster.submit = self._submit_older  # type: ignore[method-assign] # it says so when it joins
         vantage = Vantage(settings, clock.now())
         self.lease = WatchedLease(self.name, settings, self._lease_moved)
@@ -224,7 +225,7 @@ class Process:
                 revision=lambda: self.follower.running.number,
                 # Checking the statuses of so many services for hours would double the time.
                 observer=Observer() if world.plan.shape.is_ordinary else CheckedObserver(world.history.clash),
-                agenda=CheckedAgenda(world.history.clash),
+                agenda=Agenda() if world.plan.shape.services else CheckedAgenda(world.history.clash),
             )
         )
 
@@ -283,7 +284,8 @@ class Process:
 
     async def _submit_older(self, command: Command, **named: Any) -> Answer | None:
         if isinstance(command, Join):
-            command = replace(command, command_version=configuration.OLDER)
+            version = configuration.OLDER if self.host.is_older else self._world.plan.shape.gate
+            command = replace(command, command_version=version)
         return await Cluster.submit(self.cluster, command, **named)
 
     def _asked(self, name: str) -> Snapshot | None:

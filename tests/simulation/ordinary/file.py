@@ -18,6 +18,7 @@ from watchtower.config.loader import load
 from watchtower.core.settings import Settings
 
 CHANNELS: Final = ("chat", "pager", "standby")
+HISTORY_CHANNELS: Final = ("chat", "pager")
 DEPENDENTS: Final = {
     "database": tuple(f"app{number}" for number in range(1, 9)),
     "broker": ("mailer", "billing"),
@@ -40,12 +41,20 @@ def version_of(edits: Collection[str]) -> str:
     return "+".join(("v1", *sorted(edits)))
 
 
+def numbered(count: int) -> list[str]:
+    """The names of the services of a history."""
+    return [f"service{number}" for number in range(1, count + 1)]
+
+
 @cache
-def settings(me: str, peers: tuple[str, ...], version: str) -> Settings:
-    """What `me` reads from that version."""
+def settings(me: str, peers: tuple[str, ...], version: str, of_history: int = 0) -> Settings:
+    """What `me` reads from that version, or from the file for so many services `of_history`."""
+    document = _document(peers, version.split("+")[1:])
+    if of_history:
+        document = _for_history(document, of_history)
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "watchtower.yaml"
-        path.write_text(yaml.safe_dump(_document(peers, version.split("+")[1:]), sort_keys=False))
+        path.write_text(yaml.safe_dump(document, sort_keys=False))
         loaded = load(path, peer=me, environ={"SECRET": _SECRET})
     # A simulated text is its own hash (texts.py).
     return replace(loaded, config_hash=version, file_hash="", storage_path="data")
@@ -65,6 +74,18 @@ def _document(peers: tuple[str, ...], edits: list[str]) -> dict:
         "routes": [{"match": {"severity": "critical"}, "notify": "on-call"}, {"notify": "chat"}],
         "services": services,
         "status_pages": {"public": {"title": "Shop", "services": {name: name for name in services}}},
+    }
+
+
+def _for_history(document: dict, count: int) -> dict:
+    """A history says nothing of needs, and nobody in it acknowledges, so nothing escalates."""
+    return {
+        "cluster": document["cluster"],
+        "notify": {name: document["notify"][name] for name in HISTORY_CHANNELS},
+        "routes": [{"match": {"severity": "critical"}, "notify": [*HISTORY_CHANNELS]}, {"notify": "chat"}],
+        "services": {
+            name: {"url": f"https://{name}.example/", "warn": ["time < 1s"]} for name in numbered(count)
+        },
     }
 
 
