@@ -13,6 +13,7 @@ from itertools import islice
 from pathlib import Path
 
 from msgspec.structs import replace
+from planted.faults import FAULTS
 from simulation import (
     campaign,
     exemptions,
@@ -27,12 +28,17 @@ from simulation import (
 )
 from simulation.campaign import Campaign
 from simulation.coverage import Coverage
+from simulation.histories import playing
+from simulation.histories.table import TableError, load
 from simulation.ordinary import drawing
 from simulation.plans import Plan
+
+from watchtower.core.model import COMMAND_VERSION
 
 FULL = {"three": 1_000, "five": 200, "ideal": 10_000}
 ORDINARY_DAYS = 4
 FRESH_BELOW = 10**9
+HISTORY_OPTIONS = ("history", "command_version", "seed", "without", "jobs")
 
 
 def main(parser: argparse.ArgumentParser) -> int:
@@ -54,6 +60,14 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--seed", type=int, help="one seed")
     parser.add_argument("--trace", action="store_true", help="with --seed or --plan: every line of it")
     parser.add_argument("--plan", type=Path, help="a fault plan in a file")
+    parser.add_argument("--history", type=Path, metavar="FILE", help="play a table of real outages")
+    parser.add_argument(
+        "--command-version",
+        type=int,
+        choices=range(1, COMMAND_VERSION + 1),
+        metavar="VERSION",
+        help="with --history: keep to the rules of this command version",
+    )
     parser.add_argument("--without", action="append", default=[], help="plant this fault of tests/planted")
     parser.add_argument(
         "--deny",
@@ -68,6 +82,10 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--messages", type=Path, metavar="FOLDER", help="write down those of the saved plans")
     parser.add_argument("--jobs", type=int, default=campaign.cores())
     arguments = parser.parse_args()
+    if arguments.history is not None:
+        return _history(parser, arguments)
+    if arguments.command_version:
+        parser.error("--command-version needs --history")
     _choose_plans(parser, arguments)
     if arguments.fresh:
         arguments.base = secrets.randbelow(FRESH_BELOW)
@@ -128,6 +146,24 @@ def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:
     _say(f"{one.checker}: {one.text}" for one in result.violations)
     _say([f"trace {result.trace_hash}, {len(result.violations)} violations, CPU {result.cpu_s:.2f} s"])
     return 0 if result.is_good else 1
+
+
+def _history(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> int:
+    for name, value in vars(arguments).items():
+        if name not in HISTORY_OPTIONS and value != parser.get_default(name):
+            parser.error(f"--history does not go with --{name}")
+    for name in arguments.without:
+        if name not in FAULTS:
+            parser.error(f"there is no planted fault {name!r}")
+    try:
+        changes = load(arguments.history)
+    except TableError as error:
+        parser.exit(2, f"{error}\n")
+    result = playing.play(
+        changes, seed=arguments.seed or 0, gate=arguments.command_version or 0, without=arguments.without
+    )
+    _say(result.lines())
+    return 1 if result.violations else 0
 
 
 def _sabotage(arguments: argparse.Namespace) -> int:

@@ -1,0 +1,59 @@
+"""Applies the rules to each excerpt of a played history, and dates what they find in the table's seconds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from simulation.histories.excerpts import Excerpt, excerpts
+from simulation.history import History
+from simulation.known_faults import known_fault
+from simulation.outcome import RULES, Violation
+from simulation.rules import clock
+from simulation.rules.facts import Facts
+from simulation.rules.safety import Breach
+
+_PERIOD: Final = re.compile(r"\bfrom (\d+) to (\d+)\b")
+_SENT_AT: Final = re.compile(r"^\d+ | of \d+(?=, which is over)")
+"""An excerpt does not know when the messages from before its start were sent."""
+
+_Gaps = dict[tuple[str, bool], float]
+
+
+def findings(played: History) -> Iterator[tuple[int, Violation]]:
+    """Each violation, and what the known faults explain, with its second."""
+    for problem in played.problems:
+        yield round(played.ended_at), Violation("crashes", problem)
+    gaps_s: _Gaps = {}
+    for excerpt in excerpts(played):
+        facts = Facts(excerpt.history)
+        facts.earlier_gaps = {key: (excerpt.judged.start, gap_s) for key, gap_s in gaps_s.items()}
+        for rule, find in RULES.items():
+            for breach in find(facts):
+                # The seconds of noise end with the superfluous message.
+                second = breach.seconds[-1 if rule == "noise" else 0]
+                if second in excerpt.judged:
+                    known = known_fault(rule, breach, facts)
+                    yield excerpt.start + second, Violation(rule, _text(breach, excerpt), known)
+        gaps_s = _longest_gaps_s(facts, excerpt.judged[-1])
+
+
+def _text(breach: Breach, excerpt: Excerpt) -> str:
+    def dated(period: re.Match[str]) -> str:
+        since, until = (excerpt.start + int(second) for second in period.groups())
+        is_cut = int(period[2]) >= excerpt.history.seconds[-1].at
+        return f"from {since} to {until}{' or later' * is_cut}"
+
+    return _PERIOD.sub(dated, _SENT_AT.sub("", breach.text))
+
+
+def _longest_gaps_s(facts: Facts, second: int) -> _Gaps:
+    """The longest gap so far of each problem that is flapping at this second. It may flap for weeks."""
+    gaps_s = {}
+    for service in facts.services:
+        for is_warning in (False, True):
+            for told, failure, gap_s in clock.flapping_gaps(facts, service, is_warning=is_warning):
+                if second in told and failure[0] <= second:
+                    gaps_s[service, is_warning] = gap_s
+    return gaps_s
