@@ -109,12 +109,16 @@ class _StillShown:
         self._pager = Pager()
         self._on_page: dict[str, list[Delivery]] = {}
         self._in_chat: dict[str, dict[tuple, Delivery]] = {}
-        """By service, the latest message of each kind. An older warning or note of flapping may hold."""
+        """By service, the latest message of each kind. An older warning, note or digest may count."""
 
     def take(self, delivery: Delivery) -> None:
         if not delivery.key:
             for service, word in read(delivery).items():
-                notes = delivery.calls_flapping(service), delivery.leaves_warning(service)
+                notes = (
+                    delivery.calls_flapping(service),
+                    delivery.leaves_warning(service),
+                    delivery.is_summary,
+                )
                 self._in_chat.setdefault(service, {})[word, claim_of(delivery, service), notes] = delivery
             return
         before = self._pager.pages.get(delivery.key)
