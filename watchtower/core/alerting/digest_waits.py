@@ -105,13 +105,15 @@ class _Waits:
         """True for a step, reminder or recovery of which other members of a digest may get theirs too."""
         if not (item.kind.is_follow_up or (item.kind.is_end and not self._is_pager)):
             return False
+        # The recovery of an incident with a warning is about that, and ends its outage too.
+        ends_all = item.kind is NoticeKind.RESOLVED
         # The first step on a channel follows the alerts on others.
         return any(
             self._has_several_left(alert.digest)
             for alert in indexes.of_incidents(self._state, (item.incident,))
             if alert.digest
             and alert.kind.is_alert
-            and alert.about == item.about
+            and (ends_all or alert.about == item.about)
             and alert.digest != item.digest
             if alert.channel == item.channel or item.kind is NoticeKind.ESCALATION
         )

@@ -146,6 +146,14 @@ def test_recoveries_stay_together_and_pages_close_at_once() -> None:
     assert storm.wait(90).told("chat", since_s=40) == [(0, "resolved", 1), (16, "digest", 9)]
 
 
+def test_recoveries_stay_together_after_warnings_that_were_alerted_singly() -> None:
+    storm = Storm()
+    for name in NAMES[:5]:
+        storm.be("slow", 16, name)
+    storm.spread("down", NAMES[:5]).wait(110).spread("up", NAMES[:5])
+    assert storm.wait(140).told("chat", since_s=110) == [(0, "resolved", 1), (16, "digest", 4)]
+
+
 def test_other_recoveries_do_not_wait() -> None:
     """Neither that of a service that was alerted by itself, nor that of the last member of a digest."""
     storm = Storm().spread("down", NAMES[:3]).wait(35).spread("down", ["other"])
