@@ -775,6 +775,8 @@ def missed(facts: MissedFacts, settings: Settings) -> Message:
     count = max(item.notice.step, len(rows))
     outages = plural(count, "outage")
     summary = "All of these have ended."
+    if any(row.end == "CLOSED" for row in rows):
+        summary = "Those marked closed were paused, removed or changed, and may still fail."
     if phrases.summary_cause(item.notice.reason) is phrases.SummaryCause.CHANNEL_FAILED:
         channel = clean(item.channel, NAME_MAX)
         headline = f"{outages} while channel {channel} was not working"

@@ -178,6 +178,14 @@ def test_an_outage_that_ends_while_it_waits_is_in_a_summary(lasts_s: float) -> N
     assert storm.told("pager") == [(0, "firing", 1)]
 
 
+def test_a_summary_gives_no_all_clear_for_a_service_that_is_paused_while_it_waits() -> None:
+    storm = Storm().spread("down", NAMES[:2])
+    storm.load(FILE.replace('"http://s1.test"', '{url: "http://s1.test", enabled: false}'))
+    summary = storm.wait(30).last()
+    assert summary.kind == "missed"
+    assert summary.summary == "Those marked closed were paused, removed or changed, and may still fail."
+
+
 def test_brief_outages_share_one_summary() -> None:
     storm = Storm().spread("down").spread("up").wait(60)
     assert [kind for _, kind, _ in storm.told("chat")].count("missed") == 1
