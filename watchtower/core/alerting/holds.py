@@ -391,8 +391,9 @@ def _behind_new_failures(context: Context) -> frozenset[str]:
 def _awaits_incident(context: Context, name: str) -> bool:
     """True if the status calls for opening the service's incident, or for making it worse."""
     incident, level = context.state.open_incident(name), _level(context, name)
-    move = incidents.move(incident.level if incident else None, level) if level else None
-    return move in (Move.OPENED, Move.WORSENED)
+    if level is None or incidents.move(None, level) is not Move.OPENED:
+        return False
+    return incident is None or muting.is_worse(incident.level, level, incident)
 
 
 def _level(context: Context, name: str) -> Level | None:

@@ -494,15 +494,16 @@ def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
 def worsened_wall(context: Context, incident: Incident) -> float | None:
     """When the incident last got worse, if it has. That is now if the ledger has yet to record it."""
     recorded = context.state.incidents.get(incident.number, incident)
-    if _is_worse(recorded.level, incident.level, incident):
+    if is_worse(recorded.level, incident.level, incident):
         return context.now.wall
     steps = pairwise(reversed(incident.timeline))
     return next(
-        (step.at_wall for step, before in steps if _is_worse(before.level, step.level, incident)), None
+        (step.at_wall for step, before in steps if is_worse(before.level, step.level, incident)), None
     )
 
 
-def _is_worse(before: Level, after: Level, incident: Incident) -> bool:
+def is_worse(before: Level, after: Level, incident: Incident) -> bool:
+    """True for a worse status, and if a service that is flapping fails again."""
     is_relapse = bool(incident.course) and before is Level.UP and after is not Level.UP
     return is_relapse or incidents.move(before, after) is Move.WORSENED
 

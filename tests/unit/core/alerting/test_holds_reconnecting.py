@@ -229,3 +229,14 @@ def test_failures_that_a_cause_has_explained_do_not_make_a_service_flap(between:
     assert not day.incident("api").is_flapping
     day.be("up", 3, "api")
     assert messages(day)[-1][1] == "resolved"
+
+
+@pytest.mark.parametrize("before", ["up", "cert"])
+def test_a_dependent_that_fails_with_the_relapse_of_its_cause_is_not_alerted(before: str) -> None:
+    day = Day(FILE)
+    day.be(before, 20, "api")
+    flap(day, 3, "db")
+    count = len(messages(day))
+    day.be("down", 0, "db")
+    day.be("down", 30, "api")
+    assert len(messages(day)) == count
