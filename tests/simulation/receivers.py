@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from enum import IntEnum, StrEnum
 from functools import lru_cache
+from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct
@@ -147,7 +148,19 @@ def claim_of(delivery: Delivery, service: str) -> Claim:
         if labels.get("service") == service:
             return {"degraded": Claim.WARNING, "down": Claim.OUTAGE}.get(labels["level"], Claim.UNSTATED)
     line = delivery.about(service)
+    if not line and _claim_in(_line_above(delivery, service)) is Claim.WARNING:
+        return Claim.WARNING  # a list has the most severe first
+    return _claim_in(line)
+
+
+def _claim_in(line: str) -> Claim:
     return next((claim for claim, words in _CLAIMS.items() if words.search(line)), Claim.UNSTATED)
+
+
+def _line_above(delivery: Delivery, service: str) -> str:
+    """The last full line of the list that has the service among `and 2 more: web, db`, or ""."""
+    lines = [line.removeprefix("- ") for line in delivery.text.splitlines() if line.startswith("- ")]
+    return next((above for above, line in pairwise(lines) if service in _parts(line)), "")
 
 
 @lru_cache(maxsize=10_000)
