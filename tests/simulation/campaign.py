@@ -17,7 +17,6 @@ from itertools import combinations
 
 from msgspec import Struct
 from simulation import exemptions, outcome, together
-from simulation.known_faults import KNOWN_FAULTS
 from simulation.outcome import Outcome
 from simulation.plans import Plan
 
@@ -67,24 +66,12 @@ class Campaign(Struct, kw_only=True):
         for one, other in combinations(together.FEATURES, 2) if met else ():
             yield f"  {one} + {other}: met in {met[f'{one} + {other}']} seeds"
         yield from exemptions.report([one.exemptions for one in self.outcomes])
-        yield from self._known_faults()
         counts = Counter(checker for one in self.bad for checker in one.checkers)
         for checker, count in counts.most_common():
             yield f"  VIOLATED {checker}: {count} seeds"
         for one in self.bad[:10]:
             first = one.violations[0]
             yield f"  seed {one.plan.seed}: {first.checker}: {first.text}"
-
-    def _known_faults(self) -> Iterator[str]:
-        """How often each was found, with an example."""
-        for name in KNOWN_FAULTS:
-            found = [
-                (run.plan.seed, one) for run in self.outcomes for one in run.expected if one.known == name
-            ]
-            if found:
-                count, (seed, first) = len(dict(found)), found[0]
-                yield f"  KNOWN FAULT {name}: {count} seeds"
-                yield f"    seed {seed}: {first.checker}: {first.text}"
 
 
 def run(name: str, drawn: Sequence[Plan], jobs: int) -> Campaign:

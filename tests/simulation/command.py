@@ -142,7 +142,6 @@ def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:
     _say(result.trace)
     _say([plan.text()])
     _say(exemptions.report([result.exemptions]))
-    _say(f"known fault {one.known}: {one.checker}: {one.text}" for one in result.expected)
     _say(f"{one.checker}: {one.text}" for one in result.violations)
     _say([f"trace {result.trace_hash}, {len(result.violations)} violations, CPU {result.cpu_s:.2f} s"])
     return 0 if result.is_good else 1
@@ -197,9 +196,7 @@ def _many(arguments: argparse.Namespace) -> int:
         problems += coverage.shortfalls() if arguments.full else ()
     _say(f"FLOOR MISSED: {problem}" for problem in problems)
     is_good = not problems and not any(one.bad for one in campaigns)
-    known = {violation.known for one in campaigns for result in one.outcomes for violation in result.expected}
-    beside = f" beside those of {len(known)} known faults" if known else ""
-    _say([f"0 violations{beside}" if is_good else "NOT GOOD"])
+    _say(["0 violations" if is_good else "NOT GOOD"])
     return 0 if is_good else 1
 
 

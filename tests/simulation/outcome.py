@@ -52,7 +52,6 @@ from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemptions
 from simulation.history import History, Tenure
 from simulation.ideal import IdealWorld, paced
-from simulation.known_faults import known_fault
 from simulation.ordinary import drawing, twins
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.plans import Plan
@@ -112,39 +111,25 @@ VIOLATIONS_MAX: Final = 5
 
 
 class Violation(Struct, frozen=True):
-    """What one rule or checker found wrong. `known` names the fault of known_faults.py that explains it."""
+    """What one rule or checker found wrong."""
 
     checker: str
     text: str
-    known: str = ""
 
 
 def violations(history: History, replay: Replay, denied: Iterable[str] = ()) -> list[Violation]:
     """What fails a run without the `denied` exemptions, at most a few sentences of each checker."""
-    return [violation for violation in findings(history, replay, denied) if not violation.known]
-
-
-def findings(history: History, replay: Replay, denied: Iterable[str] = ()) -> list[Violation]:
-    """The same, and what the known faults explain."""
     history.exemptions = Exemptions(denied)
     facts = Facts(history)
-    found = [_judged(name, breach, facts) for name, rule in RULES.items() for breach in rule(facts)]
+    found = [one for name, rule in RULES.items() for one in _first_few(name, rule(facts))]
     for name, check in CHECKERS.items():
         if not (history.shape.is_ordinary and name in FOR_FAULT_PLANS):
             found += (Violation(name, text) for text in islice(check(history, replay), VIOLATIONS_MAX))
-    return _first_few(found)
+    return found
 
 
-def _judged(rule: str, breach: Breach, *facts: Facts) -> Violation:
-    known = (known_fault(rule, breach, one) for one in facts)
-    return Violation(rule, breach.text, next(filter(None, known), ""))
-
-
-def _first_few(found: list[Violation]) -> list[Violation]:
-    by_kind: dict[tuple[str, str], list[Violation]] = {}
-    for violation in found:
-        by_kind.setdefault((violation.checker, violation.known), []).append(violation)
-    return [violation for some in by_kind.values() for violation in some[:VIOLATIONS_MAX]]
+def _first_few(rule: str, breaches: Iterable[Breach]) -> list[Violation]:
+    return [Violation(rule, breach.text) for breach in islice(breaches, VIOLATIONS_MAX)]
 
 
 class Outcome(Struct, kw_only=True):
@@ -153,8 +138,6 @@ class Outcome(Struct, kw_only=True):
     plan: Plan
     level: str
     violations: list[Violation]
-    expected: list[Violation] = []
-    """The violations that a known fault explains."""
     trace_hash: str
     cpu_s: float
     faults: dict[str, int] = {}
@@ -196,9 +179,7 @@ def run(plan: Plan, *, keeps_trace: bool = False, denied: Iterable[str] = ()) ->
         outcome = _outcome(plan, history, replay, denied)
     twin = drawing.without_warnings(plan)
     if twin != plan:
-        found = _of_twin(history, twin)
-        outcome.violations += (violation for violation in found if not violation.known)
-        outcome.expected += (violation for violation in found if violation.known)
+        outcome.violations += _of_twin(history, twin)
     outcome.cpu_s = time.process_time() - began
     return outcome
 
@@ -206,9 +187,8 @@ def run(plan: Plan, *, keeps_trace: bool = False, denied: Iterable[str] = ()) ->
 def _of_twin(warned: History, twin: Plan) -> list[Violation]:
     """What is wrong with the twin itself, and how it differs."""
     with simulated(twin) as (plain, replay):
-        found = [replace(one, text=f"without the warnings: {one.text}") for one in findings(plain, replay)]
-    facts = Facts(warned), Facts(plain)
-    return found + _first_few([_judged("twins", breach, *facts) for breach in twins.compare(*facts)])
+        found = [replace(one, text=f"without the warnings: {one.text}") for one in violations(plain, replay)]
+    return found + _first_few("twins", twins.compare(Facts(warned), Facts(plain)))
 
 
 @contextmanager
@@ -250,12 +230,11 @@ def _outcome(plan: Plan, history: History, replay: Replay, denied: Iterable[str]
         for one in history.receipts
         if one.delivery_id in replay.items and CHANNEL_KINDS[one.channel] != "merging"
     )
-    found, noise = findings(history, replay, denied), Noise(Facts(history))
+    found, noise = violations(history, replay, denied), Noise(Facts(history))
     return Outcome(
         plan=plan,
         level=plan.level,
-        violations=[violation for violation in found if not violation.known],
-        expected=[violation for violation in found if violation.known],
+        violations=found,
         trace_hash=history.trace_hash,
         cpu_s=0.0,
         faults=dict(history.faults),

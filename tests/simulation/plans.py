@@ -123,8 +123,6 @@ class Plan(Struct, frozen=True, kw_only=True):
     """The faults of tests/planted/faults.py that are planted for this run."""
     needs: tuple[str, ...] = ()
     """The exemptions without which it fails."""
-    known: str = ""
-    """The fault of known_faults.py that it shows."""
     shape: Shape = Shape()
     level: str = "raft"
     """`raft`, or `ideal` for the ideal log."""
@@ -149,7 +147,6 @@ class Plan(Struct, frozen=True, kw_only=True):
         ]
         head += [f"without {' '.join(self.without)}"] if self.without else []
         head += [f"needs {' '.join(self.needs)}"] if self.needs else []
-        head += [f"known {self.known}"] if self.known else []
         head += [f"expects {self.expects}"] if self.expects else []
         return "\n".join([*head, *(fault.line() for fault in self.faults)]) + "\n"
 
@@ -174,7 +171,6 @@ def parse(text: str) -> Plan:
         expects=" ".join(head.get("expects", [])),
         without=tuple(head.get("without", [])),
         needs=tuple(head.get("needs", [])),
-        known=" ".join(head.get("known", [])),
         level=head.get("level", ["raft"])[0],
         lasts=float(head.get("lasts", ["0"])[0]),
         shape=msgspec.convert(shape, Shape, strict=False),

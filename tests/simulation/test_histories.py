@@ -90,7 +90,7 @@ def test_a_planted_fault_is_reported_with_the_second_and_name_of_the_table(
 def test_skipping_changes_no_page_and_no_alert() -> None:
     rows = [*outages("shop", 10, 300, 600, 900), (150, "blog", "down"), (2_100, "blog", "degraded")]
     skipped, full = (playing.play(changes(*rows), skips=skips) for skips in (True, False))
-    assert skipped.findings == full.findings == []
+    assert skipped.violations == full.violations == []
     assert len(skipped.pages) == len(full.pages)
     tags = set()
     receipts = (sorted(result.history.receipts, key=attrgetter("channel")) for result in (skipped, full))
@@ -105,19 +105,19 @@ def test_skipping_changes_no_page_and_no_alert() -> None:
 @pytest.mark.parametrize(("apart_s", "pages"), [(600, 3), (DAY_S, 5)])
 def test_only_outages_that_are_minutes_apart_are_flapping(apart_s: int, pages: int) -> None:
     result = playing.play(changes(*outages("shop", *range(0, 5 * apart_s, apart_s))))
-    assert (len(result.pages), result.findings) == (pages, [])
+    assert (len(result.pages), result.violations) == (pages, [])
 
 
 @pytest.mark.slow
 def test_an_older_command_version_has_its_own_rules() -> None:
     result = playing.play(changes(*outages("shop", *range(0, 3_000, 600))), gate=18)
-    assert (len(result.pages), result.findings) == (5, [])
+    assert (len(result.pages), result.violations) == (5, [])
 
 
 @pytest.mark.slow
 def test_the_longest_gap_of_flapping_counts_in_later_excerpts() -> None:
     history = changes(*outages("shop", 0, 300, 600, *range(1_500, 6_500, 500)))
-    assert playing.play(history).findings == []
+    assert playing.play(history).violations == []
 
 
 @pytest.mark.slow
@@ -132,4 +132,4 @@ def test_the_rules_notice_each_lost_message() -> None:
     deliveries = played.deliveries
     for lost in deliveries:
         played.deliveries = [delivery for delivery in deliveries if delivery is not lost]
-        assert list(judging.findings(played)), lost.subject
+        assert list(judging.violations(played)), lost.subject

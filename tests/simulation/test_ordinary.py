@@ -1,4 +1,4 @@
-"""Ordinary days and their twins, and the known faults that they find."""
+"""Ordinary days and their twins."""
 
 from __future__ import annotations
 
@@ -10,43 +10,20 @@ import pytest
 from msgspec.structs import replace
 from simulation import audience, outcome, plans
 from simulation.history import History, Published
-from simulation.known_faults import KNOWN_FAULTS
 from simulation.ordinary import drawing, file, twins
 from simulation.receivers import read
 from simulation.rules.facts import Facts
-from simulation.shrink import SEEDS
 
 from watchtower.core.settings import Alerting, Service
 
 HEAD = "seed 1\npeers 3\nlevel ideal\nfeatures ordinary\ntimers default\n"
 
 
-class KnownFaultError(Exception):
-    """The product still has the fault."""
-
-
-@pytest.mark.slow
-@pytest.mark.xfail(strict=True, raises=KnownFaultError, reason="see known_faults.py")
-@pytest.mark.parametrize("name", KNOWN_FAULTS)
-def test_a_known_fault_is_gone(name: str) -> None:
-    result = outcome.run(plans.load(SEEDS / f"{name}.txt"))
-    assert result.violations == []
-    if found := [violation.text for violation in result.expected if violation.known == name]:
-        raise KnownFaultError(found[0])
-
-
-def test_each_known_fault_has_one_plan() -> None:
-    known = {path.stem: plan.known for path in SEEDS.glob("*.txt") if (plan := plans.load(path)).known}
-    assert known == {name: name for name in KNOWN_FAULTS}
-
-
 @pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_a_drawn_day_finds_the_known_faults_and_no_other() -> None:
-    result = outcome.run(drawing.draw_plan(0))
-    assert result.violations == []
-    assert {violation.known for violation in result.expected} == set(KNOWN_FAULTS)
+def test_a_drawn_day_and_its_twin_keep_the_rules() -> None:
+    assert outcome.run(drawing.draw_plan(0)).violations == []
 
 
 def test_the_file_sets_no_timer() -> None:
@@ -80,7 +57,7 @@ def edited() -> History:
     """Three services are down for long. One is paused meanwhile, and one renamed."""
     lines = "30 trouble errs shop blog wiki for 200\n80 edit pause:blog\n90 edit rename\n"
     with outcome.simulated(plans.parse(f"{HEAD}lasts 240\n{lines}")) as (history, replay):
-        assert outcome.findings(history, replay) == []
+        assert outcome.violations(history, replay) == []
     return history
 
 

@@ -13,7 +13,6 @@ import pytest
 from msgspec.structs import replace
 from simulation import outcome, plans
 from simulation.history import History, Spell
-from simulation.known_faults import known_fault
 from simulation.receivers import Claim, Delivery, claim_of
 from simulation.rules.facts import Facts
 from simulation.rules.noise import BUDGET_PER_PEER, Noise
@@ -32,7 +31,7 @@ LINES = """
 def honest() -> History:
     """A long outage, a warning and a brief outage. No peer or channel has a fault."""
     with outcome.simulated(plans.parse(HEAD + LINES)) as (history, replay):
-        assert outcome.findings(history, replay) == []
+        assert outcome.violations(history, replay) == []
     return history
 
 
@@ -170,7 +169,7 @@ def test_flapping_excuses_no_untruth(honest: History, subject: str) -> None:
     history = copy.copy(honest)
     history.deliveries = [flapping, replace(flapping, subject=subject, at=60.0)]
     facts = Facts(history)
-    assert [known_fault("truthful", breach, facts) for breach in outcome.RULES["truthful"](facts)] == [""]
+    assert len(list(outcome.RULES["truthful"](facts))) == 1
 
 
 def test_a_reminder_is_no_noise(honest: History) -> None:

@@ -9,7 +9,7 @@ from simulation.shrink import SEEDS
 pytestmark = pytest.mark.slow
 
 PLANS = {path.stem: plans.load(path) for path in sorted(SEEDS.glob("*.txt"))}
-SAVED = {name: plan for name, plan in PLANS.items() if not (plan.without or plan.known)}
+SAVED = {name: plan for name, plan in PLANS.items() if not plan.without}
 IN_CI = (
     "cause-silenced", "leader-newer-than-our-snapshot", "open-before-the-loss", "page-of-a-digest",
     "worse-and-escalated", "missed-and-inhibited",
@@ -24,7 +24,7 @@ IN_CI = (
     "name", [*IN_CI, *(pytest.param(name, marks=pytest.mark.full) for name in SAVED if name not in IN_CI)]
 )
 def test_saved_plans(name: str) -> None:
-    """Each passes, but not without its exemptions. tests/planted and test_ordinary.py run the rest."""
+    """Each passes, but not without its exemptions. tests/planted runs the rest."""
     with outcome.simulated(SAVED[name]) as (history, replay):
         assert outcome.violations(history, replay) == []
         for label in SAVED[name].needs:

@@ -8,7 +8,6 @@ from typing import Final
 
 from simulation.histories.excerpts import Excerpt, excerpts
 from simulation.history import History
-from simulation.known_faults import known_fault
 from simulation.outcome import RULES, Violation
 from simulation.rules import clock
 from simulation.rules.facts import Facts
@@ -21,8 +20,8 @@ _SENT_AT: Final = re.compile(r"^\d+ | of \d+(?=, which is over)")
 _Gaps = dict[tuple[str, bool], float]
 
 
-def findings(played: History) -> Iterator[tuple[int, Violation]]:
-    """Each violation, and what the known faults explain, with its second."""
+def violations(played: History) -> Iterator[tuple[int, Violation]]:
+    """Each violation, with its second."""
     for problem in played.problems:
         yield round(played.ended_at), Violation("crashes", problem)
     gaps_s: _Gaps = {}
@@ -34,8 +33,7 @@ def findings(played: History) -> Iterator[tuple[int, Violation]]:
                 # The seconds of noise end with the superfluous message.
                 second = breach.seconds[-1 if rule == "noise" else 0]
                 if second in excerpt.judged:
-                    known = known_fault(rule, breach, facts)
-                    yield excerpt.start + second, Violation(rule, _text(breach, excerpt), known)
+                    yield excerpt.start + second, Violation(rule, _text(breach, excerpt))
         gaps_s = _longest_gaps_s(facts, excerpt.judged[-1])
 
 

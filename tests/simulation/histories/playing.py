@@ -22,17 +22,12 @@ from simulation.receivers import Delivery, Pager
 
 
 class Result(Struct, frozen=True, kw_only=True):
-    """One history, played and judged. `findings` include what the known faults explain."""
+    """One history, played and judged. Each violation has its second."""
 
     changes: Sequence[Change]
     history: History
-    findings: list[tuple[int, Violation]]
+    violations: list[tuple[int, Violation]]
     cpu_s: float
-
-    @property
-    def violations(self) -> list[tuple[int, Violation]]:
-        """What fails the run, each with its second."""
-        return [(second, finding) for second, finding in self.findings if not finding.known]
 
     @property
     def pages(self) -> list[Delivery]:
@@ -46,10 +41,9 @@ class Result(Struct, frozen=True, kw_only=True):
         return pages
 
     def lines(self) -> Iterator[str]:
-        """The findings, and then the figures."""
-        for second, finding in self.findings:
-            known = f"known fault {finding.known}: " if finding.known else ""
-            yield f"second {second}: {known}{finding.checker}: {finding.text}"
+        """The violations, and then the figures."""
+        for second, violation in self.violations:
+            yield f"second {second}: {violation.checker}: {violation.text}"
         outages = [change.second for change in self.changes if change.status == "down"]
         moments, pages = len(set(outages)), len(self.pages)
         messages = Counter(receipt.channel for receipt in self.history.receipts)
@@ -73,7 +67,7 @@ def play(
     """Play the changes with the command version held at `gate`, and with the planted faults `without`."""
     began = time.process_time()
     if not changes:
-        return Result(changes=changes, history=History(), findings=[], cpu_s=0.0)
+        return Result(changes=changes, history=History(), violations=[], cpu_s=0.0)
     # The table's names may be any text, which neither the file nor the receivers could read.
     names = list(dict.fromkeys(change.service for change in changes))
     aliases = dict(zip(names, file.numbered(len(names)), strict=True))
@@ -83,11 +77,11 @@ def play(
     with outcome.prepared(plan):
         history = HistoryWorld(plan, renamed, tail_s=AFTER_S, skips=skips).run()
     names_by_alias = {alias: name for name, alias in aliases.items()}
-    findings = [
-        (second, replace(finding, text=_with_names(finding.text, names_by_alias)))
-        for second, finding in sorted(judging.findings(history), key=lambda found: found[0])
+    violations = [
+        (second, replace(violation, text=_with_names(violation.text, names_by_alias)))
+        for second, violation in sorted(judging.violations(history), key=lambda found: found[0])
     ]
-    return Result(changes=changes, history=history, findings=findings, cpu_s=time.process_time() - began)
+    return Result(changes=changes, history=history, violations=violations, cpu_s=time.process_time() - began)
 
 
 def _with_names(text: str, names_by_alias: dict[str, str]) -> str:

@@ -50,7 +50,7 @@ def alerted(facts: Facts) -> Iterator[Breach]:
         ):
             what = "has a warning" if promise.is_warning else "is down"
             text = f"{name} {what}, and {' or '.join(channels)} does not show it {_when(period)}"
-            yield Breach(service=name, seconds=period, text=text, kind="step" * promise.is_step)
+            yield Breach(service=name, seconds=period, text=text)
 
 
 def _waits_s(facts: Facts, promise: Promise) -> float:
@@ -127,16 +127,13 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
     held_s += max(clock.recovery_waits_s(facts, name, by.channel, by.at + 1) for name in names)
     slowest = max(names, key=lambda name: clock.found_s(facts, name))
     warned = {name: facts.warned(name) & wrong for name in names}
-    lateness = {"": wrong.difference(*warned.values()), "warning": wrong}
-    for kind, seconds in lateness.items():
+    for seconds in (wrong.difference(*warned.values()), wrong):
         late = clock.overdue(
             facts, seconds, stopped, slowest, channels, extra_s=held_s, is_critical=is_critical
         )
         if period := next(late, None):
             text = f"{by.channel} still shows {by.subject!r} of {by.at:.0f}, which is over, {_when(period)}"
-            yield Breach(
-                service=max(names, key=lambda name: len(warned[name])), seconds=period, text=text, kind=kind
-            )
+            yield Breach(service=max(names, key=lambda name: len(warned[name])), seconds=period, text=text)
             return
 
 
@@ -159,8 +156,7 @@ def truthful(facts: Facts) -> Iterator[Breach]:
                 and not _may_be_true(facts, name, delivery)
             ):
                 text = f"{delivery.at:.0f} {delivery.channel} gets {delivery.subject!r}, untrue of {name}"
-                kind = "flapping" * delivery.calls_flapping(name)
-                yield Breach(service=name, seconds=_moment(delivery), text=text, kind=kind)
+                yield Breach(service=name, seconds=_moment(delivery), text=text)
 
 
 def _may_be_true(facts: Facts, name: str, delivery: Delivery) -> bool:
@@ -277,7 +273,7 @@ def _without_slow_need(facts: Facts, promise: Promise) -> Iterator[Breach]:
         first = next((alert for alert in alerts if round(alert.at) in outage), None)
         if first and round(first.posted_at) in known and not first.names(need):
             text = f"{first.at:.0f} {first.channel} gets {first.subject!r}, and nothing of {need}'s warning"
-            yield Breach(service=name, seconds=_moment(first), text=text, kind="need")
+            yield Breach(service=name, seconds=_moment(first), text=text)
 
 
 def _moment(delivery: Delivery) -> range:
