@@ -89,6 +89,8 @@ class Target:
         """Listen and answer (again)."""
         target = self
         self._answers.set()
+        if self._server is not None:
+            return
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_GET(self) -> None:
@@ -97,10 +99,11 @@ class Target:
                 body = json.dumps(
                     target.document or {"db": "up" if target.status == 200 else "down"}
                 ).encode()
-                self.send_response(target.status)
-                self.send_header("Content-Length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
+                with contextlib.suppress(ConnectionError):  # a probe that has hung is gone
+                    self.send_response(target.status)
+                    self.send_header("Content-Length", str(len(body)))
+                    self.end_headers()
+                    self.wfile.write(body)
 
             def log_message(self, *_: object) -> None:
                 """Say nothing."""
