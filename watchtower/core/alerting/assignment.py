@@ -174,6 +174,8 @@ def successors(context: Context) -> Iterator[Command]:
         return
     known = {(outbox.transition_key(item, item.channel), outbox.extra_page_of(state, item)) for item in items}
     closed = Transaction(state)
+    # The recovery of a chat that is renamed too may be copied first, and then has to close the pager's page.
+    shared = {item.about: own for item in recoveries if (own := _shared_page(closed, item))}
     for item in recoveries:
         incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
         for name, extra in (
@@ -193,12 +195,15 @@ def successors(context: Context) -> Iterator[Command]:
             known.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             # If that is the same pager under a new name, it has the page of the old one.
-            mine = (
-                other for other in closed.notifications_about(item.about) if other.channel == item.channel
-            )
-            page = extra or next(filter(None, (pagers.shared_key(state, item) for item in mine)), UNSET)
+            page = extra or _shared_page(closed, item) or shared.get(item.about) or UNSET
             paged = replace(item, notice=replace(item.notice, page=page))
             yield context.enqueue(item.incident, _copy(state, paged, found, 0))
+
+
+def _shared_page(closed: Transaction, recovery: Notification) -> str:
+    """The key of the digest's page that its alert has opened on the recovery's channel, or ""."""
+    mine = (item for item in closed.notifications_about(recovery.about) if item.channel == recovery.channel)
+    return next(filter(None, (pagers.shared_key(closed.state, item) for item in mine)), "")
 
 
 def _ended_level(incident: Incident, recovery: Notification) -> Level:

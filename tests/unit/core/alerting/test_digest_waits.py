@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL
@@ -184,6 +186,19 @@ def test_a_summary_gives_no_all_clear_for_a_service_that_is_paused_while_it_wait
     summary = storm.wait(30).last()
     assert summary.kind == "missed"
     assert summary.summary == "Those marked closed were paused, removed or changed, and may still fail."
+
+
+@pytest.mark.parametrize("renamed", [("pager",), ("chat", "pager")])
+def test_a_renamed_pager_closes_a_digest_that_recovers_during_its_wait(renamed: tuple[str, ...]) -> None:
+    storm, text = Storm().spread("down", NAMES[:4]).wait(30), FILE
+    pages = {one.thread for one in storm.messages("pager")}
+    for name in renamed:
+        text = re.sub(rf"\b{name}\b", f"new-{name}", text)
+    storm.load(text)
+    storm.broken = set(renamed)
+    storm.until(36).votes.clear()
+    closed = {one.thread for one in storm.until(60).messages("new-pager") if one.is_resolved}
+    assert pages <= closed
 
 
 def test_brief_outages_share_one_summary() -> None:
