@@ -249,8 +249,6 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
     text = _sms_text(message.subject, defuser(message))
     room = _room(text, limit)
     text = _cut_with_marks(text, message, room)
-    if message.body:
-        return text
     for choices in _sms_extras(message):
         longer = (f"{text} {choice}" for choice in choices)
         text = next((whole for whole in longer if _size(whole) <= _room(whole, limit)), text)
@@ -259,6 +257,9 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
 
 def _sms_extras(message: Message) -> list[list[str]]:
     """What follows the subject, the most important first. Of each list, the first that fits is taken."""
+    briefs = [[_sms_text(f"- {brief}")] for brief in message.briefs]
+    if message.body:  # a template has replaced the rest
+        return briefs if message.members else []
     facts = []
     if since_wall := message.outage_since_wall or message.since_wall:
         facts.append([f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}"])
@@ -271,7 +272,6 @@ def _sms_extras(message: Message) -> list[list[str]]:
     # The link that acknowledges a whole digest is long, so the list of incidents may have to do.
     offered = (message.outline and message.outline.links) or ()
     urls = [link.url for link in offered if link.kind is LinkKind.ACKNOWLEDGE_ALL][:1] + urls
-    briefs = [[_sms_text(f"- {brief}")] for brief in message.briefs]
     asides = [[_sms_text(f"- {message.aside}")]] if message.aside else []
     if briefs or asides:  # these and the link matter more than the time
         return [*briefs, urls, *asides, *facts]

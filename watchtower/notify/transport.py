@@ -369,10 +369,14 @@ def apply_template(message: Message, channel: Channel) -> Message:
         values = values_of(message)
         subject = tidy(templating.render(template.subject, values), SUBJECT_MAX) if template.subject else ""
         lines = templating.render(template.body, values).splitlines() if template.body else []
-        is_list_for_people = bool(message.members) and channel.is_for_people
-        if lines and is_list_for_people and not templating.uses(template.body, "groups", "standard"):
-            # It was written for single alerts, and would not say which services fail.
-            lines += ["", *values["standard"].splitlines()]
+        if message.members and channel.is_for_people:
+            # A template that was written for single alerts would not say which services fail.
+            if subject and not templating.uses(template.subject, "subject"):
+                subject = f"{subject} {message.subject}"
+            if lines and not templating.uses(template.body, "groups", "standard"):
+                lines += ["", *values["standard"].splitlines()]
+            if lines and message.outline:  # any other URL in the text is defused
+                message = replace(message, links=(*message.links, *(message.outline.links or ())))
         body = _MANY_BLANK.sub("\n\n", "\n".join(tidy(line, BODY_LINE_MAX) for line in lines))
     except Exception as error:  # noqa: BLE001 - a broken template must not stop the alert
         log.warning(

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from msgspec.structs import replace
 from support.notify import builders
 from support.notify import digests as made
 
 from watchtower.core.model import COMMAND_VERSION, Level, NoticeKind
+from watchtower.core.secret import Secret
+from watchtower.core.settings import Channel, ChannelTemplate
 from watchtower.notify.layout import layout_of
 from watchtower.notify.message import LinkKind, Message
 from watchtower.notify.render import render
-from watchtower.notify.text_formats import short
+from watchtower.notify.text_formats import plain, short
+from watchtower.notify.transport import apply_template
 
 
 def digest(runbooks: dict[str, str], kind: NoticeKind = NoticeKind.FIRING, **notice: object) -> Message:
@@ -49,6 +53,25 @@ def test_a_text_message_names_the_others_and_can_acknowledge_them() -> None:
 def test_a_text_message_without_room_for_that_link_has_the_list_of_incidents() -> None:
     text = short(digest({"a": "", "b" * 40: ""}))
     assert f"also {'b' * 40} https://wt.test/incidents" in text
+
+
+def templated(message: Message, **template: str) -> Message:
+    own = ChannelTemplate(**template)
+    return apply_template(message, Channel(name="to", url=Secret("slack://"), schema="slack", template=own))
+
+
+@pytest.mark.parametrize("subject", ["", "{{ state }}: {{ title }}", "at home {{ subject }}"])
+@pytest.mark.parametrize("body", ["", "{{ summary }}"])
+def test_a_text_message_names_each_alert_whatever_the_template(subject: str, body: str) -> None:
+    text = short(templated(digest({"one": "", "two": "", "zero": ""}), subject=subject, body=body))
+    assert [text.count(name) for name in ("one", "two", "zero")] == [1, 1, 1]
+
+
+@pytest.mark.parametrize("body", ["{{ summary }}", "{{ standard }}"])
+def test_its_links_work_in_the_text_of_a_template(body: str) -> None:
+    message = digest({"a": "1", "b": "2"})
+    layout, text = layout_of(message), plain(templated(message, body=body))
+    assert all(link.url in text for link in (layout.button, *layout.links))
 
 
 def test_ended_outages_are_counted_in_the_plural() -> None:
