@@ -788,6 +788,7 @@ def missed(facts: MissedFacts, settings: Settings) -> Message:
         tone=Tone.INFO,
         subject=subject_line([f"[MISSED] {headline}"], settings),
         summary=clean(summary, LINE_MAX),
+        briefs=(listed([row.brief for row in rows], FEW),) if rows else (),
         groups=(_listing(outages, rows, _missed_line, count),),
         members=tuple(replace(_member(row), kind=NoticeKind.MISSED.value) for row in rows),
         since_wall=item.notice.since_wall,

@@ -13,6 +13,7 @@ from watchtower.core.alerting import digest_waits
 from watchtower.core.model import DRILL_PREFIX, Alerted
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.versions import TOGETHER_SINCE
+from watchtower.notify.text_formats import short
 
 NAMES = [f"s{number}" for number in range(10)]
 FILE = """
@@ -199,6 +200,11 @@ def test_a_renamed_pager_closes_a_digest_that_recovers_during_its_wait(renamed: 
     storm.until(36).votes.clear()
     closed = {one.thread for one in storm.until(60).messages("new-pager") if one.is_resolved}
     assert pages <= closed
+
+
+def test_a_text_message_names_the_outages_that_ended_while_they_waited() -> None:
+    storm = Storm().spread("down", NAMES[:3]).spread("up", NAMES[1:3]).wait(30)
+    assert "ended before their alerts were sent - test - s1, s2" in short(storm.last())
 
 
 def test_brief_outages_share_one_summary() -> None:
