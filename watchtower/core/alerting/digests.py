@@ -233,7 +233,8 @@ def _by_page(
     of_lane = dict.fromkeys(waiting, of_known)
     for item in joining:
         is_outage = bool(item.notice.outage)
-        page = _page_of(pages, item, follows_new=of_lane.get(item.lane) == ("", is_outage)) if pages else ""
+        follows_new = of_lane.get(item.lane) == ("", is_outage)
+        page = _page_of(context, pages, item, follows_new=follows_new) if pages else ""
         place = page, is_outage
         if item.lane in ahead or item.kind.is_end or of_lane.setdefault(item.lane, place) != place:
             ahead.add(item.lane)
@@ -249,11 +250,23 @@ def _by_page(
     return [(page, some) for (page, _), some in found.items() if some]
 
 
-def _page_of(pages: Pages, item: Notification, *, follows_new: bool) -> str:
+def _page_of(context: Context, pages: Pages, item: Notification, *, follows_new: bool) -> str:
     """The page that the alert is bound to, or "" if the new page of a digest serves as well."""
-    if pages.all_opened(item.about, item.channel):
+    if pages.all_opened(item.about, item.channel) or _follows_removed_channel(context, item):
         return pages.key(item)
     return item.notice.page if item.notice.page and is_shared(item.notice.page) and not follows_new else ""
+
+
+def _follows_removed_channel(context: Context, item: Notification) -> bool:
+    """True if a removed channel got the alert by itself. If that is this pager, it still has that page."""
+    return any(
+        other.channel not in context.settings.alert_channels
+        and other.about == item.about
+        and other.stage is not Stage.DIGESTED
+        and other.created_wall < item.created_wall
+        and outbox.may_have_opened(context.state, other)
+        for other in indexes.of_incidents(context.state, (item.incident,))
+    )
 
 
 def _is_ahead(state: State, item: Notification, known: Notification | None) -> bool:

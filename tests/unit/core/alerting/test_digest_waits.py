@@ -202,6 +202,17 @@ def test_a_renamed_pager_closes_a_digest_that_recovers_during_its_wait(renamed: 
     assert pages <= closed
 
 
+def test_a_renamed_pager_closes_the_pages_of_single_alerts() -> None:
+    storm = Storm(FILE.replace("after: 1m", "after: 1h"))
+    for name in NAMES[:3]:
+        storm.be("down", 16, name)
+    pages = {one.thread for one in storm.messages("pager")}
+    storm.load(re.sub(r"\bpager\b", "new-pager", FILE.replace("after: 1m", "after: 1h")))
+    storm.broken = {"pager"}
+    storm.until(80).votes.clear()
+    assert {one.thread for one in storm.until(90).messages("new-pager") if one.is_resolved} == pages
+
+
 def test_a_text_message_names_the_outages_that_ended_while_they_waited() -> None:
     storm = Storm().spread("down", NAMES[:3]).spread("up", NAMES[1:3]).wait(30)
     assert "ended before their alerts were sent - test - s1, s2" in short(storm.last())
