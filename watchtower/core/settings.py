@@ -777,13 +777,13 @@ class BreakerSettings(Struct, frozen=True, kw_only=True):
 class ProbeSettings(Struct, frozen=True, kw_only=True):
     """Limits of probing on one peer."""
 
-    concurrency: Annotated[int, Key(count(1, CONCURRENCY_MAX), "how many probes run at the same time")] = 200
+    concurrency: Annotated[int, Key(count(1, CONCURRENCY_MAX), "how many probes run at the same time")] = 500
     per_host: Annotated[
         int,
         Key(
             count(1, CONCURRENCY_MAX),
             "how many of them to one address and port, whatever host names are used; a probe that takes"
-            " longer than a second no longer counts",
+            " longer than a second no longer counts, and a host that hangs gets more",
         ),
     ] = 4
     workers: Annotated[

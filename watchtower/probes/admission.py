@@ -24,7 +24,9 @@ class Admission:
     """Limits concurrent probes, in total and per host, by priority and age. Host "" has no limit.
 
     A probe that waits for its host does not block probes of other hosts. A hanging probe causes no load, so
-    it frees its host slot after HOST_HELD_S: all services of a dead host then fail within seconds.
+    it frees its host slot after HOST_HELD_S, and adds another while it hangs. The rate thus doubles each
+    second, and hundreds of services on a dead host fail together. A host that succeeds late is slow, not
+    dead, and loses the added slots.
 
     Probes that time out can occupy every slot for a long time. The last slots are therefore a reserve, which
     a priority may use only while it holds fewer slots than are free.
@@ -39,6 +41,7 @@ class Admission:
         self.waiting = 0
         """The number of queued probes."""
         self._held: dict[str, set[int]] = {}
+        self._hanging: dict[str, set[int]] = {}
         self._expiries: deque[tuple[float, str, int]] = deque()
 
     def set_bounds(self, bound: int, per_host: int) -> None:
@@ -77,6 +80,8 @@ class Admission:
         """Pop the next probe that may start and take its slots; None if there is none."""
         while self._expiries and self._expiries[0][0] <= now_boot:
             _, host, number = self._expiries.popleft()
+            if number in self._running:
+                self._hanging.setdefault(host, set()).add(number)
             self._release(number, host)
         for priority in self._turns if self.waiting else ():
             if taken := self._take_from(self._busy[priority]):
@@ -121,9 +126,14 @@ class Admission:
         self._busy, self._turns, self.waiting = {}, Turns(), 0
         return sorted(queued)
 
-    def end(self, number: int, host: str) -> None:
+    def end(self, number: int, host: str, *, has_succeeded: bool = False) -> None:
         """Free the slots of a probe that has ended or will not start."""
         self._running.pop(number).running -= 1
+        hanging = self._hanging.get(host)
+        if hanging and number in hanging:
+            hanging.remove(number)
+            if has_succeeded or not hanging:
+                del self._hanging[host]
         self._release(number, host)
         if not self._running:
             self._expiries.clear()
@@ -144,7 +154,7 @@ class Admission:
                 lane.regular.open(host)
 
     def _has_room(self, host: str) -> bool:
-        return not host or len(self._held.get(host, ())) < self._per_host
+        return not host or len(self._held.get(host, ())) < self._per_host + len(self._hanging.get(host, ()))
 
 
 class _Lane:

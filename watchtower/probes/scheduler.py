@@ -263,9 +263,10 @@ class Scheduler:
 
     async def _run_probe(self, service: Service, number: int, host: str) -> None:
         """Probe once, pass the result on, and give the slot to the next probe."""
-        started_boot = self._clock.now().boot
+        started_boot, has_succeeded = self._clock.now().boot, False
         try:
             result = await self._probe(service, started_boot + service.timeout_s)
+            has_succeeded = result.opinion in (Opinion.UP, Opinion.DEGRADED)
         except Exception as error:  # task root: a bug in a probe must not make the service down
             log.exception("The probe of %s failed.", service.name)
             result = _result_of_bug(service, error, self._clock.now().wall)
@@ -274,7 +275,7 @@ class Scheduler:
             # After a reload the entry may belong to a newer probe.
             if running is not None and running.number == number:
                 del self._in_flight[service.name]
-                self._admission.end(number, host)
+                self._admission.end(number, host, has_succeeded=has_succeeded)
             self.stats.in_flight = len(self._in_flight)
         if running is not None and running.has_skipped_extra and result.opinion is not Opinion.UP:
             # The service may have recovered since this probe began.

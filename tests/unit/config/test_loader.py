@@ -35,7 +35,7 @@ def test_an_empty_file_is_a_single_peer(tmp_path: Path) -> None:
     assert settings.services == {}
     assert settings.storage_path == "data"
     assert settings.history == HistorySettings(is_on=True, samples_kept_s=86_400.0)
-    assert settings.probe.concurrency == 200
+    assert settings.probe.concurrency == 500
 
 
 def test_the_peer_is_the_argument_then_the_variable(tmp_path: Path) -> None:

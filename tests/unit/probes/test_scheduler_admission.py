@@ -34,9 +34,9 @@ class Queue:
             taken.append(due.name)
         return taken
 
-    def end(self, name: str) -> None:
+    def end(self, name: str, *, has_succeeded: bool = False) -> None:
         """The probe of `name` has ended."""
-        self.admission.end(*self.flying.pop(name))
+        self.admission.end(*self.flying.pop(name), has_succeeded=has_succeeded)
 
 
 def test_the_oldest_starts_first_whatever_its_host() -> None:
@@ -67,18 +67,42 @@ def test_probes_without_a_host_know_only_the_common_bound() -> None:
     assert len(queue.take()) == 7
 
 
-def test_a_hanging_probe_frees_its_host_slot() -> None:
-    """A dead host is found dead within seconds, however many names lead to it."""
-    queue = Queue(per_host=2)
-    for number in range(6):
+def farm_of(count: int) -> Queue:
+    queue = Queue(bound=count, per_host=4)
+    for number in range(count):
         queue.put(f"farm{number}", "host", at=number)
-    assert queue.take(0.0) == ["farm0", "farm1"]
+    return queue
+
+
+def test_a_hanging_probe_frees_its_host_slot_and_adds_another() -> None:
+    """A dead host is found dead within seconds, however many names lead to it."""
+    queue = farm_of(500)
+    assert len(queue.take(0.0)) == 4
     assert queue.take(HOST_HELD_S - 0.01) == []
-    assert queue.take(HOST_HELD_S) == ["farm2", "farm3"]
-    queue.end("farm0")
+    assert [len(queue.take(step * HOST_HELD_S)) for step in range(1, 7)] == [8, 16, 32, 64, 128, 248]
+
+
+def test_a_probe_that_has_timed_out_takes_its_added_slot_with_it() -> None:
+    queue = farm_of(50)
+    first, second = queue.take(0.0), queue.take(HOST_HELD_S)
+    queue.end(first[0])
+    queue.end(second[0])
     assert queue.take(HOST_HELD_S) == []
-    queue.end("farm2")
-    assert queue.take(HOST_HELD_S) == ["farm4"]
+    queue.end(second[1])
+    assert len(queue.take(HOST_HELD_S)) == 1
+
+
+def test_a_host_that_succeeds_late_loses_the_added_slots() -> None:
+    """One that answers at once for another name does not: the rest may share a dead backend."""
+    queue = farm_of(50)
+    first, second = queue.take(0.0), queue.take(HOST_HELD_S)
+    queue.end(second[0], has_succeeded=True)
+    second[:1] = queue.take(HOST_HELD_S)
+    assert len(second) == 8
+    queue.end(first[0], has_succeeded=True)
+    for name in second:
+        queue.end(name, has_succeeded=True)
+    assert len(queue.take(HOST_HELD_S)) == 4
 
 
 def test_extra_probes_jump_the_queue_within_their_budget() -> None:
