@@ -22,6 +22,8 @@ SUSPECT_AFTER_S: Final = 0.5
 """A need that takes longer to answer is voted suspect, in time to keep the alert of its dependent held."""
 LAST_PROBE_S: Final = 2.0
 """A service that may reconnect is probed this long before its time is up. Its votes may be outdated."""
+SEEMINGLY_UP_MAX: Final = 2 * causes.PROBES_PER_S
+"""So many dependents can be probed between the first success of a need and its recovery in the ledger."""
 
 
 class DependencyProbes:
@@ -47,6 +49,8 @@ class DependencyProbes:
         self._too_soon: set[str] = set()
         self._overdue: set[str] = set()
         self._free_boot: dict[Priority, float] = {}
+        # The services that have gone down in the ledger, and have not answered this peer since.
+        self._down: set[str] = set()
         # A heap of the times until which services may reconnect.
         self._reconnecting: list[tuple[float, str]] = []
 
@@ -64,6 +68,9 @@ class DependencyProbes:
             self.changed(settings, {name: change >= 0}, results, now)
         if change <= 0:
             self._too_soon.discard(name)
+        if name in self._down and result.opinion is not Opinion.DOWN:
+            self._down.remove(name)
+            self._probe_seemingly_up(settings, name, results, now)
 
     def unanswered(self, settings: Settings, name: str, results: Mapping[str, Result], now: Instant) -> None:
         """Handle a probe that is overdue."""
@@ -78,6 +85,8 @@ class DependencyProbes:
         for number in written(before.incidents, state.incidents) if settings.graph.needs else ():
             old, new = before.incidents.get(number), state.incidents[number]
             self._note_reconnecting(old, new, now)
+            if new.service in results and _has_gone_down(old, new):
+                self._down.add(new.service)
             if old is None and new.is_open and new.service not in results:
                 opened[new.service] = True
             elif old and old.is_open and (not new.is_open or old.level is Level.DOWN is not new.level):
@@ -147,6 +156,18 @@ class DependencyProbes:
         self._due_after_recovery(due, now)
         self._await_probes(self._schedule(settings, due, now), now.boot + causes.RECONNECT_S, now.boot)
 
+    def _probe_seemingly_up(
+        self, settings: Settings, need: str, results: Mapping[str, Result], now: Instant
+    ) -> None:
+        """Probe the dependents that may have failed unseen during an outage which is about to end.
+
+        Only a failure that is seen before that end gives a dependent the minute to reconnect.
+        """
+        dependents = (name for name in causes.dependents_of(settings, need) if name in results)
+        up = (name for name in dependents if not _fails(results, name))
+        stalest = heapq.nsmallest(SEEMINGLY_UP_MAX, up, key=lambda name: results[name].at_wall)
+        self._schedule(settings, _not_repeated(stalest, self._probed_boot, now), now)
+
     def _due_after_recovery(self, names: Iterable[str], now: Instant) -> list[str]:
         """Record and return the `names` to probe. A probe for an earlier failure cannot show the recovery."""
         due = _not_repeated(names, self._recovery_boot, now)
@@ -182,6 +203,10 @@ def _not_repeated(names: Iterable[str], probed_boot: OrderedDict[str, float], no
     due = [name for name in names if name not in probed_boot]
     probed_boot.update(dict.fromkeys(due, now.boot))
     return due
+
+
+def _has_gone_down(old: Incident | None, new: Incident) -> bool:
+    return new.is_open and new.level is Level.DOWN and (old is None or old.level is not Level.DOWN)
 
 
 def _has_hung(result: Result, before: Result) -> bool:

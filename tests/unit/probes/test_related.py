@@ -178,3 +178,17 @@ def test_a_service_that_may_reconnect_is_probed_just_before_its_time_is_up() -> 
     for boot in (68.0, 69.0):
         probes.applied(FILE, state, state, results, instant(boot))
     assert planned.asked == [(("shop",), 0.0)]
+
+
+def test_the_first_success_after_an_outage_probes_the_dependents_that_seem_up() -> None:
+    """Once, and not after a single failed probe, of which some services have many."""
+    planned, here = Planned(), WELL | {"db": result("db", Opinion.DOWN)}
+    related, success = planned.probes(), result("db", Opinion.UP)
+    related.seen(FILE, success, here, instant(5.0))
+    incident = Incident(number=1, service="db", level=Level.DOWN, reason="", since_wall=1, opened_wall=1)
+    related.applied(FILE, State(), State(incidents={1: incident}), here, instant(10.0))
+    related.seen(FILE, here["db"], here, instant(12.0))
+    assert planned.asked == []
+    related.seen(FILE, success, here, instant(15.0))
+    related.seen(FILE, success, WELL, instant(17.0))
+    assert [sorted(names) for names, _ in planned.asked] == [["search", "shop"]]
