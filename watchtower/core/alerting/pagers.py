@@ -199,9 +199,12 @@ def _first_page(
     known = (*first.items(), *_retracted(context, items))
     taken = {page for name, page in known if _may_share_account(context, name, new.channel)}
     # A renamed pager still has the page that was opened under its old name.
-    renamed = [page for name, page in first.items() if name not in context.settings.alert_channels]
-    for page in (new.page, *filter(outbox.is_extra_page, renamed)):
-        if page in renamed and page not in taken:
+    renamed = {name: page for name, page in first.items() if name not in context.settings.alert_channels}
+    extra = {name: page for name, page in renamed.items() if outbox.is_extra_page(page)}
+    # Where another problem has the usual key, only a chat that is renamed too can have had it for this one.
+    others_at = {item.channel for item in items if item.notice.outage != new.notice.outage}
+    for page in (*(extra[name] for name in extra if name in others_at), new.page, *extra.values()):
+        if page in renamed.values() and page not in taken:
             return page
     # The step of a digest is one page for the next team too. A group gets its page when it is flushed.
     digest = next(filter(pagers.is_shared, first.values()), "")

@@ -218,6 +218,17 @@ def test_a_text_message_names_the_outages_that_ended_while_they_waited() -> None
     assert "ended before their alerts were sent - test - s1, s2" in short(storm.last())
 
 
+def test_a_pager_that_is_renamed_with_the_chat_closes_the_pages_of_a_warning_and_its_outage() -> None:
+    storm = Storm().spread("slow", ["s0"]).wait(20).spread("down", ["s0"]).wait(30)
+    pages = {one.thread for one in storm.messages("pager")}
+    storm.load(re.sub(r"\b(chat|pager)\b", r"new-\1", FILE))
+    storm.broken = {"chat", "pager"}
+    storm.until(50).votes.clear()
+    closed = {one.thread for one in storm.until(80).messages("new-pager") if one.is_resolved}
+    assert len(pages) == 2
+    assert pages <= closed
+
+
 def test_brief_outages_share_one_summary() -> None:
     storm = Storm().spread("down").spread("up").wait(60)
     assert [kind for _, kind, _ in storm.told("chat")].count("missed") == 1
