@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -68,7 +69,7 @@ def test_they_open_three_pages_at_most(
     (estate.host.close if how == "refuse" else estate.host.hang)()
     wait_for(lambda: estate.paged() >= count, 90, "pages for all sites")
     times = [f"{item.at_wall - began_wall:.1f} s" for item in estate.pager.received]
-    print(f"\n{count} {how}: {len(times)} pages, after {', '.join(times)}")  # noqa: T201
+    sys.stdout.write(f"\n{count} {how}: {len(times)} pages, after {', '.join(times)}\n")
     assert len(estate.pager.rings()) <= 3
     assert estate.first_wall(estate.pager, "site") < estate.first_wall(estate.hook, "site") + SLOWER_S
 
@@ -87,5 +88,5 @@ def test_an_outage_during_a_storm_of_warnings_is_not_delayed(
     began_wall = time.time()
     estate.shop.close()
     paged_wall = wait_for(lambda: estate.first_wall(estate.pager, "[DOWN] shop"), 60, "the page of the shop")
-    print(f"\nthe outage was paged after {paged_wall - began_wall:.1f} s")  # noqa: T201
+    sys.stdout.write(f"\nthe outage was paged after {paged_wall - began_wall:.1f} s\n")
     assert paged_wall < wait_for(lambda: estate.first_wall(estate.hook, "shop"), 60, "its webhook") + SLOWER_S

@@ -39,4 +39,4 @@ def test_the_minute_after_a_recovery_is_named(
 ) -> None:
     text = 'services: {db: "tcp://db.test:1", shop: {url: "http://shop.test", needs: db}}\n'
     _print_services(Alerter(tmp_path, text + more).settings, [])
-    assert ("60 s after the recovery" in capsys.readouterr().out) is is_named
+    assert ("60 s to recover after that need" in capsys.readouterr().out) is is_named

@@ -129,12 +129,12 @@ def test_dependents_that_are_too_many_to_probe_at_once_get_time_to_recover() -> 
 
 
 def test_a_few_failing_dependents_among_thousands_are_not_held_longer() -> None:
-    """They are probed at once when their cause recovers."""
+    """They get the usual minute to reconnect, and no time for the probes of the others."""
     storm = Storm(many(2_100, needs=DB))
     storm.vote(["s0000", "db"])
     storm.run(10)
     storm.vote(["db"], is_down=False)
-    assert storm.run(60, lambda: "s0000" in storm.got("chat")) < 5 + 2 * USUAL_S
+    assert 60 <= storm.run(120, lambda: "s0000" in storm.got("chat")) < 60 + 2 * USUAL_S
 
 
 def test_an_alert_that_a_digest_has_left_out_can_lead_the_next() -> None:

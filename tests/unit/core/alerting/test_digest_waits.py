@@ -226,6 +226,7 @@ def test_a_pager_that_is_renamed_with_the_chat_closes_the_pages_of_a_warning_and
     storm.until(50).votes.clear()
     closed = {one.thread for one in storm.until(80).messages("new-pager") if one.is_resolved}
     assert len(pages) == 2
+    assert storm.messages("new-pager")[0].thread == storm.last("pager").thread
     assert pages <= closed
 
 
