@@ -310,6 +310,11 @@ class Message(Struct, frozen=True, kw_only=True):
         return self.root or (f"incident-{self.incident}" if self.incident else self.kind or "notice")
 
     @property
+    def is_list(self) -> bool:
+        """True for a digest or a summary. A single unconfirmed alert has itself as its only member."""
+        return len(self.members) > 1 or (bool(self.members) and not self.service)
+
+    @property
     def is_resolved(self) -> bool:
         """True if it says that its incidents or outages have ended, whether or not they have recovered."""
         is_of_ends = bool(self.members) and all(member.has_ended for member in self.members)

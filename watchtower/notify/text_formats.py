@@ -259,7 +259,7 @@ def _sms_extras(message: Message) -> list[list[str]]:
     """What follows the subject, the most important first. Of each list, the first that fits is taken."""
     briefs = [[_sms_text(f"- {brief}")] for brief in message.briefs]
     if message.body:  # a template has replaced the rest
-        return briefs if message.members else []
+        return briefs if message.is_list else []
     facts = []
     if since_wall := message.outage_since_wall or message.since_wall:
         facts.append([f"since {formatting.utc(since_wall, '%Y-%m-%d %H:%M')}"])
