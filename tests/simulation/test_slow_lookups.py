@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from simulation.outcome import run
+from simulation.outcome import simulated, violations
 from simulation.plans import parse
 
 PLAN = """\
@@ -17,8 +17,7 @@ peers 3
 @pytest.mark.slow
 def test_slow_lookups_hide_no_outage_and_make_none() -> None:
     """The service that needs no lookup is alerted while they last, and those that need one are not."""
-    outcome = run(parse(PLAN), keeps_trace=True)
-    assert outcome.violations == []
-    trace = "\n".join(outcome.trace)
-    assert "its resolver is slow" in trace
-    assert " tells hook: firing api " in trace
+    with simulated(parse(PLAN), keeps_trace=True) as (history, replay):
+        assert violations(history, replay) == []
+    assert any("its resolver is slow" in delivery.text for delivery in history.deliveries)
+    assert " tells hook: firing api " in "\n".join(history.trace)

@@ -47,9 +47,9 @@ BOOT_S: Final = 5_000.0
 WATCHED_HEALING_S: Final = 85.0
 """With all features, runs continue long enough for a wrong receiver to exceed the guaranteed time."""
 STEADY_S: Final = 15.0
-LONG_OUTAGE_S: Final = 80.0
-"""A long outage outlasts the healing by more than the guaranteed minute and its detection."""
-RECOVERY_S: Final = 35.0
+LONG_OUTAGE_S: Final = 95.0
+"""A long outage outlasts the healing by more than the guaranteed minute, its detection and a digest."""
+RECOVERY_S: Final = 50.0
 """The run then outlasts the time that is allowed for its recovery."""
 
 
