@@ -83,13 +83,13 @@ def test_recipients_and_watchdog_are_shown(folder: Path) -> None:
 def test_overload_is_a_warning(folder: Path) -> None:
     """It names the setting, and the file is still valid."""
     file = folder / "watchtower.yaml"
-    lines = "".join(f"  s{n}: {{url: 'http://127.0.0.1:1/', interval: 10s}}\n" for n in range(300))
+    lines = "".join(f"  s{n}: {{url: 'http://127.0.0.1:1/', interval: 10s}}\n" for n in range(600))
     text = file.read_text(encoding="utf-8").replace("services:\n", f"services:\n{lines}")
     file.write_text(text, encoding="utf-8")
     done = in_process("check", cwd=folder)
     assert (done.returncode, done.stderr) == (0, "")
     assert "Set `probe: {concurrency: " in done.stdout
-    assert "set `probe: {per_host: 8}`" in done.stdout
+    assert "set `probe: {per_host: 16}`" in done.stdout
     report = json.loads(in_process("check", "--json", cwd=folder).stdout)
     about_load = [warning for warning in report["warnings"] if "`probe: {" in warning]
     assert (report["ok"], len(about_load)) == (True, 2)

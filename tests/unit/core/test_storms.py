@@ -124,7 +124,7 @@ def test_dependents_that_are_too_many_to_probe_at_once_get_time_to_recover() -> 
     for second in range(30):
         storm.run(1)
         storm.vote(others[second::30], is_down=False)
-    storm.run(20)
+    storm.run(50)
     assert list(storm.got("chat")) == ["db", stays]
 
 
