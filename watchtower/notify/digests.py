@@ -243,8 +243,10 @@ def _sections(facts: DigestFacts, settings: Settings) -> _Sections:
     rows.sort(key=lambda row: row.rank)
     firing = [row for row in rows if not row.end]
     by_end: dict[_End, list[_Row]] = {end: [] for end in _ENDS.values()}
+    # Beside its recovery, the end of an outage would say that the service is still degraded.
+    recovered = {row.item.incident for row in rows if row.end and _ENDS[row.end] is _RECOVERED}
     for row in rows:
-        if row.end:
+        if row.end and not (row.end == OUTAGE_ENDED and row.item.incident in recovered):
             by_end[_ENDS[row.end]].append(row)
     ended = {end: some for end, some in by_end.items() if some}
     return _Sections(rows=rows, firing=firing, by_cause=_by_cause(firing), ended=ended)
