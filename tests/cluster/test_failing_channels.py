@@ -37,10 +37,14 @@ class Rig:
         self.cluster, self.egress, self.targets = cluster, egress, targets
 
     def mails(self, service: str) -> list[tuple[float, str]]:
-        """When which subjects arrived by mail about the service."""
-        pairs = zip(self.egress.mail.received, self.egress.mail.mails, strict=False)
-        notified = [(item.at_wall, str(mail["Subject"])) for item, mail in pairs]
-        return [(at_wall, subject) for at_wall, subject in notified if f"] {service} (" in subject]
+        """When which subjects arrived by mail with an alert for the service, alone or in a digest."""
+        found = []
+        for item, mail in zip(self.egress.mail.received, self.egress.mail.mails, strict=False):
+            subject, text = str(mail["Subject"]), mail.get_body(("plain",)).get_content()
+            is_listed = subject.startswith("[DIGEST]") and f"{service} DOWN (" in f"{subject}\n{text}"
+            if is_listed or f"] {service} (" in subject:
+                found.append((item.at_wall, subject))
+        return found
 
     def opened_wall(self, service: str) -> float:
         """When the latest incident of the service was opened, by the alerter's clock."""
