@@ -133,9 +133,10 @@ def run(storm: Storm, measured: Measured, *, kill_when: str, recovers: bool) -> 
 def is_known(cluster: Cluster, outcome: str) -> bool:
     """Whether a peer that is not the alerter shows an attempt that ended so."""
     other = next(peer for peer in cluster.names if peer != cluster.alerter())
-    answer = cluster.get(other, "/api/v1/notifications?limit=200", timeout_s=10.0)
-    ends = {attempt["outcome"] for item in answer["notifications"] for attempt in item["attempts"]}
-    return outcome in ends
+    # A digest is older than most of its members, which would fill the list.
+    paths = (f"/api/v1/notifications?limit=200{only}" for only in ("", "&kind=digest"))
+    items = (item for path in paths for item in cluster.get(other, path, timeout_s=10.0)["notifications"])
+    return any(attempt["outcome"] == outcome for item in items for attempt in item["attempts"])
 
 
 def recover(storm: Storm, cluster: Cluster, measured: Measured, notified: int) -> None:
