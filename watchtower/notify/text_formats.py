@@ -266,12 +266,11 @@ def _sms_extras(message: Message) -> list[list[str]]:
     for label, text in message.facts:
         if label in (CAUSE, AFFECTED):
             facts.append([_sms_text(f"{label.lower()}: {text}")])
-    urls = [link.url for link in message.links if link.kind.acknowledges or link.kind is LinkKind.INCIDENTS][
-        :1
-    ]
+    usual = [link.url for link in message.links if link.kind.acknowledges or link.kind is LinkKind.INCIDENTS]
     # The link that acknowledges a whole digest is long, so the list of incidents may have to do.
     offered = (message.outline and message.outline.links) or ()
-    urls = [link.url for link in offered if link.kind is LinkKind.ACKNOWLEDGE_ALL][:1] + urls
+    for_all = [link.url for link in offered if link.kind is LinkKind.ACKNOWLEDGE_ALL]
+    urls = for_all[:1] + usual[:1]
     asides = [[_sms_text(f"- {message.aside}")]] if message.aside else []
     if briefs or asides:  # these and the link matter more than the time
         return [*briefs, urls, *asides, *facts]
