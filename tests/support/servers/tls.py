@@ -18,7 +18,7 @@ from watchtower.probes.kinds.amqp import AmqpTarget
 from watchtower.probes.kinds.grpc import GrpcTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.mail import ImapTarget, SmtpTarget
-from watchtower.probes.kinds.mysql import MysqlTarget
+from watchtower.probes.kinds.mysql import NO_ACCOUNT, MysqlTarget
 from watchtower.probes.kinds.postgres import PostgresTarget
 from watchtower.probes.kinds.redis import RedisTarget
 from watchtower.probes.kinds.tls import TlsTarget
@@ -123,8 +123,9 @@ def tls_server(protocol: str, context: ssl.SSLContext) -> Iterator[int]:
         with client, contextlib.suppress(OSError):
             before(client)
             with context.wrap_socket(client, server_side=True) as secured:
-                while secured.recv(999):
-                    pass
+                while received := secured.recv(999):
+                    if NO_ACCOUNT.encode() in received:
+                        return
 
     def accept() -> None:
         while True:

@@ -5,7 +5,6 @@ It succeeds with a valid greeting and, over TLS, a trusted certificate. There is
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated, Final
@@ -17,12 +16,11 @@ from watchtower.core.formatting import milliseconds
 from watchtower.core.keys import Key
 from watchtower.core.targets import Conflict, Keys, ServerName, Trusting
 from watchtower.core.values import FLAG
-from watchtower.probes.failures import ProtocolError
 from watchtower.probes.kind import BANNER, CERTIFICATE, IP, REACHABLE, TLS_TIMES, ProbeKind
 from watchtower.probes.net import tls
 from watchtower.probes.net.banners import Greet, greet_imap, greet_smtp, starttls_imap, starttls_smtp
 from watchtower.probes.net.certificates import pems_of
-from watchtower.probes.net.connection import Connection, excerpt, quoted
+from watchtower.probes.net.connection import excerpt, quoted
 from watchtower.probes.probe import Observation, ProbeRun
 
 if TYPE_CHECKING:
@@ -93,7 +91,9 @@ async def probe(target: SmtpTarget | ImapTarget, tools: Tools, run: ProbeRun) ->
         return await tls.observe_rejected_certificate(error, server, tools, run)
     try:
         if banner:
-            await _check_accepted(connection, _QUIT[protocol], tools, run)
+            async with connection.ending(GOODBYE_S):
+                await connection.send_line(_QUIT[protocol])
+                await connection.take()
         banner = banner or await _GREET[protocol](connection)
         connection.close_with_line(_QUIT[protocol])
     finally:
@@ -105,25 +105,6 @@ async def probe(target: SmtpTarget | ImapTarget, tools: Tools, run: ProbeRun) ->
         facts={"ip": run.ip, **run.times(), "banner": banner, **facts},
         kept={"ip": run.ip, "banner": excerpt(banner), **kept},
     )
-
-
-async def _check_accepted(connection: Connection, command: str, tools: Tools, run: ProbeRun) -> None:
-    """Quit after STARTTLS and read the reply: since TLS 1.3 a client certificate is refused only then.
-
-    Raises SSLError and ignores other errors. The time does not count as response time.
-    """
-    began_boot = tools.clock.now().boot
-    try:
-        async with asyncio.timeout(min(GOODBYE_S, run.left_s() / 2)):
-            await connection.send_line(command)
-            await connection.take()
-    except ssl.SSLError:
-        raise
-    except (OSError, EOFError, ProtocolError):
-        pass
-    finally:
-        run.enter("")
-        run.overhead_s += tools.clock.now().boot - began_boot
 
 
 SMTP: Final = ProbeKind(

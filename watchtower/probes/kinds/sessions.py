@@ -18,7 +18,7 @@ from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion
 from watchtower.probes.failures import FAILURES, LocalError, ProtocolError, RefusalError, failure
 from watchtower.probes.kinds.login import DialogueResult, Endpoint, LoginTarget, observation, without_password
 from watchtower.probes.net import tls
-from watchtower.probes.net.banners import Greet
+from watchtower.probes.net.banners import Greet, Leave
 from watchtower.probes.net.connection import Connection
 from watchtower.probes.probe import Failure, Observation, ProbeRun, format_address
 
@@ -53,6 +53,8 @@ class Login(Struct, frozen=True):
     """The exchange before the handshake; without it TLS begins at once."""
     check: Callable[[Connection], Awaitable[None]] | None = None
     """Raises RefusalError if this is not the kind of server that the URL asks for."""
+    leave: Leave | None = None
+    """As in TlsEndpoint."""
 
 
 class Session(Struct, frozen=True):
@@ -185,4 +187,6 @@ def _combined(failures: Sequence[Failure]) -> Failure:
 def _server(target: LoginTarget, endpoint: Endpoint, login: Login) -> tls.TlsEndpoint:
     host, port = endpoint
     name = target.server_name or host
-    return tls.TlsEndpoint(host=host, port=port, name=name, starttls=login.starttls, pems=target.pems())
+    return tls.TlsEndpoint(
+        host=host, port=port, name=name, starttls=login.starttls, pems=target.pems(), leave=login.leave
+    )

@@ -3,6 +3,8 @@
 With `send` or a condition on `banner` the response is read too: until complete lines meet those conditions,
 the server closes, or BANNER_BYTES_MAX have arrived. A pause ends it too, unless more text could still meet a
 condition. A negated condition never ends it early.
+
+MySQL blocks an address that keeps hanging up before the login, so its handshake is finished.
 """
 
 from __future__ import annotations
@@ -31,6 +33,11 @@ _ESCAPES: Final = {"r": "\r", "n": "\n", "t": "\t", "0": "\0", "\\": "\\"}
 _ESCAPE: Final = re.compile(r"\\(?:x([0-9A-Fa-f]{2})|(.?))", re.DOTALL)
 
 BANNER_BYTES_MAX: Final = 4_096
+
+_MYSQL_PORTS: Final = range(3306, 3310)
+"""The last four digits of the ports on which a greeting is awaited. Elsewhere that would delay each probe."""
+_MYSQL_GREETING: Final = re.compile(rb"[\x2e-\xff]\0\0\0\n[0-9]")
+"""The length, the packet number, the protocol version and the start of the server's version."""
 
 
 class TcpTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag="tcp"):
@@ -83,6 +90,8 @@ async def probe(target: TcpTarget, tools: Tools, run: ProbeRun) -> Observation:
     connection = Connection(await tools.connect(target.host, target.port, run), run)
     try:
         if target.send is None and not awaited:
+            if target.port % 10_000 in _MYSQL_PORTS:
+                await _leave_mysql(connection)
             return Observation(
                 text=f"connected in {milliseconds(run.elapsed_s())}",
                 facts={"ip": run.ip, **run.times()},
@@ -91,6 +100,8 @@ async def probe(target: TcpTarget, tools: Tools, run: ProbeRun) -> Observation:
         if target.send is not None:
             await connection.send(target.send.reveal().encode("latin-1"))
         banner, cut = await _banner(connection, run, awaited)
+        if target.send is None and _is_mysql_greeting(connection.unread):
+            await _leave_mysql(connection)
     finally:
         connection.hang_up()
     return Observation(
@@ -108,6 +119,8 @@ async def _banner(connection: Connection, run: ProbeRun, awaited: Sequence[Condi
     is_open = any(is_negative(clause) for line in awaited for clause in line.clauses)
     while len(received) < BANNER_BYTES_MAX:
         text = _text(received)
+        if _is_mysql_greeting(received):  # nothing follows it, and the server waits only briefly for a login
+            break
         failing = [line for line in awaited if unmet([line], {"banner": text, "ip": run.ip, **run.times()})]
         if received.endswith(b"\n") and not failing and not is_open:
             break
@@ -121,6 +134,16 @@ async def _banner(connection: Connection, run: ProbeRun, awaited: Sequence[Condi
         received = more
     is_full = len(received) >= BANNER_BYTES_MAX
     return _text(received), f"only its first {BANNER_BYTES_MAX // 1024} KiB are read" if is_full else ""
+
+
+def _is_mysql_greeting(received: bytes) -> bool:
+    return bool(_MYSQL_GREETING.match(received)) and len(received) == 4 + received[0]
+
+
+async def _leave_mysql(connection: Connection) -> None:
+    from watchtower.probes.kinds import mysql  # noqa: PLC0415 - it is large, and few configurations need it
+
+    await mysql.leave(connection, "")
 
 
 def _may_follow(clause: Clause, text: str) -> bool:

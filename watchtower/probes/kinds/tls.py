@@ -65,12 +65,19 @@ async def probe(target: TlsTarget, tools: Tools, run: ProbeRun) -> Observation:
     name = target.server_name or target.host
     pems = pems_of(target)
     server = TlsEndpoint(
-        host=target.host, port=target.port, name=name, starttls=STARTTLS.get(target.starttls), pems=pems
+        host=target.host,
+        port=target.port,
+        name=name,
+        starttls=STARTTLS.get(target.starttls),
+        pems=pems,
+        leave=mysql.leave if target.starttls == "mysql" else None,
     )
     try:
-        connection, _ = await handshake(server, tools, run, verify=target.verify)
+        connection, greeting = await handshake(server, tools, run, verify=target.verify)
         try:
-            if pems.cert and run.ssl_object is not None and run.ssl_object.version() == "TLSv1.3":
+            if server.leave:
+                await server.leave(connection, greeting)
+            elif pems.cert and run.ssl_object is not None and run.ssl_object.version() == "TLSv1.3":
                 await connection.wait_for_alert()
         finally:
             connection.hang_up()

@@ -30,6 +30,8 @@ _REPLY: Final = re.compile(r"(?P<code>[1-5][0-9][0-9])(?P<more>[ -]|$)(?P<text>.
 
 Greet = Callable[[Connection], Awaitable[str]]
 """Performs an exchange and returns the greeting. Raises ProtocolError, RefusalError or EOFError."""
+Leave = Callable[[Connection, str], Awaitable[None]]
+"""Takes the greeting, and ends the session as the server expects. Raises only SSLError."""
 
 
 async def greet_smtp(connection: Connection) -> str:

@@ -11,7 +11,7 @@ import contextlib
 import os
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from errno import EAGAIN, EINPROGRESS
 from functools import lru_cache, partial
@@ -22,6 +22,7 @@ from watchtower.core.formatting import clean
 from watchtower.core.probing.excerpts import masked
 from watchtower.outbound.missing_names import NO_SUCH_NAME, hides_ipv4, is_gone
 from watchtower.probes.failures import LocalError, ProtocolError
+from watchtower.probes.net.late_verification import verify_late
 from watchtower.probes.probe import CURRENT, ProbeRun
 
 _CHUNK_BYTES: Final = 16_384
@@ -95,6 +96,25 @@ class Connection:
         finally:
             self._result_bytes += self._read_bytes - before
             self._is_in_result = False
+
+    @contextlib.asynccontextmanager
+    async def ending(self, limit_s: float) -> AsyncIterator[None]:
+        """For an exchange that only ends the session. It does not count as response time.
+
+        Raises SSLError, since TLS 1.3 refuses a client certificate this late. Other errors are ignored.
+        """
+        self._phase = "ending"
+        self._run.enter("")
+        began_s = self._run.elapsed_s()
+        try:
+            async with asyncio.timeout(min(limit_s, self._run.left_s() / 2)):
+                yield
+        except ssl.SSLError:
+            raise
+        except (OSError, EOFError, ProtocolError):
+            pass
+        finally:
+            self._run.overhead_s += self._run.elapsed_s() - began_s
 
     def count_message(self) -> None:
         """Count a message. Raises LocalError beyond MESSAGES_MAX."""
@@ -289,6 +309,10 @@ class TlsStream:
         self._loop = asyncio.get_running_loop()
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._ssl = context.wrap_bio(self._incoming, self._outgoing, server_hostname=name)
+
+    def verify(self, context: ssl.SSLContext) -> None:
+        """Verify the certificate after a handshake that did not. Raises SSLError."""
+        verify_late(self._ssl, context)
 
     async def handshake(self) -> None:
         """Perform the handshake. Raises OSError, including ssl.SSLError."""

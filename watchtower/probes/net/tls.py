@@ -17,7 +17,7 @@ from msgspec import Struct
 from watchtower.core.formatting import clean
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.probes.failures import FAILURES, NoTlsError, client_refused
-from watchtower.probes.net.banners import Greet
+from watchtower.probes.net.banners import Greet, Leave
 from watchtower.probes.net.certificates import (
     NO_PEMS,
     Certificate,
@@ -45,6 +45,8 @@ class TlsEndpoint(Struct, frozen=True, kw_only=True):
     alpn: tuple[str, ...] = ()
     is_optional: bool = False
     """Whether to continue without TLS if the server does not offer it."""
+    leave: Leave | None = None
+    """Set if the server blocks clients that hang up before the login. No handshake is then aborted."""
 
 
 async def connect(
@@ -63,6 +65,8 @@ async def handshake(
 
     Raises FAILURES, among them SSLCertVerificationError for a rejected certificate.
     """
+    # An unusable PEM file must not leave the server with half a handshake.
+    trusted = tools.trust(verify=verify, pems=server.pems)
     connected = await tools.connect(server.host, server.port, run)
     # Small writes around the handshake must not wait for an acknowledgement.
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -75,16 +79,27 @@ async def handshake(
             except NoTlsError as error:
                 if server.is_optional:
                     return plain, error.greeting
+                if server.leave:
+                    await server.leave(plain, error.greeting)
                 raise
             plain.check_drained()
         run.alpn = server.alpn
-        secured = TlsStream(connected, tools.trust(verify=verify, pems=server.pems), server.name)
+        context = tools.trust(verify=False, pems=server.pems) if server.leave else trusted
+        secured = TlsStream(connected, context, server.name)
         await secured.handshake()
+        connection = Connection(connected, run, secured)
+        if verify and server.leave:
+            try:
+                secured.verify(trusted)
+            except ssl.SSLError:
+                with contextlib.suppress(ssl.SSLError):
+                    await server.leave(connection, greeting)
+                raise
     except BaseException:  # the caller does not have the socket yet
         connected.close()
         raise
     run.enter("")
-    return Connection(connected, run, secured), greeting
+    return connection, greeting
 
 
 def certificate_facts(
@@ -106,19 +121,28 @@ async def observe_rejected_certificate(
 ) -> Observation:
     """The result for a certificate that failed verification, with its details."""
     run.enter("")
-    budget_s = run.diagnosis_budget_s()
-    # Fetch the server's certificate with an unverified handshake, if it presents one.
-    with auxiliary_run(tools.clock, budget_s) as auxiliary, contextlib.suppress(*FAILURES):
-        async with asyncio.timeout(budget_s):
-            connection, _ = await handshake(server, tools, auxiliary, verify=False)
-        connection.hang_up()
-    found = peer_certificate(auxiliary.ssl_object)
+    found = peer_certificate(run.ssl_object) if server.leave else None
+    found = found or await _fetch_certificate(server, tools, run)
     text = clean(verification_failure(error, server.name, found, tools.clock.now().wall))
     return Observation(
         text=text,
         kept={"ip": run.ip, **(found.details() if found else {})},
         failure=Failure(Opinion.DOWN, ResultKind.TLS, text),
     )
+
+
+async def _fetch_certificate(server: TlsEndpoint, tools: Tools, run: ProbeRun) -> Certificate | None:
+    """The certificate that the server presents in an unverified handshake."""
+    budget_s = run.diagnosis_budget_s()
+    with auxiliary_run(tools.clock, budget_s) as auxiliary, contextlib.suppress(*FAILURES):
+        async with asyncio.timeout(budget_s):
+            connection, greeting = await handshake(server, tools, auxiliary, verify=False)
+        try:
+            if server.leave:
+                await server.leave(connection, greeting)
+        finally:
+            connection.hang_up()
+    return peer_certificate(auxiliary.ssl_object)
 
 
 async def diagnose_client_refusal(

@@ -1,6 +1,9 @@
 """MySQL and MariaDB: a login and one query.
 
 The login is native, SHA-2, ed25519, or clear text over TLS. A server's request for a local file is refused.
+
+The server blocks an address after `max_connect_errors` connections that end before the login. A refused login
+is not among them, so a probe that does not log in ends with one: see `leave`.
 """
 
 from __future__ import annotations
@@ -68,6 +71,9 @@ if TYPE_CHECKING:
     from watchtower.probes.tools import Tools
 
 GOODBYE: Final = b"\x01\x00\x00\x00\x01"
+NO_ACCOUNT: Final = "watchtower-no-login"
+"""The user of a login that is meant to be refused. A real account could be locked for that."""
+_LEAVE_S: Final = 3.0
 _TLS: Final = 0x800
 _WANTED: Final = 0x1 | 0x4 | 0x8 | 0x200 | 0x2000 | 0x8000 | 0x20000 | 0x80000
 """The capability flags: long password, long flag, a database (an empty name means none), protocol 4.1,
@@ -179,7 +185,7 @@ def _login(target: MysqlTarget) -> Login:
             raise
         return greeting.version
 
-    return Login(log_in, GOODBYE, starttls)
+    return Login(log_in, GOODBYE, starttls, leave=leave)
 
 
 @contextlib.asynccontextmanager
@@ -211,6 +217,16 @@ async def starttls(connection: Connection) -> str:
         raise NoTlsError(greeting=packet.decode("latin-1"))
     await _send(connection, 1, _capabilities(_WANTED | _TLS))
     return packet.decode("latin-1")
+
+
+async def leave(connection: Connection, greeted: str) -> None:
+    """Finish the handshake with a login that has no password. Reads the greeting unless it is `greeted`."""
+    nobody = MysqlTarget(host="", port=0, user=NO_ACCOUNT, ssl_mode="disable")
+    async with connection.ending(_LEAVE_S):
+        greeting = parse_greeting(greeted.encode("latin-1") or await read_greeting(connection))
+        await _authenticate(connection, greeting, nobody)
+        # An anonymous account accepts any user.
+        await connection.send(GOODBYE)
 
 
 async def read_greeting(connection: Connection) -> bytes:
