@@ -16,6 +16,7 @@ from support.ports import free_port
 from support.probes.probing import (
     PATIENCE_S,
     assert_timeout,
+    at_deadline,
     condition,
     probe_once,
     probe_server,
@@ -70,6 +71,29 @@ def test_a_queue_reports_messages_and_consumers(broker: RabbitMq) -> None:
     assert (result.facts["messages"], result.facts["consumers"]) == (0, 0)
     assert "query" in result.phases_ms
     assert see(broker, queue="jobs", publish=True).text.startswith("0 messages, 0 consumers in ")
+
+
+def test_the_broker_ends_the_session_with_the_probe(broker: RabbitMq) -> None:
+    """Over TLS it keeps a session whose client has not read the reply to Connection.Close."""
+    log = broker.folder / "log"
+    before = log.stat().st_size
+    for _ in range(10):
+        assert see(broker, tls=True).opinion is Opinion.UP
+    closed = b"closing AMQP connection"
+    wait_for(lambda: log.read_bytes()[before:].count(closed) >= 10, 20, "the sessions end")
+
+
+def test_a_blocked_publisher_leaves_no_session(broker: RabbitMq) -> None:
+    broker.control("set_disk_free_limit", str(10**15))
+    try:
+        log = broker.folder / "log"
+        before = log.stat().st_size
+        blocked = at_deadline(lambda timeout_s: see(broker, {"timeout_s": timeout_s}, publish=True))
+        assert blocked.text == "publishing is blocked: low on disk"
+        listed = "the broker closes the connection"
+        wait_for(lambda: b"closing AMQP connection" in log.read_bytes()[before:], 40, listed)
+    finally:
+        broker.control("set_disk_free_limit", "1000000")
 
 
 def test_over_tls(broker: RabbitMq) -> None:

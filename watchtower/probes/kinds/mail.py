@@ -18,7 +18,14 @@ from watchtower.core.targets import Conflict, Keys, ServerName, Trusting
 from watchtower.core.values import FLAG
 from watchtower.probes.kind import BANNER, CERTIFICATE, IP, REACHABLE, TLS_TIMES, ProbeKind
 from watchtower.probes.net import tls
-from watchtower.probes.net.banners import Greet, greet_imap, greet_smtp, starttls_imap, starttls_smtp
+from watchtower.probes.net.banners import (
+    GOODBYES,
+    Greet,
+    greet_imap,
+    greet_smtp,
+    starttls_imap,
+    starttls_smtp,
+)
 from watchtower.probes.net.certificates import pems_of
 from watchtower.probes.net.connection import excerpt, quoted
 from watchtower.probes.probe import Observation, ProbeRun
@@ -29,7 +36,6 @@ if TYPE_CHECKING:
 _GREET: Final[dict[str, Greet]] = {"smtp": greet_smtp, "imap": greet_imap}
 _STARTTLS: Final[dict[str, Greet]] = {"smtp": starttls_smtp, "imap": starttls_imap}
 GOODBYE_S: Final = 1.0
-_QUIT: Final = {"smtp": "QUIT", "imap": "z LOGOUT"}
 
 
 class MailTarget(Trusting, frozen=True, kw_only=True):
@@ -91,11 +97,14 @@ async def probe(target: SmtpTarget | ImapTarget, tools: Tools, run: ProbeRun) ->
         return await tls.observe_rejected_certificate(error, server, tools, run)
     try:
         if banner:
+            # The reply is the first thing to read after STARTTLS, and may be the refusal of our certificate.
             async with connection.ending(GOODBYE_S):
-                await connection.send_line(_QUIT[protocol])
+                await connection.send(GOODBYES[protocol])
                 await connection.take()
-        banner = banner or await _GREET[protocol](connection)
-        connection.close_with_line(_QUIT[protocol])
+            await connection.shut_down()
+        else:
+            banner = await _GREET[protocol](connection)
+            await connection.shut_down(GOODBYES[protocol])
     finally:
         connection.hang_up()
     validity, facts, kept = tls.certificate_facts(tools, run) if run.ssl_object else ("", {}, {})

@@ -55,6 +55,8 @@ class Login(Struct, frozen=True):
     """Raises RefusalError if this is not the kind of server that the URL asks for."""
     leave: Leave | None = None
     """As in TlsEndpoint."""
+    awaits_reply: bool = False
+    """Whether the server replies to `goodbye`, and keeps the session for a while if it cannot."""
 
 
 class Session(Struct, frozen=True):
@@ -79,10 +81,10 @@ async def run_dialogue(
             return Observation(text=session.text, failure=session)
         try:
             answer = await dialogue(session)
-            session.connection.close_with(login.goodbye)
+            await _log_out(session.connection, login)
         except RefusalError:
             # Close cleanly after a refusal too: servers log aborted connections.
-            session.connection.close_with(login.goodbye)
+            await _log_out(session.connection, login)
             raise
         finally:
             session.connection.hang_up()
@@ -95,6 +97,13 @@ async def run_dialogue(
     if target.more_hosts:
         answer = replace(answer, text=f"{answer.text} from {format_address(session.endpoint)}")
     return observation(answer, session.server, target, tools, run)
+
+
+async def _log_out(connection: Connection, login: Login) -> None:
+    if login.awaits_reply:
+        await connection.shut_down(login.goodbye)
+    else:
+        connection.close_with(login.goodbye)
 
 
 async def open_session(

@@ -17,6 +17,7 @@ from watchtower.probes.failures import CLIENT_CERT_REQUIRED, client_refused
 from watchtower.probes.kind import CERTIFICATE, IP, REACHABLE, TLS_TIMES, ProbeKind
 from watchtower.probes.kinds import mysql, postgres
 from watchtower.probes.net.banners import (
+    GOODBYES,
     Greet,
     starttls_ftp,
     starttls_imap,
@@ -79,6 +80,7 @@ async def probe(target: TlsTarget, tools: Tools, run: ProbeRun) -> Observation:
                 await server.leave(connection, greeting)
             elif pems.cert and run.ssl_object is not None and run.ssl_object.version() == "TLSv1.3":
                 await connection.wait_for_alert()
+            await connection.shut_down(GOODBYES.get(target.starttls, b""))
         finally:
             connection.hang_up()
     except ssl.SSLCertVerificationError as error:

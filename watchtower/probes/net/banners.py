@@ -14,6 +14,8 @@ from watchtower.probes.failures import ProtocolError, RefusalError
 from watchtower.probes.net.connection import Connection, quoted
 
 REPLY_LINES_MAX: Final = 50
+GOODBYES: Final = {**dict.fromkeys(("smtp", "pop3", "ftp"), b"QUIT\r\n"), "imap": b"z LOGOUT\r\n"}
+"""The command that ends a session, by protocol."""
 _XMPP_STREAM: Final = (
     "<?xml version='1.0'?><stream:stream to='{name}' version='1.0' xmlns='jabber:client' "
     "xmlns:stream='http://etherx.jabber.org/streams'>"

@@ -232,6 +232,26 @@ class Connection:
                 self._socket.send(data)
         self.hang_up()
 
+    async def shut_down(self, goodbye: bytes = b"") -> None:
+        """Send a logout and read its reply, end TLS, and wait briefly for the server to close.
+
+        Servers log an error if TLS is cut off, or if the kernel resets a connection that has unread data.
+        """
+        with contextlib.suppress(ssl.SSLError):
+            async with self.ending(IDLE_S):
+                if goodbye:
+                    await self.send(goodbye)
+                    await self.take()
+                if self._tls is not None:
+                    await self._tls.notify_close()
+                self._socket.shutdown(socket.SHUT_WR)
+                while await self.take():
+                    pass
+
+    def duplicate(self) -> socket.socket:
+        """A socket that keeps the connection open until the caller closes it. Raises OSError."""
+        return self._socket.dup()
+
     def hang_up(self) -> None:
         """Close the connection, whatever state it is in."""
         self._socket.close()
@@ -344,6 +364,12 @@ class TlsStream:
     async def send(self, data: bytes) -> None:
         """Send all of `data`."""
         self._ssl.write(data)
+        await self._flush()
+
+    async def notify_close(self) -> None:
+        """Send close_notify. The server's own is left to `receive`."""
+        with contextlib.suppress(ssl.SSLWantReadError):
+            self._ssl.unwrap()
         await self._flush()
 
     def send_now(self, data: bytes) -> None:

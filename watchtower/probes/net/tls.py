@@ -140,6 +140,7 @@ async def _fetch_certificate(server: TlsEndpoint, tools: Tools, run: ProbeRun) -
         try:
             if server.leave:
                 await server.leave(connection, greeting)
+            await connection.shut_down()
         finally:
             connection.hang_up()
     return peer_certificate(auxiliary.ssl_object)

@@ -5,6 +5,7 @@ pamqp encodes and decodes the frames; their size and number are limited here, be
 
 from __future__ import annotations
 
+import math
 import struct
 from functools import partial
 from typing import Any, Final
@@ -86,7 +87,7 @@ async def probe(target: AmqpTarget, tools: Tools, run: ProbeRun) -> Observation:
             text=f"{facts['messages']} messages, {facts['consumers']} consumers", facts=facts
         )
 
-    observed = await run_dialogue(target, tools, run, Login(enter, goodbye()), dialogue)
+    observed = await run_dialogue(target, tools, run, Login(enter, goodbye(), awaits_reply=True), dialogue)
     return observed if observed.failure else await _with_management(observed, node, tools, run)
 
 
@@ -136,9 +137,12 @@ async def log_in(connection: Connection, user: str, password: str, vhost: str) -
     data = f"\0{user}\0{password}"
     await _send(connection, 0, commands.Connection.StartOk(client, "PLAIN", data, "en_US"))
     tune = await _expect(connection, commands.Connection.Tune, otherwise="login refused")
-    # 0 means no limit. Heartbeats are off: the probe ends before the first would be due.
+    # 0 means no limit.
     frame_max = min(int(tune.frame_max or 0) or _FRAME_BYTES_MAX, _FRAME_BYTES_MAX)
-    await _send(connection, 0, commands.Connection.TuneOk(1, frame_max, 0), _Open(vhost))
+    # A broker that blocks publishers stops reading, and notices our close only when it sends a heartbeat.
+    # The probe ends before its own would be missed.
+    heartbeat_s = math.ceil(connection.left_s()) + 1
+    await _send(connection, 0, commands.Connection.TuneOk(1, frame_max, heartbeat_s), _Open(vhost))
     await _expect(connection, commands.Connection.OpenOk, otherwise="login refused")
     properties = start.server_properties if isinstance(start.server_properties, dict) else {}
     product, version = (str(properties.get(key, "")) for key in ("product", "version"))
