@@ -1,7 +1,8 @@
-"""No probe makes MariaDB or MySQL block the peer's address, or lock an account."""
+"""No probe makes MariaDB or MySQL block the peer's address, lock an account, or keep a session."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import shutil
 from collections.abc import Callable, Iterator
@@ -12,12 +13,13 @@ from typing import Any
 import pymysql
 import pytest
 from support.cluster.processes import wait_for
-from support.probes.probing import probe_url
+from support.probes.probing import at_deadline, probe_once, probe_url
 from support.servers.elsewhere import CLIENT, from_elsewhere, own_network
 from support.servers.mariadb import mariadb
 from support.servers.mysql import mysql
 from support.servers.targets import Authority
 
+from watchtower.config.loader import service_from_url
 from watchtower.core.model import Opinion
 
 PASSWORD = "battery-staple"
@@ -155,6 +157,18 @@ def test_no_error_is_counted(
     server.rows(f"set global require_secure_transport = {requires_tls}")
     assert probe_url(url, **keys).opinion is opinion
     assert server.errors() == 0
+
+
+def test_a_query_that_waits_for_a_lock_leaves_no_session(server: Server) -> None:
+    server.rows("create database shop", "create table shop.orders (id int)", "grant select on shop.* to app")
+    target = service_from_url(LOGIN, options={"query": "select count(*) from shop.orders"}).target
+    text = "timeout after N s while waiting for the result of the query"
+    with pymysql.connect(unix_socket=str(server.socket), user="root") as root, root.cursor() as migration:
+        migration.execute("lock table shop.orders write")
+        assert (
+            at_deadline(lambda limit_s: asyncio.run(probe_once(target, timeout_s=limit_s)), text).text == text
+        )
+        assert server.errors() == 0
 
 
 def test_the_login_is_no_part_of_the_time(server: Server) -> None:

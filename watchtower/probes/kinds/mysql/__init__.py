@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import math
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from itertools import cycle, islice
@@ -73,6 +74,7 @@ if TYPE_CHECKING:
 GOODBYE: Final = b"\x01\x00\x00\x00\x01"
 NO_ACCOUNT: Final = "watchtower-no-login"
 """The user of a login that is meant to be refused. A real account could be locked for that."""
+_DEFAULT_QUERY: Final = Secret("select 1")
 _LEAVE_S: Final = 3.0
 _TLS: Final = 0x800
 _WANTED: Final = 0x1 | 0x4 | 0x8 | 0x200 | 0x2000 | 0x8000 | 0x20000 | 0x80000
@@ -128,7 +130,7 @@ class MysqlTarget(LoginTarget, frozen=True, kw_only=True, tag="mysql"):
 
     database: str = ""
     tls: StartTls = False
-    query: SqlQuery = Secret("select 1")
+    query: SqlQuery = _DEFAULT_QUERY
     replica_hosts: Annotated[
         tuple[Endpoint, ...],
         Key(
@@ -155,6 +157,8 @@ async def probe(target: MysqlTarget, tools: Tools, run: ProbeRun) -> Observation
 
     async def dialogue(session: Session) -> DialogueResult:
         connection = session.connection
+        if target.query != _DEFAULT_QUERY and session.server.startswith("MySQL"):
+            await _limit_lock_wait(connection)
         connection.begin("query")
         with connection.long_result():
             rows = await run_query(connection, target.query.reveal())
@@ -169,6 +173,13 @@ async def probe(target: MysqlTarget, tools: Tools, run: ProbeRun) -> Observation
         return DialogueResult(text=str(rows), facts=facts, blocked=blocked)
 
     return await run_dialogue(target, tools, run, _login(target), dialogue)
+
+
+async def _limit_lock_wait(connection: Connection) -> None:
+    """MySQL waits a year for a locked table, even if the client is gone. Each probe would leave a session."""
+    limit = f"least(@@lock_wait_timeout, {math.ceil(connection.left_s()) + 1})"
+    with contextlib.suppress(RefusalError):  # other servers speak this protocol too
+        await run_query(connection, f"set session lock_wait_timeout = cast({limit} as unsigned)")
 
 
 def _login(target: MysqlTarget) -> Login:

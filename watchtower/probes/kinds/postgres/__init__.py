@@ -5,6 +5,7 @@ The login is SCRAM-SHA-256, MD5, or clear text over TLS.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import secrets
 from collections.abc import Iterator
@@ -29,6 +30,7 @@ from watchtower.probes.kinds.login import (
     role_field,
 )
 from watchtower.probes.kinds.postgres import commits
+from watchtower.probes.kinds.postgres.cancellation import KEY_BYTES, Cancellations
 from watchtower.probes.kinds.postgres.replication import WAL_FIELDS, PostgresReplication
 from watchtower.probes.kinds.postgres.scram import Exchange, channel_binding_hash
 from watchtower.probes.kinds.postgres.urls import METHODS, read_url
@@ -101,9 +103,17 @@ def parse_postgres_target(text: str) -> PostgresTarget:
 
 async def probe(target: PostgresTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Log in, run the query and check commits; read role and replication if a condition uses them."""
+    keys: dict[Connection, bytes] = {}
 
     async def dialogue(session: Session) -> DialogueResult:
-        connection = session.connection
+        try:
+            return await ask(session.connection)
+        except asyncio.CancelledError:
+            if key := keys.get(session.connection):
+                tools.shared(Cancellations).start(session.connection, key)
+            raise
+
+    async def ask(connection: Connection) -> DialogueResult:
         connection.begin("query")
         with connection.long_result():
             rows = await run_query(connection, target.query.reveal())
@@ -117,7 +127,7 @@ async def probe(target: PostgresTarget, tools: Tools, run: ProbeRun) -> Observat
         blocked = await writes.why_blocked(partial(commits.why_blocked, select, run), run)
         return DialogueResult(text=str(rows), facts=facts, blocked=blocked)
 
-    login = Login(partial(_log_in, target, run), GOODBYE, starttls, partial(_check_session, target))
+    login = Login(partial(_log_in, target, run, keys), GOODBYE, starttls, partial(_check_session, target))
     return await run_dialogue(target, tools, run, login, dialogue)
 
 
@@ -155,7 +165,14 @@ async def starttls(connection: Connection) -> str:
     return ""
 
 
-async def _log_in(target: PostgresTarget, run: ProbeRun, connection: Connection, _greeting: str) -> str:
+async def _log_in(
+    target: PostgresTarget,
+    run: ProbeRun,
+    keys: dict[Connection, bytes],
+    connection: Connection,
+    _greeting: str,
+) -> str:
+    """Log in, and add the key that cancels a query to `keys`."""
     connection.begin("login")
     fields = {
         "user": target.user,
@@ -175,6 +192,8 @@ async def _log_in(target: PostgresTarget, run: ProbeRun, connection: Connection,
         kind, body = await _message(connection, _LOGIN)
         if kind == b"R":
             await login.answer(body)
+        elif kind == b"K" and len(body) == KEY_BYTES:
+            keys[connection] = body
         elif kind == b"S" and body.startswith(b"server_version\0"):
             # Distributions append their name in parentheses.
             version = _text(body[15:].split(b"\0", 1)[0]).partition(" ")[0][:SHOWN_MAX]
