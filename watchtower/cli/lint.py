@@ -6,9 +6,10 @@ the network.
 
 from __future__ import annotations
 
+import math
 import os
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from ipaddress import ip_network
 from itertools import filterfalse
@@ -32,17 +33,20 @@ from watchtower.core.rules.reachability import accepts_unreachable
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.schema.prometheus import USUAL_LABELS
 from watchtower.core.secret import Secret
-from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Settings
+from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.notify import cautions
 from watchtower.outbound import public_roots
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.redis import RedisTarget
 from watchtower.probes.kinds.route53 import Route53Target
+from watchtower.probes.kinds.tcp import TcpTarget
 from watchtower.probes.net.http import REDIRECTS
 from watchtower.probes.permissions import missing_programs, unreadable_files
 
 _NAMES_SHOWN_MAX: Final = 5
+_MYSQL_PORT: Final = 3306
+_SSH_PORT: Final = 22
 _TOKEN_BITS_MIN: Final = 48
 """The estimate for 16 random digits, the shortest token allowed. Words of that length score less."""
 _WILDCARD_ADDRESSES: Final = ("0.0.0.0", "::")  # noqa: S104 - compared with, not bound
@@ -76,6 +80,8 @@ def warnings(settings: Settings) -> list[str]:
         *_needed_responses(settings),
         *_unchecked_statuses(settings),
         *_trusted_sentinels(settings),
+        *_mysql_blocks(settings),
+        *_ssh_penalties(settings),
         *_single_channel(settings),
         *_unrouted_services(settings),
         *_channel_options(settings),
@@ -178,6 +184,39 @@ def _trusted_sentinels(settings: Settings) -> Iterator[str]:
             yield (
                 f"services.{service.name}: the password goes to any host that a Sentinel names: "
                 "list the hosts that can become primary in `nodes:`."
+            )
+
+
+def _mysql_blocks(settings: Settings) -> Iterator[str]:
+    """Services that speak another protocol to MySQL's port."""
+    for service in settings.watched:
+        target = service.target
+        _, port = target.endpoint() or ("", 0)
+        speaks_mysql = "mysql" in (service.kind, getattr(target, "starttls", ""))
+        if (
+            port == _MYSQL_PORT
+            and not speaks_mysql
+            and not (isinstance(target, TcpTarget) and not target.send)
+        ):
+            yield (
+                f"services.{service.name}: MySQL blocks an address that keeps speaking another protocol to "
+                f"port {port}: use mysql://, or tls:// with `starttls: mysql`."
+            )
+
+
+def _ssh_penalties(settings: Settings) -> Iterator[str]:
+    """OpenSSH adds a second of penalty for each connection without a login, which expires as time passes."""
+    servers: defaultdict[tuple[str, int], list[Service]] = defaultdict(list)
+    for service in settings.watched:
+        endpoint = service.target.endpoint()
+        if endpoint and (service.kind == "ssh" or endpoint[1] == _SSH_PORT):
+            servers[endpoint].append(service)
+    for (host, _), services in servers.items():
+        if math.fsum(1 / service.interval_s for service in services) > 1:
+            names = listed([service.name for service in services], _NAMES_SHOWN_MAX)
+            yield (
+                f"{names} probe SSH on {host} more than once a second: OpenSSH 9.8 and later then refuse "
+                "the peer's address. Raise `interval`."
             )
 
 

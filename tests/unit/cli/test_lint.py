@@ -48,6 +48,30 @@ def test_a_file_without_services() -> None:
     assert warnings(tidy(*peer_services())) == ["the file names no services: nothing is monitored."]
 
 
+@pytest.mark.parametrize(
+    ("url", "keys", "is_warned"),
+    [
+        ("tls://db:3306", {}, True),
+        ("http://db:3306", {}, True),
+        ("tcp://db:3306", {"send": "PING"}, True),
+        ("tcp://db:3306", {}, False),
+        ("tls://db:3306", {"starttls": "mysql"}, False),
+        ("mysql://db", {}, False),
+    ],
+)
+def test_another_protocol_on_the_port_of_mysql(url: str, keys: dict[str, str], is_warned: bool) -> None:
+    found = warnings(tidy(service("db", service_from_url(url, options=keys).target)))
+    assert ["use mysql://" in warning for warning in found] == [True] * is_warned
+
+
+def test_ssh_probes_of_one_server_add_up() -> None:
+    urls = {"a": "ssh://one", "b": "ssh://two", "c": "tcp://one:22"}
+    services = [service(name, service_from_url(url).target, interval_s=1.0) for name, url in urls.items()]
+    assert warnings(tidy(*services[:2])) == []
+    (warning,) = warnings(tidy(*services))
+    assert "probe SSH on one more than once a second" in warning
+
+
 def test_a_service_that_follows_its_own_failover() -> None:
     """The service would recover on the secondary, unless `address` keeps it on the primary."""
     pair = service("www", Route53Target(name="www.example.com"))
