@@ -1,7 +1,7 @@
 """TLS handshakes for every kind but HTTPS, whose handshakes are libcurl's.
 
 When verification fails, a second, unverified handshake fetches the certificate: OpenSSL discards a rejected
-one before it can be read.
+one before it can be read. For a server that counts aborted handshakes, see late_verification.py instead.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ async def handshake(
 
     Raises FAILURES, among them SSLCertVerificationError for a rejected certificate.
     """
-    # An unusable PEM file must not leave the server with half a handshake.
-    trusted = tools.trust(verify=verify, pems=server.pems)
+    if server.leave:  # an unusable PEM file must not leave the server with half a handshake
+        tools.trust(verify=verify, pems=server.pems)
     connected = await tools.connect(server.host, server.port, run)
     # Small writes around the handshake must not wait for an acknowledgement.
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -84,13 +84,13 @@ async def handshake(
                 raise
             plain.check_drained()
         run.alpn = server.alpn
-        context = tools.trust(verify=False, pems=server.pems) if server.leave else trusted
+        context = tools.trust(verify=verify and not server.leave, pems=server.pems)
         secured = TlsStream(connected, context, server.name)
         await secured.handshake()
         connection = Connection(connected, run, secured)
         if verify and server.leave:
             try:
-                secured.verify(trusted)
+                secured.verify(tools.trust(verify=True, pems=server.pems))
             except ssl.SSLError:
                 with contextlib.suppress(ssl.SSLError):
                     await server.leave(connection, greeting)
