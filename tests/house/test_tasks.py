@@ -22,6 +22,7 @@ UNSUPERVISED = (
     ("audit/map_check.py", "awaited by every request for the inferences"),
     ("probes/health.py", "awaited by the check"),
     ("probes/net/authoritative.py", "awaited by the race"),
+    ("probes/kinds/postgres/cancellation.py", "a request that fails is dropped; awaited at shutdown"),
     ("web/api/heartbeat.py", "awaited by every request with this ping"),
     ("chaos/guardian.py", "thread: only reaps a process"),
     ("cluster/storage/quorum_loss.py", "thread: its result goes to the caller"),

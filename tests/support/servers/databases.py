@@ -62,7 +62,7 @@ def as_user(user: str, *words: str | Path) -> list[str]:
 def running(command: list[str], folder: Path, stop_signal: signal.Signals = signal.SIGTERM) -> Iterator[int]:
     """The process id of a command whose output goes to `folder`/log; it gets `stop_signal` at the end."""
     with (
-        (folder / "log").open("wb") as log,
+        (folder / "log").open("ab") as log,
         subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=folder) as process,
     ):
         try:

@@ -49,14 +49,23 @@ def own_network() -> Iterator[None]:
 
 @contextlib.contextmanager
 def from_elsewhere() -> Iterator[None]:
-    """Within `own_network`, connections to 127.0.0.1 come from CLIENT."""
-    route = "ip route replace table local local 127.0.0.1 dev lo src"
-    assert CLIENT in Path("/etc/hosts").read_text(), "this would change a route of the machine"
-    _run(f"{route} {CLIENT}")
+    """Within `own_network`, connections to loopback come from CLIENT."""
+    check_inside()
+    _set_source(CLIENT)
     try:
         yield
     finally:
-        _run(f"{route} 127.0.0.1")
+        _set_source("127.0.0.1")
+
+
+def _set_source(address: str) -> None:
+    for network in ("127.0.0.1", "127.0.0.0/8"):
+        _run(f"ip route replace table local local {network} dev lo src {address}")
+
+
+def check_inside() -> None:
+    """Fail outside of `own_network`, before the routes or mounts of the machine are changed."""
+    assert f"{CLIENT} client.test" in Path("/etc/hosts").read_text()
 
 
 def _run(command: str) -> None:

@@ -22,7 +22,7 @@ SERVING = b"\0\0\0\0\x02\x08\x01"
 
 @contextlib.contextmanager
 def grpc_server(
-    statuses: Mapping[str, str] | None = None, servicer: Any = None, pem: Path | None = None
+    statuses: Mapping[str, str] | None = None, servicer: Any = None, pem: Path | None = None, port: int = 0
 ) -> Iterator[int]:
     """The port of a grpcio server whose health service knows `statuses`, or is `servicer`, or is not there.
 
@@ -36,10 +36,10 @@ def grpc_server(
     if servicer is not None:
         health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     if pem is None:
-        port = server.add_insecure_port("127.0.0.1:0")
+        port = server.add_insecure_port(f"127.0.0.1:{port}")
     else:
         both = pem.read_bytes()
-        port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(both, both)]))
+        port = server.add_secure_port(f"127.0.0.1:{port}", grpc.ssl_server_credentials([(both, both)]))
     server.start()
     try:
         yield port
