@@ -21,17 +21,16 @@ from watchtower.probes.kinds.http.health import REUSED_MAX
 from watchtower.probes.track import Track
 
 
-def _probes(answers, **keys):
-    """The results of one service that gives these answers in turn."""
+def _probes(answers, *, path="/", sent=None, **keys):
+    """The results of one service that gives these answers in turn, with the headers `sent`."""
 
     async def run():
         results = []
         async with HttpServer({}) as server:
-            service = service_from_url(f"http://127.0.0.1:{server.port}/", options=keys)
+            service = service_from_url(f"http://127.0.0.1:{server.port}{path}", options=keys)
             for status, body in answers:
-                server.answers["/"] = http(
-                    status, (body if isinstance(body, str) else json.dumps(body)).encode()
-                )
+                text = body if isinstance(body, str) else json.dumps(body)
+                server.answers[path] = http(status, text.encode(), **(sent or {}))
                 results.append(await probe_once(service.target, expect=service.expect, warn=service.warn))
         return results
 
@@ -59,6 +58,52 @@ def _check(name, status, **fields):
         "Output": "hunter2",
         **fields,
     }
+
+
+def _product(name, status, group=None, **fields):
+    return {"id": f"{group}-{name}", "name": name, "status": status, "group_id": group, **fields}
+
+
+def _statuspage(indicator, *components):
+    status = {"status": {"indicator": indicator, "description": "hunter2"}} if indicator else {}
+    return {
+        "page": {"id": "p1", "name": "Pay"},
+        **status,
+        **({"components": components} if components else {}),
+    }
+
+
+def _regions(europe, america, outside="operational"):
+    return _statuspage(
+        "major",
+        _product("Europe", europe, id="eu", group_id=None) | {"group": True},
+        _product("America", america, id="us", group_id=None) | {"group": True},
+        _product("Card  payments ", europe, "eu"),
+        _product("Card payments", america, "us"),
+        _product("API", america, "us"),
+        _product("API", outside),
+        _product("Dashboard", "major_outage"),
+    )
+
+
+def _airflow(scheduler="healthy", **others):
+    optional = {"triggerer": None, "dag_processor": None, **others}
+    return _named(metadatabase="healthy", scheduler=scheduler, **optional)
+
+
+def _laravel(**states):
+    checks = [
+        {"name": name, "label": f"The {name}", "notificationMessage": "hunter2", "status": state}
+        for name, state in states.items()
+    ]
+    return {"finishedAt": 1767226080, "checkResults": checks}
+
+
+def _dropwizard(*, is_critical=True, **flags):
+    return [
+        {"name": name, "healthy": flag, "type": "READY", "critical": is_critical}
+        for name, flag in flags.items()
+    ]
 
 
 CHECKS = [_check("db", "passing"), _check("redis", "critical")]
@@ -101,6 +146,27 @@ SAMPLES = {
     "Consul's instances": [{"Node": {"Node": "n1"}, "Checks": CHECKS}],
     "Consul's instance": {"AggregatedStatus": "critical", "Checks": CHECKS},
     "Consul's agent": {one["CheckID"]: one for one in CHECKS},
+    "Statuspage's summary": _statuspage(
+        "major", _product("db", "operational"), _product("redis", "major_outage")
+    ),
+    "Statuspage's components": _statuspage(
+        "", _product("db", "operational"), _product("redis", "major_outage")
+    ),
+    "Laravel": _laravel(db="ok", redis="failed"),
+    "Laravel's crash": _laravel(db="ok", redis="crashed"),
+    "Laravel's sorted list": {
+        "finishedAt": 1,
+        "checkResults": {"1": {"name": "db", "status": "ok"}, "0": {"name": "redis", "status": "failed"}},
+    },
+    "Vert.x": {
+        "checks": [{"id": "db", "status": "UP"}, {"id": "redis", "status": "DOWN"}],
+        "outcome": "DOWN",
+    },
+    "Dropwizard's map": {
+        "db": {"healthy": True},
+        "redis": {"healthy": False, "message": "hunter2", "pool": 3},
+    },
+    "Dropwizard's list": _dropwizard(db=True, redis=False),
     "Elasticsearch": {"cluster_name": "logs", "status": "red", "indices": _named(db="green", redis="red")},
 }
 GROUPED = {"status": "DOWN", "components": {"db": _spring("DOWN", main="UP", replica="DOWN")}}
@@ -129,6 +195,15 @@ def test_each_format_names_the_component_and_nothing_else(name):
         {"name": "eth0", "state": "down"},
         {"status": "shipped", "checks": [{"name": "ann", "status": "fail"}]},
         [{"name": "ann", "status": "down"}],
+        [{"name": "rex", "healthy": False}],
+        {"rex": {"healthy": False, "age": 3}},
+        {"healthy": False},
+        {"page": 1, "components": [{"name": "pump", "status": "failed"}]},
+        {"page": {"id": 7}, "components": [{"name": "hero", "status": "draft"}]},
+        {"page": {"id": "p1"}, "incidents": [{"name": "Errors", "status": "resolved", "impact": "critical"}]},
+        {"status": {"indicator": "critical"}},
+        {"scheduler": {"status": "unhealthy"}},
+        {"checkResults": [{"name": "credit", "status": "failed"}]},
         "error",
         "<html>Unhealthy",
         '{"status": "DOWN", "components": {',
@@ -173,6 +248,151 @@ def test_conditions(body, condition, opinion):
     assert _probe(200, body, expect=condition).opinion == opinion
 
 
+@pytest.mark.parametrize(
+    ("body", "state"),
+    [
+        (_statuspage("none"), "up"),
+        (_statuspage("minor"), "degraded"),
+        (_statuspage("maintenance"), "degraded"),
+        (_statuspage("major"), "down"),
+        (_statuspage("critical"), "down"),
+        (_statuspage("apocalyptic"), "unknown"),
+        (_statuspage("", _product("API", "operational")), "up"),
+        (_statuspage("", _product("API", "degraded_performance")), "degraded"),
+        (_statuspage("", _product("API", "partial_outage")), "degraded"),
+        (_statuspage("", _product("API", "under_maintenance")), "degraded"),
+        (_statuspage("", _product("API", "full_outage")), "down"),
+        (_airflow(), "up"),
+        (_named(metadatabase="healthy", scheduler="healthy"), "up"),
+        (_airflow(dag_processor="unhealthy"), "down"),
+        (_airflow(None), "unknown"),
+        (_laravel(db="ok", backups="skipped"), "up"),
+        (_laravel(db="warning", backups="skipped"), "degraded"),
+        (_laravel(backups="skipped"), "unknown"),
+        (_laravel(), "unknown"),
+        ({"deadlocks": {"healthy": True, "duration": 0}}, "up"),
+        (_dropwizard(db=True), "up"),
+        (_dropwizard(db=True) + _dropwizard(mail=False, is_critical=False), "degraded"),
+        (_dropwizard(db=False) + _dropwizard(mail=False, is_critical=False), "down"),
+    ],
+)
+def test_the_state_is_read_with_and_without_a_condition(body, state):
+    plain = _probe(200, body)
+    assert (plain.opinion, plain.facts["health"]) == ("up", state)
+    assert bool(health.ignored_health_warning(plain, has_expect=False)) is (state in ("down", "degraded"))
+    assert _probe(200, body, expect=f"health == {state}").opinion == "up"
+
+
+@pytest.mark.parametrize(
+    ("body", "condition", "opinion"),
+    [
+        (_airflow(), "health.triggerer != down", "down"),
+        (_laravel(db="ok", backups="skipped"), "health.backups != down", "unknown"),
+        (_laravel(db="ok", backups="failed"), 'health["the db"] == up', "up"),
+        ({"healthy": True}, "health == up", "up"),
+        ({"healthy": False}, "health != down", "down"),
+        ({"healthy": True, "db": {"healthy": False}}, "health != down", "down"),
+        ({"healthy": False, "components": [{"name": "db", "status": "up"}]}, "health != down", "down"),
+        ({"pool": {"healthy": True, "idle": 3}}, "health == up", "up"),
+        ({}, "health != down", "down"),
+    ],
+)
+def test_conditions_on_documents_without_a_status(body, condition, opinion):
+    assert _probe(200, body, expect=condition).opinion == opinion
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("Europe.Card payments", ""),
+        ("europe", ""),
+        ("eu-Card  payments ", ""),
+        ("API", ""),
+        ("America.API", "America.API is down"),
+        ("Card payments", "America.Card payments is down (1 other component is up)"),
+        ("America", "America.API and America.Card payments are down"),
+        ("Cards", 'health["Cards"] is missing (expected anything but down)'),
+    ],
+)
+def test_only_the_named_component_of_a_status_page_counts(name, reason):
+    result = _probe(200, _regions("operational", "major_outage"), expect=f'health["{name}"] != down')
+    assert result.opinion == ("down" if reason else "up")
+    assert result.text.startswith(reason)
+    assert "Dashboard" not in result.text
+    assert not health.ignored_health_warning(result, has_expect=True)
+    assert ("Dashboard" in result.facts[health.LIST_FACT]) is ("missing" in reason)
+
+
+def test_the_last_component_of_the_largest_status_page_is_found():
+    others = (_product(f"City {n}", "partial_outage", description="x" * 400) for n in range(1_099))
+    page = _statuspage("minor", *others, _product("Zurich", "major_outage"))
+    assert _probe(200, page, expect="health.Zurich != down").text.startswith("Zurich is down")
+
+
+DENY = {"X-Consul-Default-Acl-Policy": "deny"}
+TOKEN = {"headers": {"X-Consul-Token": "0123456789"}}
+
+
+@pytest.mark.parametrize(
+    ("path", "status", "keys", "opinion"),
+    [
+        ("/v1/health/state/critical", 200, {}, "up"),
+        ("/consul/v1/health/state/warning?dc=eu", 200, {}, "up"),
+        ("/v1/health/state/critical", 500, {}, "down"),
+        ("/v1/health/state/passing", 200, {}, "down"),
+        ("/v1/health/service/shop?passing", 200, {}, "down"),
+        ("/v1/health/checks/critical", 200, {}, "down"),
+        ("/v1/health/state/critical", 200, {"sent": DENY}, "unknown"),
+        ("/v1/health/state/critical", 200, {"sent": DENY, **TOKEN}, "up"),
+        (
+            "/v1/health/state/critical",
+            200,
+            {"sent": {"X-Consul-Results-Filtered-By-ACLs": "true"}, **TOKEN},
+            "unknown",
+        ),
+    ],
+)
+def test_consuls_empty_list_is_up_only_where_it_means_no_failure(path, status, keys, opinion):
+    assert _probe(status, "[]\n", path=path, expect="health != down", **keys).opinion == opinion
+
+
+def test_consuls_list_fills_and_empties():
+    answers = [(200, []), (200, CHECKS[1:]), (200, [])]
+    results = _probes(answers, path="/v1/health/state/critical", expect="health != down")
+    assert [one.opinion for one in results] == ["up", "down", "up"]
+
+
+@pytest.mark.parametrize(
+    ("name", "shown"),
+    [
+        ("jdbc:sqlserver://db;user=sa;password=hunter2", "jdbc:sqlserver:***"),
+        ("jdbc:sqlserver://db;password={a?b@hunter2}", "jdbc:sqlserver:***"),
+        ("jdbc:oracle:thin:scott/hunter2@localhost:1521:xe", "jdbc:oracle:***"),
+        ("jdbc:teradata://db/USER=sa,PASSWORD=hunter2", "jdbc:teradata:***"),
+        ("jdbc:mysql://db/shop?password=a hunter2", "jdbc:mysql://db/shop?***"),
+        ("amqp://app:hunter2/#?x@mq", "amqp://***"),
+        (f"redis://app:{'hunter2' * 50}@cache", "redis://***"),
+        ("Server=db;Uid=sa;Pwd=hunter2", "***"),
+        ("host=db password = 'hunter2'", "***"),
+        ("cache:6379,password=hunter2", "***"),
+        ("app:hunter2@tcp(db:3306)/shop", "***"),
+        ('{"password": "hunter2"}', "***"),
+        ("https://hooks.example.com/in/hunter2hunter2", "https://hooks.example.com/in/***"),
+        *(
+            (name, name)
+            for name in ("jdbc:postgresql://db:5432/shop", "rabbit@mq1", "Password reset", "topic=orders")
+        ),
+    ],
+)
+def test_a_name_that_could_hold_a_password_is_not_shown(name, shown):
+    body = {"status": "DOWN", "details": {"jdbc": {"status": "DOWN", "details": _named(**{name: "DOWN"})}}}
+    grouped, alone = _probe(503, body), _probe(503, [_check(name, "critical")])
+    assert (grouped.text, alone.text) == (f"HTTP 503: jdbc.{shown} is down", f"HTTP 503: {shown} is down")
+    assert _probe(200, body, expect=f"""health["jdbc.{shown}"] == down""").opinion == "up"
+    by_path = _probe(200, body, expect="json.details.jdbc.details[*].status == UP")
+    assert "hunter2" not in repr((grouped, alone, by_path))
+
+
 @pytest.mark.parametrize("condition", ["health == green", "health.* == up", "healthy == up", "health > 1"])
 def test_mistaken_conditions_are_refused(condition):
     with pytest.raises(InvalidValue):
@@ -186,6 +406,22 @@ def test_mistaken_conditions_are_refused(condition):
         (503, {"status": "OUT_OF_SERVICE", "details": {"status": "red"}}, {}, "HTTP 503"),
         (503, {"status": "DOWN", "checks": [{}] * 20_000}, {"expect": "health != down"}, "HTTP 503"),
         (503, {"status": "DOWN"}, {}, "HTTP 503"),
+        (503, {"status": "DOWN", "checks": [{"status": "DOWN"}]}, {}, "HTTP 503"),
+        (
+            503,
+            {
+                "outcome": "DOWN",
+                "checks": [{"id": "db", "status": "DOWN", "checks": [{"id": "eu", "status": "DOWN"}]}],
+            },
+            {},
+            "HTTP 503: db.eu is down",
+        ),
+        (
+            200,
+            _airflow("unhealthy"),
+            {"expect": "health != down"},
+            "scheduler is down (1 other component is up)",
+        ),
         (503, {"status": "ON_FIRE"}, {"expect": "health != down"}, "HTTP 503"),
         (502, "<html>Bad gateway", {"expect": "health.db == up"}, "HTTP 502"),
         (503, _spring("DOWN", **{"http://pay/?k=s3c": "DOWN"}), {}, "HTTP 503: http://pay/?*** is down"),
@@ -332,6 +568,21 @@ def test_a_changed_state_shows_at_once_among_changing_ids():
     assert [health.components_of(one.facts)[0].state for one in results] == ["up", "up", "up", "down"]
 
 
+@pytest.mark.parametrize(
+    ("healthy", "broken"),
+    [
+        (_statuspage("none"), _statuspage("major")),
+        ({"db": {"healthy": True}}, {"db": {"healthy": False}}),
+    ],
+)
+def test_a_changed_flag_or_indicator_shows_at_once_among_changing_texts(healthy, broken):
+    def with_text(body, text):
+        return 200, {name: {**member, "message": text} for name, member in body.items()}
+
+    results = _probes([*(with_text(healthy, text) for text in "abc"), with_text(broken, "d")])
+    assert [one.facts["health"] for one in results] == ["up", "up", "up", "down"]
+
+
 def test_a_renamed_component_shows_in_the_end():
     results = _probes([(200, _spring("UP", db1="UP")), *[(200, _spring("UP", db2="UP"))] * (REUSED_MAX + 1)])
     assert health.components_of(results[-1].facts)[0].name == "db2"
@@ -362,3 +613,32 @@ def test_any_components_give_a_short_line(value):
     text = health.summary(document.worst_first())
     assert "\n" not in text
     assert len(text) < 3 * health.NAME_MAX
+
+
+FORMAT_KEYS = st.sampled_from(
+    [
+        "page",
+        "id",
+        "status",
+        "indicator",
+        "components",
+        "group",
+        "group_id",
+        "name",
+        "metadatabase",
+        "scheduler",
+        "checkResults",
+        "healthy",
+    ]
+)
+
+
+@given(
+    st.recursive(
+        st.none() | st.booleans() | st.sampled_from(["", "a", "major", "major_outage", "skipped"]),
+        lambda inner: st.lists(inner, max_size=3) | st.dictionaries(FORMAT_KEYS, inner, max_size=6),
+    )
+)
+def test_any_json_is_read_without_an_error(value):
+    for whole in (value, {"page": {"id": 1}, "components": value}, {"checkResults": value}):
+        health_formats.of_json(whole, is_declared=True)

@@ -9,12 +9,14 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from watchtower.core.formatting import HIDDEN, redact
+from watchtower.core.formatting import HIDDEN, one_line, redact, without_secrets
 
 SHOWN_MAX: Final = 60
 """The maximum length of an actual value in a failure message."""
 SECRET_MIN: Final = 6
 """Shorter strings are not masked, because that would garble responses."""
+NAME_READ_MAX: Final = 300
+"""How much of a component's name is read. A group's name is repeated for each member."""
 _CONTEXT: Final = 16_384
 """How far from an excerpt a secret or a URL that reaches into it may begin or end."""
 _BEFORE: Final = 24
@@ -23,6 +25,11 @@ _LINE_BEFORE: Final = 44
 _CUT: Final = "…"
 _SPACE: Final = re.compile(r"\s+")
 _QUERY: Final = re.compile(r'(?<![^\s"<>])([^\s"<>?#]*)([?#])([^\s"<>]+)')
+_SEPARATOR: Final = re.compile("[:/=]")
+_OF_SETTINGS: Final = re.compile("[;:]|pass|pwd|secret|token|key|credential|auth|sig", re.IGNORECASE)
+_PASSWORD_LABEL: Final = re.compile(r"(?:password|passwd|pwd)\W{0,2}:", re.IGNORECASE)
+_HARMLESS_START: Final = re.compile(r"[\w .+-]{0,80}?(?:(?:jdbc|r2dbc):\w{1,20}:|://)|[\w -]{1,40}\.")
+"""Up to the scheme of a connection string, or else the group of a component."""
 
 
 class Match(Struct, frozen=True):
@@ -57,6 +64,27 @@ def around(match: Match, secrets: Sequence[str]) -> str:
 def masked(text: str, secrets: Sequence[str]) -> str:
     """The beginning of `text` without `secrets`, and without the credentials and queries of URLs."""
     return _masked(text[:_CONTEXT], secrets)
+
+
+def masked_name(name: str, secrets: Sequence[str]) -> str:
+    """The name of a component or a key, or only its beginning if it could hold a password.
+
+    Some frameworks name a database by its connection string. Each driver has its own syntax and quoting, so
+    no attempt is made to find where the password ends.
+    """
+    if not _SEPARATOR.search(name):
+        return masked(name, secrets)
+    text = one_line(mask_secrets(name[:_CONTEXT], secrets))
+    # The `@` of a login may be in the part that was not read.
+    has_login = len(name) >= NAME_READ_MAX or _SEPARATOR.search(text.rpartition("@")[0])
+    address, mark, _ = text.partition("?")
+    if "://" in address and mark:
+        text = f"{address}?{HIDDEN}"
+    if has_login or ("=" in text and _OF_SETTINGS.search(text)) or _PASSWORD_LABEL.search(text):
+        start = _HARMLESS_START.match(text)
+        return (start[0] if start else "") + HIDDEN
+    before, scheme, rest = text.partition("http")
+    return masked(before + without_secrets(scheme + rest, ()) if "://" in rest else text, secrets)
 
 
 def _masked(text: str, secrets: Sequence[str]) -> str:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from msgspec import Struct
 
 from watchtower.core.formatting import clean, joined, listed, plural
 from watchtower.core.model import Opinion, Result
-from watchtower.core.probing.excerpts import masked
+from watchtower.core.probing.excerpts import masked, masked_name
 
 COMPONENTS_MAX: Final = 200
 """How many components a probe result lists, the worst first. Conditions and counts cover all."""
@@ -41,22 +42,39 @@ class HealthDocument(Struct, frozen=True):
 
     state: Opinion
     components: tuple[Component, ...] = ()
+    is_status_page: bool = False
+    """The components are the products of a provider, of which a customer may use only some."""
 
     def state_of(self, field: str) -> Opinion | None:
-        """The value of `health` or `health.NAME`: the worst of that name, or None if there is none.
-
-        A name that had to be changed for display may also be written as it is shown.
-        """
+        """The value of `health` or `health.NAME`: the worst of that name, or None if there is none."""
         if field == "health":
             return self.state
+        named = self.named(field)
+        return worst(named) if named else None
+
+    def named(self, field: str) -> list[Component]:
+        """The components of `health.NAME`. A name that was changed for display may be written as shown."""
         name = component_name(field).casefold()
         named = [one for one in self.components if name in map(str.casefold, (one.name, *one.aliases))]
-        named = named or [
+        return named or [
             one
             for one in self.components[:COMPONENTS_MAX]
-            if name == _quotable(clean(masked(one.name, ()), NAME_MAX)).casefold()
+            if any(
+                name == _quotable(clean(mask(one.name, ()), NAME_MAX)).casefold()
+                for mask in (masked_name, masked)
+            )
         ]
-        return worst(named) if named else None
+
+    def narrowed(self, fields: Collection[str]) -> HealthDocument:
+        """A status page with only the components that the conditions name; any other document as it is.
+
+        If a name is missing, all components stay, so that the right name can be looked up.
+        """
+        if not self.is_status_page or not fields or "health" in fields:
+            return self
+        named = [self.named(field) for field in fields]
+        components = tuple(chain.from_iterable(named))
+        return HealthDocument(worst(components), components) if all(named) else self
 
     def worst_first(self) -> list[Component]:
         """Each name once, with its worst state."""

@@ -17,7 +17,15 @@ from watchtower.core.probing.clauses import (
     Outcome,
     Unmet,
 )
-from watchtower.core.probing.excerpts import SHOWN_MAX, Match, around, mask_secrets, masked, shortened
+from watchtower.core.probing.excerpts import (
+    SHOWN_MAX,
+    Match,
+    around,
+    mask_secrets,
+    masked,
+    masked_name,
+    shortened,
+)
 from watchtower.core.probing.json_paths import Location, Nothing
 from watchtower.core.probing.scalars import as_number, plain
 
@@ -214,7 +222,7 @@ def _path_text(at: Location, secrets: Sequence[str]) -> str:
     """A location as a condition would write it. A long one loses its middle."""
     text = "json"
     for step in at[-_PATH_MAX:]:
-        key = shortened(masked(str(step), secrets))
+        key = shortened(masked_name(str(step), secrets))
         if isinstance(step, int):
             text += f"[{step}]"
         else:

@@ -10,13 +10,14 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing import health, health_formats
 from watchtower.core.probing.conditions import Clause, Condition, is_negative
-from watchtower.core.probing.excerpts import masked
+from watchtower.core.probing.excerpts import masked_name
 from watchtower.core.probing.health import Component, HealthDocument
 from watchtower.core.settings import SERVICES_MAX
 from watchtower.probes.kinds.http import HttpTarget
@@ -33,6 +34,11 @@ _BEGINNING_BYTES: Final = 1_024
 _START_BYTES: Final = 16
 _POSSIBLE_START: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s{0,64}(?:[{\[]|(?i:healthy|degraded|unhealthy))")
 _STATE_WORDS: Final = re.compile(rb'tat(?:us|e)"\s*:\s*"(\w+)')
+_INDICATORS: Final = re.compile(rb'indicator"\s*:\s*"(\w+)')
+_FLAGS: Final = re.compile(rb'healthy"\s*:\s*(\w+)')
+"""Three patterns that begin with a literal are faster than one with alternatives."""
+_CONSUL_HEALTH: Final = re.compile(r"/v1/health/(?:(?P<failing>state/(?:critical|warning)/?$)|\w+/)")
+_CONSUL_TOKEN_HEADERS: Final = ("authorization", "x-consul-token")
 _MEDIA_TYPES: Final = ("application/health+json", "application/vnd.spring-boot.actuator")
 
 
@@ -70,6 +76,13 @@ def read(target: HttpTarget, status: int, headers: Headers, body: Body, run: Pro
         previous.uses_left -= 1
         return previous.reading
     clauses = [one for line in run.conditions for one in line.clauses if one.field.startswith("health")]
+    if (
+        clauses
+        and is_sound
+        and body.raw.strip() == b"[]"
+        and (empty := _empty_list(target, headers, clauses))
+    ):
+        return empty
     reading = _parse(status, headers, body, clauses, run.secrets)
     was_in_vain = bool(may_reuse) and reading == previous.reading
     previous.reading, previous.conditions = reading, run.conditions
@@ -101,7 +114,7 @@ def _without_digits(raw: bytes) -> int:
 
 
 def _states(raw: bytes) -> int:
-    return hash((raw[:2], *_STATE_WORDS.findall(raw)))
+    return hash((raw[:2], *_STATE_WORDS.findall(raw), *_INDICATORS.findall(raw), *_FLAGS.findall(raw)))
 
 
 def _first_states(raw: bytes) -> int:
@@ -131,15 +144,49 @@ def _parse(
     else:
         document = health_formats.of_json(value, is_declared=is_declared)
     if document is None:
-        fields = [name for one in clauses for name in ("health", one.field)]
-        return Reading({f"{name}.error": "the response is not a health document" for name in fields})
-    components = [Component(masked(one.name, secrets), one.state) for one in document.worst_first()]
-    summary = health.summary(components)
+        return _no_document("the response is not a health document", clauses)
+    return _reading(document, clauses, unreadable, secrets)
+
+
+def _no_document(why: str, clauses: Sequence[Clause]) -> Reading:
+    return Reading({f"{name}.error": why for one in clauses for name in ("health", one.field)})
+
+
+def _reading(
+    document: HealthDocument, clauses: Sequence[Clause], unreadable: str, secrets: Sequence[str]
+) -> Reading:
+    fields = {one.field for one in clauses}
+    shown = document.narrowed(fields)
+    components = [Component(masked_name(one.name, secrets), one.state) for one in shown.worst_first()]
+    # A provider's other products do not explain why a name is missing.
+    is_unrelated = shown.is_status_page and fields and "health" not in fields
+    summary = "" if is_unrelated else health.summary(components)
     return Reading(
         dict(_fact(document, one, unreadable) for one in clauses),
-        health.kept_facts(document.state, components),
-        Failure(document.state, ResultKind.CONDITION, summary) if summary else None,
+        health.kept_facts(shown.state, components),
+        Failure(shown.state, ResultKind.CONDITION, summary) if summary else None,
     )
+
+
+def _empty_list(target: HttpTarget, headers: Headers, clauses: Sequence[Clause]) -> Reading | None:
+    """The reading of `[]` if it comes from Consul, where its meaning depends on what was asked.
+
+    No failing check is good news. No instance of a service is not, and Consul also leaves out whatever the
+    token may not read.
+    """
+    url = urlsplit(target.url)
+    if (asked := _CONSUL_HEALTH.search(url.path)) is None:
+        return None
+    if not asked["failing"]:
+        return _no_document("Consul lists no instance or check", clauses)
+    has_token = target.bearer_file or "token=" in url.query
+    has_token = has_token or any(name.lower() in _CONSUL_TOKEN_HEADERS for name, _ in target.headers)
+    # Consul does not tell a request without a token that it has left something out.
+    may_be_filtered = not has_token and headers.get("x-consul-default-acl-policy") == "deny"
+    if may_be_filtered or headers.get("x-consul-results-filtered-by-acls") == "true":
+        why = "Consul's ACLs may hide checks: send a token that reads all"
+        return Reading({f"{one.field}.unclear": why for one in clauses})
+    return _reading(HealthDocument(Opinion.UP), clauses, "unclear", ())
 
 
 def _excess(raw: bytes) -> str:
