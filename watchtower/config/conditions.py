@@ -1,7 +1,7 @@
 """The grammar of `expect:` and `warn:`, with hints for common mistakes.
 
     line   = clause { " or " clause }
-    clause = ["not "] ["any "] (field | "length(" field ")") op [value]
+    clause = ["not "] ["any "] (field | "length(" field ")") op [value] [" in " zone]
 
 The kind of probe declares the fields; the type of a field decides its operators and values. Errors point at
 their column. core/probing/conditions.py evaluates the result.
@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
-from watchtower.core.probing.conditions import PATTERN_MAX, Clause, Condition, Value
+from watchtower.core.probing.conditions import AGE_OPS, PATTERN_MAX, Clause, Condition, Value
 from watchtower.core.probing.json_paths import BRACKETS, parse_path
-from watchtower.core.values import parse_duration
+from watchtower.core.values import parse_duration, read_timezone
 from watchtower.probes import kinds
 from watchtower.probes.kind import Field, ProbeKind
 
@@ -111,6 +111,10 @@ _HEAD: Final = re.compile(
 )
 _ITEM: Final = re.compile(rf"{_QUOTED}|[^\s,]+")
 _JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,24})(?:\.\d{1,15})?", re.ASCII)
+_IN_ZONE: Final = re.compile(r"\s+in(?:\s+|$)")
+_BARE_ZONE: Final = re.compile(r"\s(?:[A-Za-z]+/|[+-]\d|[A-Z]{3})")
+_UTC_OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])(0?\d|1[0-4])(?::?([0-5]\d))?", re.ASCII | re.IGNORECASE)
+_ZONE_FIX: Final = "write it like `newer 5m in Europe/Berlin` or `newer 5m in +05:30`"
 
 T = TypeVar("T")
 
@@ -172,6 +176,7 @@ def _clause(piece: _Token, kind: ProbeKind, *, is_strict: bool) -> Clause:
     after = piece.text[op.start - piece.start + len(op.text) :]
     lead = len(after) - len(after.lstrip())
     token = _Token(after.strip(), op.start + len(op.text) + lead)
+    token, timezone = _split_zone(token) if op.text in AGE_OPS else (token, "")
     value, is_loose = _value(token, op, field), field.type == "loose"
     if is_strict and isinstance(value, (str, tuple)):
         _check_value(token.text, token.start, op.text, _stems(kind))
@@ -182,11 +187,37 @@ def _clause(piece: _Token, kind: ProbeKind, *, is_strict: bool) -> Clause:
         negated=head["not"] is not None,
         is_any=head["any"] is not None,
         is_length=head["length"] is not None,
+        timezone=timezone,
         literal=_literal(token.text, value) if is_loose else "",
         literals=tuple(map(_literal, _ITEM.findall(token.text), value))
         if is_loose and isinstance(value, tuple)
         else (),
     )
+
+
+def _split_zone(token: _Token) -> tuple[_Token, str]:
+    """The duration of `5m in Europe/Berlin`, and its zone or ""."""
+    if match := _IN_ZONE.search(token.text):
+        zone = _Token(token.text[match.end() :], token.start + match.end())
+        if not zone.text:
+            raise token.error("the time zone is missing", _ZONE_FIX)
+        return _Token(token.text[: match.start()], token.start), _zone(zone)
+    if _BARE_ZONE.search(token.text):
+        try:
+            parse_duration(token.text)  # `5 MIN` is one
+        except InvalidValue:
+            raise token.error("a time zone needs `in` before it", _ZONE_FIX) from None
+    return token, ""
+
+
+def _zone(token: _Token) -> str:
+    """Unlike a schedule, a condition may have an offset: some servers keep one all year."""
+    text = _unquoted(token)
+    if offset := _UTC_OFFSET.fullmatch(text):
+        return f"{offset[1]}{int(offset[2]):02}:{offset[3] or '00'}"
+    if text.startswith(("+", "-")):
+        raise token.error("not a valid offset from UTC", _ZONE_FIX)
+    return _Token(text, token.start).read(read_timezone)
 
 
 def _measured(token: _Token, kind: ProbeKind) -> Field:
@@ -244,7 +275,7 @@ def _value(token: _Token, op: _Token, field: Field) -> Value:
         return _pattern(token)
     if op.text == "contains":
         return _unquoted(token)
-    if op.text in {"newer", "older"}:
+    if op.text in AGE_OPS:
         return token.read(parse_duration)
     if op.text == "in" or field.type == "answers":
         return _value_list(token, field)

@@ -21,6 +21,7 @@ class Clause(Struct, frozen=True, kw_only=True):
 
     `literal` is a number as it was written: text is compared with that. `literals` are those of a list.
     `is_any` and `is_length` stand for `any` before a JSON path and `length()` around it.
+    `timezone` is that of timestamps without one: a name of the tz database, or an offset like `+05:30`.
     """
 
     field: str
@@ -31,6 +32,7 @@ class Clause(Struct, frozen=True, kw_only=True):
     literals: tuple[str, ...] = ()
     is_any: bool = False
     is_length: bool = False
+    timezone: str = ""
 
 
 class Condition(Struct, frozen=True, kw_only=True):

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from itertools import zip_longest
 from typing import Final
 
-from watchtower.core.formatting import span
 from watchtower.core.probing import dns_records
+from watchtower.core.probing.ages import age_outcome
 from watchtower.core.probing.clauses import (
     AGE_OPS,
     PATTERN_MAX,
@@ -17,9 +17,9 @@ from watchtower.core.probing.clauses import (
     Clause,
     Outcome,
 )
-from watchtower.core.probing.excerpts import SHOWN_MAX, Match
+from watchtower.core.probing.excerpts import Match
 from watchtower.core.probing.patterns import Span, match_span, narrowed, searches
-from watchtower.core.probing.scalars import as_number, as_tuple, parse_time, plain
+from watchtower.core.probing.scalars import as_number, as_tuple, plain
 
 SEARCHED_MAX: Final = 1_048_576
 """How many characters a regular expression searches; the caller also limits its time."""
@@ -36,29 +36,11 @@ _ORDERS: Final[dict[str, Callable[[float, float], bool]]] = {
 def value_outcome(clause: Clause, actual: object, facts: Mapping[str, object]) -> Outcome:
     """Apply the clause, with its `not`, to a value that is there."""
     if clause.op in AGE_OPS:
-        return _age_outcome(clause, actual, facts.get("now"))
+        return age_outcome(clause, actual, facts)
     if clause.op in SEARCH_OPS:
         match = find_match(clause, actual)
         return Outcome((match is not None) != clause.negated, actual, match=match)
     return Outcome(_compare(clause, actual) != clause.negated, actual)
-
-
-def _age_outcome(clause: Clause, actual: object, now: object) -> Outcome:
-    at_wall = parse_time(actual)
-    if at_wall is None or not isinstance(now, float) or not isinstance(clause.value, (int, float)):
-        if (
-            isinstance(actual, str)
-            and as_number(actual) is None
-            and any(map(str.isdigit, actual[:SHOWN_MAX]))
-        ):
-            return Outcome(None, actual, remark=", which cannot be read as a time")
-        return Outcome(False, actual, remark=", which is not a time")
-    age_s = now - at_wall
-    is_so = age_s < clause.value if clause.op == "newer" else age_s > clause.value
-    age = span(abs(age_s))
-    if age == span(clause.value):
-        age = f"{abs(age_s):.1f} s"  # avoids "10 min old (limit 10 min)"
-    return Outcome(is_so != clause.negated, why=f"is {age} old" if age_s >= 0 else f"is {age} ahead")
 
 
 def _compare(clause: Clause, actual: object) -> bool:

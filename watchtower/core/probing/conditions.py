@@ -34,6 +34,7 @@ from watchtower.core.probing.patterns import depends_on_end
 from watchtower.core.probing.reasons import describe
 
 __all__ = [
+    "AGE_OPS",
     "PATTERN_MAX",
     "Clause",
     "Condition",

@@ -1,19 +1,8 @@
-"""Reads a value of unknown type as text, as a number or as a time."""
+"""Reads a value of unknown type as text or as a number."""
 
 from __future__ import annotations
 
-import re
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
-from typing import Final
-
 from watchtower.core.probing.excerpts import SHOWN_MAX
-
-_SECONDS_BEFORE: Final = 1e11
-"""Larger Unix times are in milliseconds, still larger ones in micro- or nanoseconds."""
-_OFFSET: Final = re.compile(r"(?<=\d) ?([+-]\d\d:?\d\d)(?: [+-]?\w+)?(?: M=\S+)?$", re.ASCII)
-"""The end of a time as Go prints it: ` +0100 CET m=+0.5`."""
-_UTC: Final = re.compile(r"(?<=\d) (?:UTC|GMT|Z)$")
 
 
 def plain(value: object) -> str:
@@ -46,22 +35,3 @@ def as_number(value: object) -> int | float | None:
 def as_tuple(value: object) -> tuple[object, ...]:
     """The values of `in` or the records of an answer as they are, and any other value as the only one."""
     return value if isinstance(value, tuple) else (value,)
-
-
-def parse_time(value: object) -> float | None:
-    """Parse an ISO 8601-like time, an HTTP date or a Unix time into Unix seconds."""
-    number = as_number(value)
-    if number is not None:
-        units = (1, 1e3, 1e6, 1e9)  # larger values are infinite or not valid dates
-        return next((number / unit for unit in units if abs(number) < _SECONDS_BEFORE * unit), None)
-    if not isinstance(value, str) or len(value) > SHOWN_MAX:
-        return None
-    text = value.strip()
-    iso = _UTC.sub("Z", _OFFSET.sub(r"\1", text.upper().replace("/", "-")))
-    for read, written in ((datetime.fromisoformat, iso), (parsedate_to_datetime, text)):
-        try:
-            at = read(written)
-            return (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp()
-        except (ValueError, TypeError, OverflowError):
-            continue
-    return None

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from watchtower.core.formatting import clean, to_datetime
-from watchtower.core.probing.scalars import parse_time
+from watchtower.core.probing.ages import parse_time
 from watchtower.probes.failures import ProtocolError
 from watchtower.probes.probe import json_facts
 
