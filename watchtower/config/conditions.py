@@ -21,13 +21,13 @@ from msgspec.structs import replace
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
 from watchtower.core.probing.conditions import AGE_OPS, PATTERN_MAX, Clause, Condition, Value
-from watchtower.core.probing.json_paths import BRACKETS, parse_path
+from watchtower.core.probing.json_paths import BRACKETS, QUOTED_KEY, parse_path
 from watchtower.core.values import parse_duration, read_timezone
 from watchtower.probes import kinds
 from watchtower.probes.kind import Field, ProbeKind
 
 _QUOTED: Final = r"\"(?:\\.|[^\"\\])*\"|'[^']*'"
-_OPAQUE: Final = rf"\[\"[^\"]*\"\]|(?<![^\s,=~<>])(?:{_QUOTED})"
+_OPAQUE: Final = rf"{QUOTED_KEY}|(?<![^\s,=~<>])(?:{_QUOTED})"
 """Quoted text, as a value or as a key in a JSON path: `or` and `and` have no meaning inside it."""
 _JOINED: Final = re.compile(
     rf"{_OPAQUE}|\s(?P<word>and|AND|&&|\|\||OR|;)\s+(?:not\s+)?(?P<field>[a-z]+)[\w.\[\]/-]*\s*"
@@ -107,7 +107,7 @@ _OP: Final = re.compile(r"==|!=|<=|>=|<|>|~(?!=)|(?:in|contains|exists|newer|old
 _OR: Final = re.compile(rf"{_OPAQUE}|(?P<or>\s+or\s+)")
 _HEAD: Final = re.compile(
     r"\s*(?P<not>not\s+)?(?P<any>any\s+)?(?P<length>length\(\s*)?"
-    rf"(?P<field>(?:\[\"[^\"]*\"\]|{BRACKETS}|[^\s=!<>~])+(?(length)(?:\s+\))?))\s*"
+    rf"(?P<field>(?:{QUOTED_KEY}|{BRACKETS}|[^\s=!<>~])+(?(length)(?:\s+\))?))\s*"
 )
 _ITEM: Final = re.compile(rf"{_QUOTED}|[^\s,]+")
 _JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,24})(?:\.\d{1,15})?", re.ASCII)

@@ -6,6 +6,7 @@ A path is followed step by step. A query of RFC 9535 drops an item that lacks th
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
@@ -23,8 +24,10 @@ Node = tuple[Location, object]
 _INSIDE: Final = r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|[^\[\]"'])"""
 BRACKETS: Final = rf"\[(?:{_INSIDE}|\[(?:{_INSIDE}|\[{_INSIDE}*\])*\])*\]"
 """A selector in brackets, which a filter may nest three deep."""
+QUOTED_KEY: Final = r'\["(?:(?:\\.|[^"\\])+|[^"]+)"\]'
+"""A key in double quotes. The second form is for a key that ends in a single backslash."""
 _STEP: Final = re.compile(
-    r'\.(?P<key>[^.\[\]"]+)|\["(?P<quoted>[^"]+)"\]|\[(?P<index>[0-9]{1,6})\]'
+    rf'\.(?P<key>[^.\[\]"]+)|(?P<quoted>{QUOTED_KEY})|\[(?P<index>[0-9]{{1,6}})\]'
     rf'|\.\.(?P<descendant>[^.\[\]"\\*]+)|(?:\.\.)?{BRACKETS}|\.\.\*'
 )
 _FIX: Final = 'write it like json.db.state, json.items[0].name, json.items[*].name or json["a key"]'
@@ -47,6 +50,8 @@ class _Step(Struct, frozen=True):
     select: Callable[[object, object], Iterable[Node]] | None = None
     is_plural: bool = False
     may_be_length: bool = False
+    written: str | None = None
+    """The key with its escapes as they were written, which `json["C:\\temp"]` probably means."""
 
 
 class JsonPath(Struct, frozen=True):
@@ -81,9 +86,10 @@ def _step(match: re.Match[str]) -> _Step:
         return _Step(key=match["key"], select=_items, is_plural=True)
     if match["index"]:
         return _Step(index=int(match["index"]))
-    if key := match["key"] or match["quoted"]:
+    written = match["quoted"] and match["quoted"][2:-2]
+    if key := match["key"] or (written and _unescaped(written)):
         index = int(key) if re.fullmatch("[0-9]{1,6}", key) else None
-        return _Step(key, index, may_be_length=match["key"] in ("length", "length()"))
+        return _Step(key, index, may_be_length=match["key"] in ("length", "length()"), written=written)
     from watchtower.core.probing.json_selectors import Selector  # noqa: PLC0415 - few paths need the library
 
     try:
@@ -92,6 +98,14 @@ def _step(match: re.Match[str]) -> _Step:
         fix = "write a filter like [?@.name == 'db' && @['max-age'] > 5]" if "?" in match[0] else _FIX
         raise InvalidValue(f"not a valid JSON path: {error}", fix) from None
     return _Step(select=selector.select, is_plural=selector.is_plural)
+
+
+def _unescaped(key: str) -> str:
+    """RFC 9535 has the escapes of JSON. With any other, the backslashes are part of the key."""
+    try:
+        return str(json.loads(f'"{key}"'))
+    except ValueError:
+        return key
 
 
 def _items(value: object, _document: object) -> Iterator[Node]:
@@ -105,6 +119,8 @@ def _follow(
     for number, step in enumerate(steps):
         if isinstance(here, dict) and step.key is not None and step.key in here:
             at, here = (*at, step.key), here[step.key]
+        elif isinstance(here, dict) and step.written is not None and step.written in here:
+            at, here = (*at, step.written), here[step.written]
         elif isinstance(here, list) and step.index is not None and step.index < len(here):
             at, here = (*at, step.index), here[step.index]
         elif isinstance(here, list) and step.may_be_length:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -226,7 +227,7 @@ def _path_text(at: Location, secrets: Sequence[str]) -> str:
         if isinstance(step, int):
             text += f"[{step}]"
         else:
-            text += f".{key}" if _PLAIN_KEY.fullmatch(key) else f'["{key}"]'
+            text += f".{key}" if _PLAIN_KEY.fullmatch(key) else f"[{json.dumps(key, ensure_ascii=False)}]"
     return text if len(text) <= _PATH_MAX else f"{text[: _PATH_MAX // 2]}…{text[-_PATH_MAX // 2 :]}"
 
 

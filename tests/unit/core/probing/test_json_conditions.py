@@ -176,3 +176,28 @@ def test_plain_paths_do_not_import_the_library() -> None:
         "parse_path('json.a[0][*].b'); sys.exit('jsonpath' in sys.modules)"
     )
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.parametrize(
+    ("written", "key"),
+    [
+        (r"caf\u00E9", "café"),
+        (r"\uD834\uDD1E", "\U0001d11e"),
+        (r"\b\f\n\r\t\/", "\b\f\n\r\t/"),
+        (r"App\\Jobs", "App\\Jobs"),
+        (r"a\"] or \"b", 'a"] or "b'),
+        (r"C:\temp", "C:\\temp"),
+        (r"SHOP\user", "SHOP\\user"),
+        ("C:\\", "C:\\"),
+        (r"\uD834", "\\uD834"),
+    ],
+)
+def test_escapes_in_a_quoted_key(written: str, key: str) -> None:
+    line = f'json["{written}"]["n"] == 1 or json["x"] exists'
+    assert [result(line, document) for document in ({key: {"n": 1}}, {key: {"n": 2}}, {})] == ["+", "-", "-"]
+
+
+def test_the_path_in_a_reason_can_be_pasted_into_a_condition() -> None:
+    document = {'a"b\\n': 2}
+    unmet = judge(parse_condition("json[*] == 1", "http"), {"json": document})
+    assert result(f"{unmet.text.partition(' is ')[0]} == 2", document) == "+"
