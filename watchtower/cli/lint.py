@@ -37,7 +37,7 @@ from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Service
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.notify import cautions
 from watchtower.outbound import public_roots
-from watchtower.probes.kinds.http import HttpTarget
+from watchtower.probes.kinds.http import NO_BODY, HttpTarget, reads_body
 from watchtower.probes.kinds.redis import RedisTarget
 from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.kinds.tcp import TcpTarget
@@ -77,6 +77,7 @@ def warnings(settings: Settings) -> list[str]:
         *_failure_domains(settings),
         *_service_counts(settings),
         *_expected_redirects(settings),
+        *_missing_bodies(settings),
         *_needed_responses(settings),
         *_unchecked_statuses(settings),
         *_trusted_sentinels(settings),
@@ -160,6 +161,17 @@ def _expected_redirects(settings: Settings) -> Iterator[str]:
             if len(wanted) >= len(line.clauses) and all(value in REDIRECTS for value in wanted):
                 fix = "add `follow_redirects: false`"
                 yield f"services.{service.name}: `{line.text}` fails while redirects are followed: {fix}."
+
+
+def _missing_bodies(settings: Settings) -> Iterator[str]:
+    """Conditions on the body, on services that ask for none."""
+    for service in settings.services.values():
+        if isinstance(service.target, HttpTarget) and service.target.method == "HEAD":
+            lines = (*service.expect, *service.warn)
+            fields = {clause.field: None for line in lines for clause in line.clauses if reads_body(clause)}
+            if fields:
+                what = f"{listed(list(fields), _NAMES_SHOWN_MAX)} cannot be tested, because {NO_BODY}"
+                yield f"services.{service.name}: {what}: remove `method`, or the condition."
 
 
 def _needed_responses(settings: Settings) -> Iterator[str]:

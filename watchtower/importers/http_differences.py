@@ -40,6 +40,10 @@ def note_http_differences(result: Result) -> None:
         result.note(f"{listed(parsed, 10)}: JSON larger than 1 MiB cannot be evaluated.")
     if searched := [name for name, one in web.items() if "body" in str(one.get("expect"))]:
         result.note(f"{listed(searched, 10)}: a body is searched up to 32 MiB.")
+    if bodiless := [
+        name for name in dict.fromkeys((*parsed, *searched)) if web[name].get("method") == "HEAD"
+    ]:
+        result.note(f"{listed(bodiless, 10)}: a response to HEAD has no body to test. Remove `method`.")
     if closed := [name for name, one in result.services.items() if UNREACHABLE in str(one.get("expect"))]:
         result.note(
             f"{listed(closed, 10)}: only a refused or unanswered connection counts as unreachable. "

@@ -222,6 +222,18 @@ def test_a_channel_that_cannot_work_is_an_error_with_its_line(folder: Path) -> N
     assert json.loads(in_process("check", "--json", cwd=folder).stdout)["ok"] is False
 
 
+def test_a_condition_on_the_body_of_head_is_a_warning(folder: Path) -> None:
+    (folder / "watchtower.yaml").write_text(
+        "services:\n"
+        "  web: {url: 'http://127.0.0.1:1/', method: HEAD, warn: [not body contains Fatal, health == up]}\n"
+        "  bare: {url: 'http://127.0.0.1:1/', method: HEAD, warn: header.etag exists}\n"
+        "  whole: {url: 'http://127.0.0.1:1/', warn: not body contains Fatal}\n"
+    )
+    warnings = json.loads(in_process("check", "--json", cwd=folder).stdout)["warnings"]
+    (warning,) = (one for one in warnings if "HEAD" in one)
+    assert warning.startswith("services.web: body, health cannot be tested")
+
+
 def test_settings_without_effect_are_warnings(folder: Path) -> None:
     """Each may be intended, so the file is still valid."""
     (folder / "watchtower.yaml").write_text(

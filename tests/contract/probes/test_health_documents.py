@@ -474,6 +474,22 @@ def test_reasons(status, body, keys, text):
     assert "s3c" not in repr(result)
 
 
+@pytest.mark.parametrize(
+    ("condition", "opinion"),
+    [
+        ("not body contains Fatal", "unknown"),
+        ("not body ~ Fatal", "unknown"),
+        ("body != Fatal", "unknown"),
+        ("not json.error exists", "down"),
+        ("health != down", "down"),
+    ],
+)
+def test_a_response_to_head_proves_nothing_about_the_body(condition, opinion):
+    results = _probes([(200, ""), (503, "")], method="HEAD", expect=["status == 200", condition])
+    assert [one.opinion for one in results] == [opinion, "down"]
+    assert "a response to HEAD has no body" in results[0].text
+
+
 def test_the_failing_component_is_found_among_many():
     result = _probe(503, _spring("DOWN", **{f"c{n}": "UP" for n in range(999)}, zoo="DOWN"))
     listed = health.components_of(result.facts)

@@ -463,3 +463,8 @@ def test_a_blank_name_does_not_cost_the_page(tmp_path: Path) -> None:
         monitor_group=[{"group_id": 1, "monitor_id": 1}],
     )
     assert config["status_pages"] == {"all": {"title": "Status", "services": {"shop-test": "shop-test"}}}
+
+
+def test_a_keyword_with_head_is_reported(tmp_path: Path) -> None:
+    monitor = {"type": "keyword", "keyword": "Fatal", "invert_keyword": 1, "method": "HEAD"}
+    assert "shop: a response to HEAD has no body" in imported(tmp_path, [monitor])[1]

@@ -199,6 +199,9 @@ def _http_conditions(probe: Probe, http: Section) -> None:
 def _body_conditions(probe: Probe, http: Section) -> None:
     unwanted = http.texts("fail_if_body_matches_regexp", "fail_if_matches_regexp")
     wanted = http.texts("fail_if_body_not_matches_regexp", "fail_if_not_matches_regexp")
+    if unwanted and probe.keys.get("method") == "HEAD":
+        probe.lost.append("the forbidden patterns are left out: a response to HEAD has no body")
+        unwanted = []
     probe.expect += [_matches("not body", pattern) for pattern in unwanted]
     probe.expect += [_matches("body", pattern) for pattern in wanted]
     if any(re.search(r"(?<!\\)\$|\\z", one) and not one.startswith("(?m)") for one in (*unwanted, *wanted)):

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from watchtower.core.addresses import checked_host, parse_endpoint, parse_http_url, split_url
 from watchtower.core.keys import InvalidValue, Key, MapOf, Section, Value
 from watchtower.core.model import Opinion
+from watchtower.core.probing.conditions import Clause
 from watchtower.core.probing.health import component_name
 from watchtower.core.secret import Secret
 from watchtower.core.targets import Conflict, Keys, StatusCheck, Trusting, url_endpoint
@@ -49,6 +50,7 @@ _PUBLIC_HEADERS: Final = frozenset(
 _HEADER: Final = re.compile(r"header\.[A-Za-z0-9!#$%&'*+.^_`|-]{1,80}")
 _HEALTH_STATES: Final = "[`up`, `degraded`, `down`, `unknown`](health-endpoints.md#conditions)"
 _PASSWORD: Final = Key(HEADER_VALUE, "never shown", name="password", required=True, secret=True)
+NO_BODY: Final = "a response to HEAD has no body"
 SERVER_ERRORS: Final = range(500, 600)
 STATUS_CHECK: Final = StatusCheck(
     condition="status < 400",
@@ -218,6 +220,11 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
             f"the libcurl of this installation does not speak HTTP/{self.http_version}",
             "install pycurl from its wheel, or choose another `http_version`",
         )
+
+
+def reads_body(clause: Clause) -> bool:
+    """Whether the clause tests the body of the response."""
+    return clause.field == "body" or clause.field.startswith(("json", "health"))
 
 
 def authorization_conflicts(keys: Keys) -> Iterator[Conflict]:

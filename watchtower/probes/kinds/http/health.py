@@ -20,7 +20,7 @@ from watchtower.core.probing.conditions import Clause, Condition, is_negative
 from watchtower.core.probing.excerpts import masked_name
 from watchtower.core.probing.health import Component, HealthDocument
 from watchtower.core.settings import SERVICES_MAX
-from watchtower.probes.kinds.http import HttpTarget
+from watchtower.probes.kinds.http import NO_BODY, HttpTarget
 from watchtower.probes.net.body import Body
 from watchtower.probes.net.charsets import text_of
 from watchtower.probes.net.curl import Headers
@@ -76,6 +76,8 @@ def read(target: HttpTarget, status: int, headers: Headers, body: Body, run: Pro
         previous.uses_left -= 1
         return previous.reading
     clauses = [one for line in run.conditions for one in line.clauses if one.field.startswith("health")]
+    if clauses and target.method == "HEAD":
+        return _no_document(NO_BODY, clauses)
     if (
         clauses
         and is_sound

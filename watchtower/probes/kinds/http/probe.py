@@ -20,7 +20,7 @@ from yarl import URL
 from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds, plural, without_secrets
 from watchtower.core.model import Opinion, ResultKind
-from watchtower.core.probing.conditions import Clause, Repeated
+from watchtower.core.probing.conditions import Clause, Repeated, is_negative
 from watchtower.probes.failures import (
     FAILURES,
     REFUSALS,
@@ -28,7 +28,7 @@ from watchtower.probes.failures import (
     reason_of,
     with_redirect,
 )
-from watchtower.probes.kinds.http import SERVER_ERRORS, HttpTarget, health
+from watchtower.probes.kinds.http import NO_BODY, SERVER_ERRORS, HttpTarget, health, reads_body
 from watchtower.probes.net import tls
 from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX, Body
 from watchtower.probes.net.certificate_cache import usable_for_s
@@ -441,9 +441,7 @@ def _is_settled(clause: Clause) -> bool:
 
 def _needs_body(run: ProbeRun) -> bool:
     return bool(run.conditions) and any(
-        clause.field == "body" or clause.field.startswith(("json", "health"))
-        for condition in run.conditions
-        for clause in condition.clauses
+        reads_body(clause) for condition in run.conditions for clause in condition.clauses
     )
 
 
@@ -629,6 +627,11 @@ def _facts(answer: HttpResponse, run: ProbeRun, now_wall: float) -> dict[str, An
 
 def _body_facts(answer: HttpResponse, run: ProbeRun, *, has_json: bool) -> dict[str, Any]:
     """The facts of the body. It is decoded only if a condition or a failure needs its text."""
+    if answer.request.method == "HEAD":
+        # What must not be in the body would always be absent.
+        clauses = (one for line in run.conditions for one in line.clauses)
+        unproven = dict.fromkeys(filter(is_negative, clauses), NO_BODY)
+        return {"body": "", "body.searched": unproven, "json.error": NO_BODY}
     body = answer.body
     decoder = Decoder(body.raw, answer.headers.get("content-type"))
     if not has_json and not body.cut:
