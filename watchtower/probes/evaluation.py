@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from watchtower.core.formatting import clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Condition, Unmet, condition_name
-from watchtower.core.probing.reasons import value_prefix
+from watchtower.core.probing.health import is_implied
 from watchtower.core.rules.response_status import fails_on_server_error
 from watchtower.core.settings import Service
 from watchtower.probes.probe import (
@@ -56,7 +56,8 @@ def failure_of(
         opinion, basis = Opinion.DOWN, _basis(failed, service.expect, facts, secrets)
         if any(one.is_certain for one in failed):
             with contextlib.suppress(ConditionTimeoutError):  # warnings no longer change the result
-                failed += unmet(service.warn, facts, secrets)
+                said = {one.found for one in failed}
+                failed += [one for one in unmet(service.warn, facts, secrets) if one.found not in said]
     else:
         failed = [*map(Unmet, observed.warnings), *unmet(service.warn, facts, secrets)]
         if not failed:
@@ -112,12 +113,12 @@ def _condition_failure(failed: Sequence[Unmet], opinion: Opinion, basis: Basis) 
 
 
 def with_cause(reason: Failure, cause: Failure) -> Failure:
-    """Add the failing components to a failure. If they explain it, they replace `health`."""
+    """Add the failing components to a failure. If they explain it, they replace what repeats them."""
     if reason.kind is not ResultKind.CONDITION or f": {cause.text}" in (reason.unmet or reason.text):
         return reason
     texts = (reason.unmet or reason.text).split("\n")
     if reason.basis is Basis.CONTENT and cause.opinion in (Opinion.DOWN, reason.opinion):
-        texts = [cause.text, *(text for text in texts if not text.startswith(value_prefix("health")))]
+        texts = [cause.text, *(text for text in texts if not is_implied(text, cause.text))]
     else:
         texts.insert(1, cause.text)
     return replace(reason, text=_as_many_as_fit(texts), unmet=reason.unmet or reason.text)

@@ -169,6 +169,7 @@ SAMPLES = {
     "Dropwizard's list": _dropwizard(db=True, redis=False),
     "Elasticsearch": {"cluster_name": "logs", "status": "red", "indices": _named(db="green", redis="red")},
 }
+BOTH = {"expect": "health != down", "warn": "health == up"}
 GROUPED = {"status": "DOWN", "components": {"db": _spring("DOWN", main="UP", replica="DOWN")}}
 
 
@@ -317,7 +318,7 @@ def test_conditions_on_documents_without_a_status(body, condition, opinion):
 def test_only_the_named_component_of_a_status_page_counts(name, reason):
     result = _probe(200, _regions("operational", "major_outage"), expect=f'health["{name}"] != down')
     assert result.opinion == ("down" if reason else "up")
-    assert result.text.startswith(reason)
+    assert result.text == reason or not reason
     assert "Dashboard" not in result.text
     assert not health.ignored_health_warning(result, has_expect=True)
     assert ("Dashboard" in result.facts[health.LIST_FACT]) is ("missing" in reason)
@@ -406,6 +407,25 @@ def test_mistaken_conditions_are_refused(condition):
         (503, {"status": "OUT_OF_SERVICE", "details": {"status": "red"}}, {}, "HTTP 503"),
         (503, {"status": "DOWN", "checks": [{}] * 20_000}, {"expect": "health != down"}, "HTTP 503"),
         (503, {"status": "DOWN"}, {}, "HTTP 503"),
+        (200, {"status": "DOWN"}, BOTH, "health is down (expected anything but down)"),
+        (
+            200,
+            {"n": 9},
+            {"expect": "json.n < 8", "warn": ["json.n < 5", "status == 204"]},
+            "json.n is 9 (limit 8); status 200 (expected 204)",
+        ),
+        (
+            200,
+            _spring("DOWN", db="DOWN"),
+            {"expect": "health.DB != down", "warn": "health.DB == up"},
+            "db is down",
+        ),
+        (
+            200,
+            _spring("DOWN", db="DOWN"),
+            {"expect": "health.b == up"},
+            "db is down; health.b is missing (expected up)",
+        ),
         (503, {"status": "DOWN", "checks": [{"status": "DOWN"}]}, {}, "HTTP 503"),
         (
             503,

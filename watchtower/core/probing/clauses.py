@@ -78,3 +78,5 @@ class Unmet(Struct, frozen=True):
     """The response is not the document that the condition is written for."""
     place: int | None = None
     """The position of the condition in its list; None for a warning of the probe itself."""
+    found: str = ""
+    """The text without what was expected."""

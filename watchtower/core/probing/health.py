@@ -27,6 +27,7 @@ _HEALTHY: Final = re.compile(r" \(\d+ other component(?: is|s are) up\)")
 _ERROR_STATUS: Final = re.compile(r"^HTTP \d+: (?=.* (?:is|are) (?:down|degraded))")
 _BARE_NAME: Final = r"[^\s\[\]\"'=!<>~,*]+"
 _FIELD: Final = re.compile(rf"health(?:\.({_BARE_NAME})|\[\"([^\"]+)\"\])")
+_FAILING_FIELD: Final = re.compile(rf"{_FIELD.pattern} is (?:down|degraded) \([^()]*\)")
 
 
 class Component(Struct, frozen=True, gc=False):
@@ -112,6 +113,14 @@ def summary(components: Sequence[Component]) -> str:
         if len(text) <= _SUMMARY_MAX:
             break
     return text
+
+
+def is_implied(unmet: str, summary: str) -> bool:
+    """Whether the text of an unmet condition adds nothing to the summary of the failing components."""
+    if match := _FAILING_FIELD.fullmatch(unmet):
+        name = re.escape(match[1] or match[2])
+        return bool(re.search(rf"(?<![\w-]){name}(?![\w-])", _HEALTHY.sub("", summary), re.IGNORECASE))
+    return unmet.startswith("health is ")
 
 
 def abridged(reason: str, limit: int) -> str:

@@ -91,7 +91,7 @@ def describe(
         if clause.field in _REDUNDANCY and len(condition.clauses) == 1 and is_certain:
             # Use no parentheses, because a subject line puts this text in parentheses.
             note = facts.get(f"{clause.field}.note")
-            return Unmet(f"{text}, {wanted}; {note}" if note else f"{text}, {wanted}")
+            return Unmet(f"{text}, {wanted}; {note}" if note else f"{text}, {wanted}", found=text)
         is_needless = clause.op == "exists" and isinstance(outcome.actual, (Absent, Nothing))
         failed.setdefault(text, []).extend([] if is_needless else [wanted])
     if is_certain:
@@ -99,7 +99,7 @@ def describe(
     else:
         is_wrong_shape = all(one.is_wrong_shape for one in outcomes if one.holds is None)
     text = " and ".join(map(_failure_text, failed, failed.values()))
-    return Unmet(text, is_certain, is_of_status, is_wrong_shape)
+    return Unmet(text, is_certain, is_of_status, is_wrong_shape, found=" and ".join(failed))
 
 
 def _failure_text(found: str, wanted: list[str]) -> str:
@@ -195,12 +195,7 @@ def _found(field: str, actual: object, wanted: object, note: str) -> str:
         return f"certificate issued by {shortened(plain(actual))}"
     if field in {"status", "answers"}:
         return f"{field} {_shown(field, actual)}{note}"
-    return value_prefix(field) + _shown(field, actual)
-
-
-def value_prefix(field: str) -> str:
-    """How the text of an unmet condition begins, for a field that has no wording of its own."""
-    return f"{field} is "
+    return f"{field} is {_shown(field, actual)}"
 
 
 def _found_in_json(name: str, at: Location, match: Match, secrets: Sequence[str]) -> str:
