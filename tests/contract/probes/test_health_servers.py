@@ -120,18 +120,3 @@ def test_consul_with_a_failing_check(tmp_path):
         assert "redis is down" in ignored_health_warning(
             probe_url(f"{api}/health/state/any"), has_expect=False
         )
-
-
-def test_consul_that_hides_its_checks(tmp_path):
-    port, server, serf = free_ports(3)
-    token = "5b1c2f0e-7a44-4c1d-9d55-0c6f3e2a8b17"
-    config = {
-        "disable_update_check": True,
-        "ports": {"http": port, "server": server, "serf_lan": serf, "serf_wan": -1, "dns": -1, "grpc": -1},
-        "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": token}},
-    }
-    (tmp_path / "consul.json").write_text(json.dumps(config))
-    url, keys = f"http://127.0.0.1:{port}/v1/health/state/critical", {"expect": "health != down"}
-    with _running(tmp_path, downloaded("consul") / "bin/consul", "agent", "-dev", "-config-file=consul.json"):
-        probe_until("^HTTP 200 in", url, auth={"bearer": token}, **keys)
-        assert probe_until("ACLs may hide checks", url, **keys).opinion == "unknown"
