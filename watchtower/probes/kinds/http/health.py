@@ -7,8 +7,9 @@ and the document keeps its fingerprint.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
+from itertools import groupby
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -159,7 +160,7 @@ def _reading(
 ) -> Reading:
     fields = {one.field for one in clauses}
     shown = document.narrowed(fields)
-    components = [Component(masked_name(one.name, secrets), one.state) for one in shown.worst_first()]
+    components = list(_masked(shown.worst_first(), secrets))
     # A provider's other products do not explain why a name is missing.
     is_unrelated = shown.is_status_page and fields and "health" not in fields
     summary = "" if is_unrelated else health.summary(components)
@@ -168,6 +169,15 @@ def _reading(
         health.kept_facts(shown.state, components),
         Failure(shown.state, ResultKind.CONDITION, summary) if summary else None,
     )
+
+
+def _masked(worst_first: Sequence[Component], secrets: Sequence[str]) -> Iterator[Component]:
+    """Masking thousands of names would block the other probes, so those that are only counted get none."""
+    for state, alike in groupby(worst_first, key=lambda component: component.state):
+        for place, component in enumerate(alike):
+            yield Component(
+                masked_name(component.name, secrets) if place < health.COMPONENTS_MAX else "", state
+            )
 
 
 def _empty_list(target: HttpTarget, headers: Headers, clauses: Sequence[Clause]) -> Reading | None:
