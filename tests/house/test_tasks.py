@@ -21,6 +21,7 @@ UNSUPERVISED = (
     ("history/shared.py", "awaited by every request for these latencies"),
     ("audit/map_check.py", "awaited by every request for the inferences"),
     ("probes/health.py", "awaited by the check"),
+    ("probes/kinds/http/probe.py", "the transfer takes its result, or cancels it"),
     ("probes/net/authoritative.py", "awaited by the race"),
     ("probes/kinds/postgres/cancellation.py", "a request that fails is dropped; awaited at shutdown"),
     ("web/api/heartbeat.py", "awaited by every request with this ping"),

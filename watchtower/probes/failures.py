@@ -7,6 +7,7 @@ FAILURES are bugs and propagate.
 from __future__ import annotations
 
 import errno
+import os
 import re
 import socket
 import ssl
@@ -14,8 +15,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.formatting import clean
+from watchtower.core.formatting import clean, endpoint_text, listed
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, ResultKind
+from watchtower.probes.attempts import Attempts, tried, untried_note
 from watchtower.probes.net.certificates import peer_certificate
 from watchtower.probes.probe import PHASES, Failure, ProbeRun
 
@@ -70,6 +72,7 @@ _DNS: Final = {
     socket.EAI_AGAIN: "no answer from DNS",
     socket.EAI_FAIL: "DNS server failed",
 }
+_ADDRESSES_SHOWN: Final = 2
 
 
 class ProtocolError(Exception):
@@ -119,13 +122,73 @@ def failure(error: BaseException, run: ProbeRun) -> Failure:
 
     Invariant: a LocalError, or a shortage on this peer, makes the result unknown and never down.
     """
-    reason = _classify(error, run)
+    if run.attempts and isinstance(error, OSError):
+        reason = _not_connected(error, run)
+    else:
+        reason = _classify(error, run)
     text = reason.text
     if _is_at_proxy(reason, run):
         text = clean(f"through the proxy: {text}")
     if run.redirect_note:
         text = with_redirect(text, run)
-    return replace(reason, text=text, is_unanswered=_is_unanswered(reason, run))
+    return replace(reason, text=text)
+
+
+def _not_connected(error: OSError, run: ProbeRun) -> Failure:
+    """The failure of all attempts to connect. An address that was not tried is never blamed."""
+    sent = tried(run.attempts)
+    untried = untried_note(run.resolved, run.attempts, sent)
+    has_one_address = len({*run.resolved, *run.attempts}) == 1
+    if not sent:
+        reason = _without_route(error, run)
+    elif has_one_address:
+        reason = _classify(error, run)
+        reason = replace(reason, is_unanswered=_is_unanswered(reason))
+    else:
+        reason = _of_addresses(sent, error, run)
+    if untried and not has_one_address:
+        reason = replace(reason, text=clean(f"{reason.text}; {untried}"))
+    return replace(reason, untried=untried)
+
+
+def _without_route(error: OSError, run: ProbeRun) -> Failure:
+    # EADDRNOTAVAIL otherwise means a shortage of ports, which would make this peer unhealthy.
+    numbers = [number or error.errno for number in run.attempts.values()]
+    others = [number for number in numbers if number and number != errno.EADDRNOTAVAIL]
+    if errno.EADDRNOTAVAIL in numbers and not others:
+        return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, f"this peer has no route to {run.ip}")
+    return _classify(OSError(others[0], os.strerror(others[0])) if others else error, run)
+
+
+def _of_addresses(sent: Attempts, error: OSError, run: ProbeRun) -> Failure:
+    """One failure that names each address with its error. `error` stands for those without their own."""
+    port = int(run.address.rpartition(":")[2])
+    run.address = ""  # the texts get their addresses below
+    ips_by_reason: dict[Failure, list[str]] = {}
+    for ip, number in sent.items():
+        reason = _classify(OSError(number, os.strerror(number)) if number else error, run)
+        ips_by_reason.setdefault(reason, []).append(ip)
+    reasons = sorted(ips_by_reason, key=_precedence)
+    first = reasons[0]
+    run.note_address(ips_by_reason[first][0], port)
+    if first.opinion is Opinion.UNKNOWN:
+        return first
+    texts = []
+    for reason in reasons:
+        addresses = [endpoint_text(ip, port) if port else ip for ip in ips_by_reason[reason]]
+        shown = listed(addresses, _ADDRESSES_SHOWN if len(reasons) == 1 else 1)
+        is_refusal = reason.kind is ResultKind.REFUSED
+        texts.append(f"{reason.text} by {shown}" if is_refusal else f"{reason.text} ({shown})")
+    return replace(first, text=clean("; ".join(texts)), is_unanswered=all(map(_is_unanswered, reasons)))
+
+
+def _precedence(reason: Failure) -> tuple[bool, ...]:
+    """A shortage on this peer comes first, then the timeout that ended the probe, then a refusal."""
+    return (
+        reason.opinion is not Opinion.UNKNOWN,
+        reason.kind is not ResultKind.TIMEOUT,
+        reason.kind is not ResultKind.REFUSED,
+    )
 
 
 def _classify(error: BaseException, run: ProbeRun) -> Failure:
@@ -165,10 +228,8 @@ def _is_at_proxy(reason: Failure, run: ProbeRun) -> bool:
     return is_connecting and reason.opinion is Opinion.DOWN and reason.kind is not ResultKind.PROTOCOL
 
 
-def _is_unanswered(reason: Failure, run: ProbeRun) -> bool:
-    """Whether an address was tried, and that was refused, rejected on the way, or timed out."""
-    if run.phase in ("", "resolve"):
-        return False
+def _is_unanswered(reason: Failure) -> bool:
+    """Whether an attempt to connect was refused, rejected on the way, or timed out."""
     return reason.kind in (ResultKind.REFUSED, ResultKind.TIMEOUT) or reason.text in _UNREACHABLE.values()
 
 

@@ -29,6 +29,7 @@ from watchtower.core.probing.excerpts import SECRET_MIN
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock, Trouble
 from watchtower.outbound.threads import Jobs
+from watchtower.probes.attempts import Attempts, RecordingSocket, ip_of
 
 _Key = TypeVar("_Key", bound=Hashable)
 
@@ -77,6 +78,8 @@ class Failure(Struct, frozen=True):
     """An address was tried, and that was refused, rejected on the way, or timed out."""
     conditions: tuple[str, ...] = ()
     """As in Result."""
+    untried: str = ""
+    """Says which addresses of the host were not tried, if no connection was made."""
 
 
 class Observation(Struct, frozen=True, kw_only=True):
@@ -132,11 +135,10 @@ class ProbeRun:
         self.lookup_s = 0.0
         """Time spent waiting for this machine's resolver."""
         self.is_lookup_unanswered = False
-        self.resolved: set[str] = set()
-        """All addresses of the names that were looked up."""
-        self.attempts = 0
-        """How many of them were tried."""
-        self._tried: set[str] = set()
+        self.resolved: Sequence[str] = ()
+        """All addresses of the name that is being connected to, best first."""
+        self.attempts: Attempts = {}
+        """The attempts to connect to them. It is empty once one has succeeded."""
         self.is_reached = False
         """The service has accepted a connection or answered, whatever happened afterwards."""
         self.address = ""
@@ -189,6 +191,7 @@ class ProbeRun:
     def new_connection(self) -> None:
         """Forget the details of the previous connection."""
         self.address, self.by_proxy, self.ssl_object, self._sockets = "", False, None, []
+        self.resolved, self.attempts = (), {}
 
     def note_address(self, host: str, port: int) -> None:
         """Record the address being probed."""
@@ -197,10 +200,15 @@ class ProbeRun:
     def open_socket(self, family: int, kind: int, proto: int, address: tuple[Any, ...]) -> socket.socket:
         """A socket that is about to connect to `address`."""
         self.address = format_address(address)
-        sock = socket.socket(family, kind, proto)
+        ip = ip_of(address)
+        self.attempts[ip] = 0
+        try:
+            sock = RecordingSocket(family, kind, proto)
+        except OSError as error:
+            self.attempts[ip] = error.errno or 0
+            raise
+        sock.attempts, sock.ip = self.attempts, ip
         self._sockets.append(sock)
-        self.attempts += self.address not in self._tried  # aiohttp tries addresses more than once
-        self._tried.add(self.address)
         return sock
 
     def connected(self) -> None:
@@ -210,7 +218,7 @@ class ProbeRun:
                 self.address = format_address(sock.getpeername())
             except OSError:
                 continue
-        self._sockets = []
+        self._sockets, self.attempts = [], {}
 
     @property
     def ip(self) -> str:

@@ -5,8 +5,6 @@ Both values need evidence. A probe that did not get as far as trying every addre
 
 from __future__ import annotations
 
-import errno
-import socket
 from typing import Final
 
 from msgspec.structs import replace
@@ -23,8 +21,6 @@ from watchtower.probes.probe import Failure, Observation, ProbeRun
 
 _AFTER_CONNECTING: Final = (ResultKind.RESET, ResultKind.TLS)
 """A server can cause these before the probe has noticed that it is connected."""
-_NO_ROUTE: Final = (errno.ENETUNREACH, errno.ENETDOWN, errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
-_ANY_PORT: Final = 9
 
 
 def with_reachability(service: Service, observed: Observation, run: ProbeRun) -> Observation:
@@ -68,22 +64,11 @@ def _unreached(service: Service, failure: Failure) -> Failure:
 
 def _missing_evidence(failure: Failure, run: ProbeRun) -> str:
     """Why the failure does not show that the service is unreachable, or ""."""
+    if failure.untried and not run.by_proxy:
+        # It comes first, because a long reason is cut.
+        return f"{failure.untried}; {failure.text.replace(f'; {failure.untried}', '')}"
     if run.by_proxy or not failure.is_unanswered:
         return failure.text
-    routed = sum(map(_has_route, run.resolved or {run.ip}))
-    if not routed:
-        return f"this peer has no route to {run.ip or 'it'}"
-    if run.attempts < routed:
-        return f"only {run.attempts} of its addresses could be tried: {failure.text}"
     if failure.kind is ResultKind.TIMEOUT and run.times()["time.dns"] + run.overhead_s > run.budget_s / 2:
         return "most of the timeout had passed before the probe could connect"
     return ""
-
-
-def _has_route(ip: str) -> bool:
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            sock.connect((ip, _ANY_PORT))  # connecting a UDP socket sends nothing
-    except OSError as error:
-        return error.errno not in _NO_ROUTE
-    return True

@@ -171,11 +171,12 @@ class Tools:
 
         Raises OSError, or UnicodeError for an invalid name.
         """
-        addresses = await self.resolver.lookup(host, port)
         run.new_connection()
+        addresses = await self.resolver.lookup(host, port)
         run.enter("connect")
         if len(addresses) == 1:
             connected = await dial(addresses[0], run)
+            run.attempts.clear()
         else:
             connected = await aiohappyeyeballs.start_connection(
                 addresses,

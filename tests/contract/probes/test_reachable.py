@@ -26,7 +26,6 @@ from support.servers.targets import (
 from watchtower.config.loader import service_from_url
 from watchtower.core.model import Basis, Opinion, Result
 from watchtower.core.rules.response_status import unchecked_status_warning
-from watchtower.probes import reachability
 from watchtower.probes.net import connection, ping
 
 CLOSED = "reachable == false"
@@ -173,8 +172,6 @@ def test_what_fails_before_the_service_is_tried_proves_nothing(monkeypatch: pyte
     resolve_to(monkeypatch, "127.0.0.1", after_s=0.2)
     with full_backlog() as port:
         results.append(probe_url(f"tcp://db.test:{port}", expect=CLOSED, timeout="300ms"))
-    monkeypatch.setattr(reachability, "_has_route", lambda _ip: False)
-    results.append(probe_url(dead, expect=CLOSED))
     assert [one.text for one in results if one.opinion is not Opinion.UNKNOWN] == []
 
 

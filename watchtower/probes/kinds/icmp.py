@@ -6,6 +6,7 @@ Without the permission to ping the result is unknown.
 
 from __future__ import annotations
 
+from collections import deque
 from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec import Struct
@@ -16,6 +17,7 @@ from watchtower.core.keys import InvalidValue, Key
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.targets import Target
 from watchtower.core.values import count
+from watchtower.probes.attempts import ip_of
 from watchtower.probes.kind import IP, REACHABLE, Field, ProbeKind, times
 from watchtower.probes.net.connection import AddressInfo
 from watchtower.probes.net.ping import PERMISSION, EchoReply, NotPermittedError, Ping, may_ping
@@ -75,23 +77,27 @@ async def probe(target: IcmpTarget, tools: Tools, run: ProbeRun) -> Observation:
 
 async def _first_answer(ping: Ping, addresses: list[AddressInfo], run: ProbeRun) -> EchoReply:
     """Ping the addresses in turn, dropping unreachable ones. Raises OSError."""
-    turn = 0
+    waiting = deque(addresses)
     while True:
-        asked = addresses[turn % len(addresses)]
-        run.address = format_address(asked[4])
-        run.attempts += 1
+        family, _, _, _, address = waiting[0]
+        waiting.rotate(-1)
+        run.address = format_address(address)
+        run.attempts[ip_of(address)] = 0
         try:
-            ping.send(asked[0], asked[4])
+            ping.send(family, address)
             answer = await ping.answer(EVERY_S)
-        except OSError:
-            if len(addresses) == 1:
+        except OSError as error:
+            # The error may be the late answer to a request to another address.
+            failed = error.filename or address[0]
+            run.attempts |= {ip_of(info[4]): error.errno or 0 for info in waiting if info[4][0] == failed}
+            waiting = deque(info for info in waiting if info[4][0] != failed)
+            if not waiting:
                 raise
-            addresses = [address for address in addresses if address is not asked]
             continue
         if answer is not None:
             run.address, run.is_reached = format_address((answer.ip, 0)), True
+            run.attempts.clear()
             return answer
-        turn += 1
 
 
 def _span(seconds: float) -> str:

@@ -175,7 +175,7 @@ async def _first_session(target: LoginTarget, tools: Tools, run: ProbeRun, login
 def failure_at(endpoint: Endpoint, error: BaseException, target: LoginTarget, run: ProbeRun) -> Failure:
     """The failure of one of several servers, with its address."""
     reason = failure(error, run)
-    text = reason.text.removesuffix(f" by {run.address}")
+    text = reason.text if len(run.attempts) > 1 else reason.text.removesuffix(f" by {run.address}")
     if isinstance(error, ProtocolError):
         text = without_password(str(error), target)
     elif isinstance(error, ssl.SSLCertVerificationError):
@@ -190,7 +190,9 @@ def _combined(failures: Sequence[Failure]) -> Failure:
     shown = sorted(failures, key=lambda one: one.opinion is not Opinion.UNKNOWN)[:_REASONS_SHOWN]
     text = "; ".join(one.text for one in shown)
     text = clean(f"all {len(failures)} hosts fail: {text}", EVIDENCE_TEXT_MAX)
-    return replace(shown[0], text=text, is_unanswered=all(one.is_unanswered for one in failures))
+    untried = next((one.untried for one in failures if one.untried), "")
+    is_unanswered = all(one.is_unanswered for one in failures)
+    return replace(shown[0], text=text, is_unanswered=is_unanswered, untried=untried)
 
 
 def _server(target: LoginTarget, endpoint: Endpoint, login: Login) -> tls.TlsEndpoint:

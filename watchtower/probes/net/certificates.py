@@ -158,6 +158,7 @@ class Trust(ssl.SSLContext):
             self.set_alpn_protocols(run.alpn)
         ssl_object = super().wrap_bio(*args, **kwargs)
         if run is not None:
+            run.connected()
             run.enter("tls")
             run.ssl_object, run.is_reached = ssl_object, True
         return ssl_object

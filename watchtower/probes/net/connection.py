@@ -11,9 +11,9 @@ import contextlib
 import os
 import socket
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from errno import EAGAIN, EINPROGRESS
+from errno import EAGAIN, EINPROGRESS, EISCONN
 from functools import lru_cache, partial
 from typing import Any, Final, TypeVar
 
@@ -21,6 +21,7 @@ from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean
 from watchtower.core.probing.excerpts import masked
 from watchtower.outbound.missing_names import NO_SUCH_NAME, hides_ipv4, is_gone
+from watchtower.probes.attempts import ADDRESSES_MAX, Attempts, ip_of
 from watchtower.probes.failures import LocalError, ProtocolError
 from watchtower.probes.net.late_verification import verify_late
 from watchtower.probes.probe import CURRENT, ProbeRun
@@ -50,7 +51,6 @@ THREADS: Final = 128
 """Threads are started as needed. If the first nameserver is dead, they manage 25 lookups a second."""
 THREAD_WAIT_S: Final = 1.0
 """With a longer wait, each probe would get its thread too late for the lookup, and none would succeed."""
-ADDRESSES_MAX: Final = 8
 _CACHE_SIZE: Final = 4_096
 
 AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
@@ -441,7 +441,7 @@ class Resolver:
         finally:
             run.lookup_s += run.elapsed_s() - began_s
         run.enter("")
-        run.resolved.update(info[4][0] for info in found)
+        run.resolved = [ip_of(info[4]) for info in found]
         return found[:ADDRESSES_MAX]
 
     def _submit(self, host: str, port: int, family: int) -> Future[list[AddressInfo]]:
@@ -508,6 +508,25 @@ async def dial(info: AddressInfo, run: ProbeRun) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+async def try_each(ips: Sequence[str], port: int, attempts: Attempts) -> None:
+    """Connect to all addresses at once, and record how each attempt ends: EISCONN if it is accepted."""
+
+    async def attempt(ip: str) -> None:
+        attempts[ip] = 0
+        try:
+            family, kind, proto, _, address = socket.getaddrinfo(
+                ip, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+            )[0]
+            with socket.socket(family, kind, proto) as sock:
+                await connect(sock, address)
+        except OSError as error:
+            attempts[ip] = error.errno or 0
+        else:
+            attempts[ip] = EISCONN
+
+    await asyncio.gather(*map(attempt, ips))
 
 
 async def connect(sock: socket.socket, address: tuple[Any, ...]) -> None:

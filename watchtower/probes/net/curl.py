@@ -13,13 +13,14 @@ import os
 import select
 import selectors
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, Protocol
 
 import pycurl
 from msgspec import Struct
 
 from watchtower.core.probing.conditions import Condition
+from watchtower.probes.attempts import ip_of
 from watchtower.probes.net.body import BODY_BYTES_MAX, Body, BodyReader
 from watchtower.probes.net.certificates import CHAIN_MAX, Certificate, ders_in, read_chain
 
@@ -61,12 +62,16 @@ class Easy(pycurl.Curl):
         self.sockets.append(fd)
         return pycurl.SOCKOPT_OK
 
-    def is_connected(self) -> bool:
-        """Whether TCP is connected on one of the sockets, before libcurl closes them."""
+    def is_connected(self, to: Collection[str] = ()) -> bool:
+        """Whether TCP is connected on one of the sockets, before libcurl closes them.
+
+        The descriptor of a failed attempt may belong to another probe by now. `to` limits the addresses.
+        """
         for fd in self.sockets:
             with contextlib.suppress(OSError), socket.socket(fileno=os.dup(fd)) as same:
-                same.getpeername()
-                return same.type == socket.SOCK_STREAM
+                ip = ip_of(same.getpeername())
+                if not to or ip in to:
+                    return same.type == socket.SOCK_STREAM
         return False
 
 

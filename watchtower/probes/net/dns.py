@@ -35,7 +35,7 @@ from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean
 from watchtower.outbound.uplinks import RESOLV_CONF, nameservers_in
 from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
-from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, readable
+from watchtower.probes.net.connection import AddressInfo, Resolver, readable
 
 PAYLOAD_BYTES: Final = 1_232
 """The EDNS buffer size that avoids fragmentation on all networks (DNS flag day 2020)."""
@@ -308,7 +308,7 @@ async def resolve_at(host: str, system: Resolver, *, ip: str, server: str) -> li
     replies = await asyncio.gather(*(_reply(resolver, host, kind) for kind in _TYPES[ip]))
     found = [address for reply in replies if isinstance(reply, list) for address in reply]
     if found:
-        return found[:ADDRESSES_MAX]
+        return found
     # A missing record type is normal; any other error takes precedence.
     number = next((reply for reply in replies if reply != socket.EAI_NODATA), socket.EAI_NODATA)
     raise socket.gaierror(number, f"asked {server}")

@@ -178,7 +178,7 @@ class Ping:
         self._sent.append((sock, sock.send(waiting, self._data, address)))
 
     async def answer(self, within_s: float) -> EchoReply | None:
-        """The reply, or None after `within_s`. Raises OSError if the host is reported unreachable."""
+        """The reply, or None after `within_s`. Raises OSError with an unreachable address as `filename`."""
         try:
             async with asyncio.timeout(within_s):
                 return await asyncio.shield(self._settled)
@@ -288,7 +288,7 @@ class _IcmpSocket:
         _, _, _, ident, sequence = struct.unpack_from("!BBHHH", echo)
         waiting = self._waiting.get(sequence)
         if waiting is not None and (not self._is_raw or ident == self._ident):
-            waiting.ping.settle(OSError(number, "unreachable"))
+            waiting.ping.settle(OSError(number, "unreachable", waiting.ip))
 
     def _read_errors(self) -> None:
         """Drain the error queue, through which an unprivileged socket receives ICMP errors."""

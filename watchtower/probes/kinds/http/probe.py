@@ -7,9 +7,12 @@ are met, or at the deadline. Requests and errors are in net/http.py, the transfe
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import errno
 import re
 import socket
 from collections.abc import Awaitable
+from itertools import chain, zip_longest
 from typing import Any, Final
 
 import pycurl
@@ -21,8 +24,10 @@ from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds, plural, without_secrets
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Repeated, is_negative
+from watchtower.probes.attempts import ADDRESSES_MAX, Attempts, ip_of, tried
 from watchtower.probes.failures import (
     FAILURES,
+    LOCAL_ERRORS,
     REFUSALS,
     ProtocolError,
     reason_of,
@@ -42,7 +47,7 @@ from watchtower.probes.net.certificates import (
     with_weakest,
 )
 from watchtower.probes.net.charsets import Decoder
-from watchtower.probes.net.connection import Resolver
+from watchtower.probes.net.connection import Resolver, try_each
 from watchtower.probes.net.curl import ENOUGH, SLOW_AFTER_S, Easy, Headers, sent_certificate
 from watchtower.probes.net.http import (
     REDIRECTS,
@@ -70,6 +75,8 @@ from watchtower.probes.tools import Tools
 EARLY_MS: Final = 5
 SPARE_S: Final = 0.2
 """This long before the deadline, an endless response is evaluated as received so far."""
+_SURVEY_S: Final = 1.0
+"""How long the addresses of a host are tried again, to learn the error of each."""
 _STREAMS: Final = (
     "text/event-stream",
     "multipart/x-mixed-replace",
@@ -330,6 +337,7 @@ async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRu
     except asyncio.CancelledError:
         _record_timings(request, easy, run, began_boot, is_complete=False)
         _record_reach(request, easy, run)
+        _record_attempts(request, easy, run, poller.surveyed, is_timeout=True)
         raise
     finally:
         poller.stop()
@@ -343,9 +351,19 @@ async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRu
         error.seen = sent_certificate(easy)
     if isinstance(error, HandshakeError | HungUpError):
         error.request = request
-    if error is not None:
-        raise error
-    return code != ENOUGH
+    if error is None:
+        return code != ENOUGH
+    if code == pycurl.E_OPERATION_TIMEDOUT:
+        _record_attempts(request, easy, run, poller.surveyed, is_timeout=True)
+    elif code == pycurl.E_COULDNT_CONNECT and isinstance(error, OSError):
+        began_s = run.elapsed_s()
+        await poller.survey(min(_SURVEY_S, run.diagnosis_budget_s()))
+        run.overhead_s += run.elapsed_s() - began_s
+        _record_attempts(request, easy, run, poller.surveyed, is_timeout=False)
+        if request.target.http_version == "3" and 0 < len(tried(run.attempts)) < len(run.attempts):
+            # QUIC reports a closed port without an errno, so this one is of an address without a route.
+            error = ConnectionRefusedError()
+    raise error
 
 
 async def _addresses(
@@ -364,18 +382,14 @@ async def _addresses(
         run.enter("resolve")
         found = await resolve_at(host, resolver, ip=ip, server=server)
         run.enter("")
-        run.resolved = set(found)
-        return found
+        run.resolved = found
+        return found[:ADDRESSES_MAX]
     infos = await resolver.lookup(host, port, _FAMILIES[ip])
-    # A link-local address is usable only with its scope.
-    return [
-        f"{where[0]}%{where[3]}" if len(where) == 4 and where[3] else str(where[0])
-        for _, _, _, _, where in infos
-    ]
+    return [ip_of(info[4]) for info in infos]
 
 
 class _Poller(Struct):
-    """Ends a transfer once enough of its response has come."""
+    """Watches a slow transfer: ends it once enough of its response has come, or learns why none comes."""
 
     request: HttpRequest
     easy: Easy
@@ -383,18 +397,41 @@ class _Poller(Struct):
     run: ProbeRun
     age_s: float = SLOW_AFTER_S
     timer: asyncio.TimerHandle | None = None
+    late_survey: asyncio.TimerHandle | asyncio.Task[None] | None = None
+    surveyed: Attempts | None = None
 
     def check(self) -> None:
         """Check now, then at intervals of half the transfer's age, and last SPARE_S before the deadline."""
+        if self.late_survey is None and len(self.run.resolved) > 1:
+            left_s = self.run.left_s()
+            wait_s = max(left_s - _SURVEY_S, left_s / 2)
+            self.late_survey = asyncio.get_running_loop().call_later(wait_s, self._survey_unless_connected)
         if _is_enough(self.request, self.easy, self.tools, self.run):
             self.tools.engine().end(self.easy)
         elif (pause_s := min(self.age_s / 2, self.run.left_s() - SPARE_S)) > 0:
             self.age_s += pause_s
             self.timer = asyncio.get_running_loop().call_later(pause_s, self.check)
 
+    def _survey_unless_connected(self) -> None:
+        if self.easy.sockets and not self.easy.is_connected(self.run.resolved):
+            self.late_survey = asyncio.create_task(self.survey(_SURVEY_S))
+
+    async def survey(self, within_s: float) -> None:
+        """Try the addresses of a host that has several, because libcurl reports one error for all."""
+        if len(self.run.resolved) < 2 or self.request.target.http_version == "3":
+            return
+        self.surveyed = {}
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                await try_each(self.run.resolved[:ADDRESSES_MAX], self.request.endpoint[1], self.surveyed)
+
     def stop(self) -> None:
         if self.timer is not None:
             self.timer.cancel()
+        if isinstance(self.late_survey, asyncio.Task) and self.late_survey.done():
+            self.late_survey.result()  # a bug in it fails the probe
+        elif self.late_survey is not None:
+            self.late_survey.cancel()
 
 
 def _is_endless(easy: Easy, run: ProbeRun) -> bool:
@@ -469,7 +506,6 @@ def _record_timings(
 
 def _record_reach(request: HttpRequest, easy: Easy, run: ProbeRun) -> None:
     """Record whether the transfer got as far as the server. The phase must be up to date."""
-    run.attempts += len(easy.sockets)
     if (proxy := request.target.proxy) is None:
         run.is_reached |= run.phase != "connect" or easy.was_connected
     elif easy.getinfo(pycurl.HTTP_CONNECTCODE) // 100 == 2:
@@ -478,6 +514,25 @@ def _record_reach(request: HttpRequest, easy: Easy, run: ProbeRun) -> None:
         # Without a tunnel, an HTTP proxy reports its own errors like those of the server.
         is_tunnel = request.is_tls or proxy.reveal().startswith("socks")
         run.is_reached |= is_tunnel or easy.getinfo(pycurl.RESPONSE_CODE) < 400
+
+
+def _record_attempts(
+    request: HttpRequest, easy: Easy, run: ProbeRun, surveyed: Attempts | None, *, is_timeout: bool
+) -> None:
+    """Record the addresses that a transfer has tried, unless it has connected to one."""
+    if run.phase != "connect" or easy.was_connected or (is_timeout and run.by_proxy):
+        return
+    ips = run.resolved[:ADDRESSES_MAX] or [run.ip]
+    if is_timeout:
+        # libcurl opens a socket for each address. It begins with IPv6, and alternates between the families.
+        turns = zip_longest([ip for ip in ips if ":" in ip], [ip for ip in ips if ":" not in ip])
+        ips = [ip for ip in chain.from_iterable(turns) if ip][: len(easy.sockets)]
+    run.attempts = dict.fromkeys(ips, 0)
+    for ip, number in (surveyed or {}).items():
+        run.is_reached |= number == errno.EISCONN and request.target.proxy is None
+        # A shortage in the survey must not hide the failure that libcurl has seen.
+        if number not in LOCAL_ERRORS:
+            run.attempts[ip] = 0 if number == errno.EISCONN else number
 
 
 def _phase_ends(request: HttpRequest, easy: Easy) -> list[tuple[str, int]]:

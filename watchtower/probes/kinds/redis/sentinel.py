@@ -63,7 +63,9 @@ async def ask_sentinels(target: RedisTarget, tools: Tools, run: ProbeRun) -> Sen
                 answer = failure(error, auxiliary)
         run.overhead_s += auxiliary.elapsed_s()
         if isinstance(answer, Failure):
-            failures.append(replace(answer, text=f"Sentinel {format_address((host, port))}: {answer.text}"))
+            text = f"Sentinel {format_address((host, port))}: {answer.text}"
+            # A closed Sentinel does not show that the primary is unreachable.
+            failures.append(replace(answer, text=text, is_unanswered=False))
         elif answer.has_quorum:
             return answer
         else:

@@ -23,6 +23,7 @@ from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, is_negative
+from watchtower.probes.attempts import ip_of
 from watchtower.probes.failures import (
     FAILURES,
     ProtocolError,
@@ -230,7 +231,7 @@ def _session(resolver: Resolver) -> aiohttp.ClientSession:
     tracing.on_connection_create_end.append(_connected)
     tracing.on_request_redirect.append(_redirected)
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(
+        connector=_Connector(
             limit=0,
             force_close=True,
             use_dns_cache=False,
@@ -303,6 +304,16 @@ class _BoundedResponse(aiohttp.ClientResponse):
             del protocol.data_received
 
 
+class _Connector(aiohttp.TCPConnector):
+    """Tries the addresses once. aiohttp would try again with fewer, and report only the last error."""
+
+    async def _wrap_create_connection(self, *args: Any, addr_infos: list[Any], **more: Any) -> Any:
+        try:
+            return await super()._wrap_create_connection(*args, addr_infos=addr_infos, **more)
+        finally:
+            addr_infos.clear()
+
+
 class _ResolverAdapter(AbstractResolver):
     """Adapts the shared resolver to aiohttp, and starts the phase `connect`."""
 
@@ -325,10 +336,9 @@ class _ResolverAdapter(AbstractResolver):
 
 def _result(name: str, info: AddressInfo) -> ResolveResult:
     family, _, proto, _, address = info
-    scope = f"%{address[3]}" if len(address) == 4 and address[3] else ""
     return ResolveResult(
         hostname=name,
-        host=f"{address[0]}{scope}",
+        host=ip_of(address),
         port=address[1],
         family=family,
         proto=proto,
