@@ -16,6 +16,8 @@ from watchtower.cli.main import main
 from watchtower.config.conditions import parse_condition
 from watchtower.config.loader import load
 from watchtower.core.probing.conditions import judge
+from watchtower.probes.evaluation import failure_of
+from watchtower.probes.probe import Observation
 
 Rows = list[dict[str, Any]]
 MONITOR = {"name": "shop", "type": "http", "url": "https://shop.test/", "interval": 60, "active": 1}
@@ -468,3 +470,37 @@ def test_a_blank_name_does_not_cost_the_page(tmp_path: Path) -> None:
 def test_a_keyword_with_head_is_reported(tmp_path: Path) -> None:
     monitor = {"type": "keyword", "keyword": "Fatal", "invert_keyword": 1, "method": "HEAD"}
     assert "shop: a response to HEAD has no body" in imported(tmp_path, [monitor])[1]
+
+
+@pytest.mark.parametrize(
+    ("state", "opinion"),
+    [
+        ({}, "up"),
+        ({"Health": None}, "up"),
+        ({"Health": {"Status": "none"}}, "up"),
+        ({"Health": {"Status": ""}}, "up"),
+        ({"Health": {"Status": "healthy"}}, "up"),
+        ({"Health": {"Status": "starting"}}, "degraded"),
+        ({"Health": {"Status": "unhealthy"}}, "down"),
+        ({"Status": "restarting", "Restarting": True}, "down"),
+        ({"Status": "restarting", "Restarting": True, "Health": {"Status": "starting"}}, "down"),
+        ({"Status": "paused", "Paused": True, "Health": {"Status": "healthy"}}, "down"),
+        ({"Status": "exited", "Running": False}, "down"),
+    ],
+)
+def test_the_states_of_a_container(tmp_path: Path, state: dict[str, Any], opinion: str) -> None:
+    """Docker calls a container `Running` while it is paused, and between the crashes of a loop."""
+    monitor = {"type": "docker", "docker_host": 1, "docker_container": "shop"}
+    hosts = [{"docker_type": "tcp", "docker_daemon": "tcp://docker.test:2375"}]
+    imported(tmp_path, [monitor, monitor | {"name": "gone", "upside_down": 1}], docker_host=hosts)
+    services = load(tmp_path / "out.yaml", peer=None, environ={}).services
+    running = {"Status": "running", "Running": True, "Paused": False, "Restarting": False}
+    answer = Observation(
+        text="", facts={"reachable": True, "status": 200, "json": {"State": running | state}}
+    )
+
+    def opinion_of(name: str) -> str:
+        failure = failure_of(services[name], answer, 0.0, ())
+        return failure.opinion if failure else "up"
+
+    assert (opinion_of("shop"), opinion_of("gone")) == (opinion, "up" if opinion == "down" else "down")

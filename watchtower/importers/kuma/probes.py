@@ -215,10 +215,11 @@ def _docker(monitor: Row, host: Row, lost: list[str]) -> Probe:
         "url": f"{daemon}/containers/{quote(monitor.required('docker_container'), safe='')}/json",
         "expect": [
             "status == 200",
-            "json.State.Running == true",
-            "not json.State.Paused == true",
+            # `Running` is also true while a container is paused, or waits for its next restart.
+            "json.State.Status == running",
             "not json.State.Health.Status == unhealthy",
         ],
+        "warn": None if monitor["upside_down"] else "not json.State.Health.Status == starting",
     }
 
 
