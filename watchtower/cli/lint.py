@@ -28,7 +28,7 @@ from watchtower.core.formatting import listed
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
 from watchtower.core.rules import matching
-from watchtower.core.rules.channels import has_other_use, read_by_people
+from watchtower.core.rules.channels import misused_switches, read_by_people
 from watchtower.core.rules.reachability import accepts_unreachable
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.schema.prometheus import USUAL_LABELS
@@ -309,14 +309,12 @@ def _wide_inhibitions(settings: Settings) -> Iterator[str]:
 
 
 def _misused_switches(settings: Settings) -> Iterator[str]:
-    for name in filter(settings.is_switch, settings.alert_channels):
-        if has_other_use(name, settings) or any(
-            name in one.notify and not one.match for one in settings.routes
-        ):
-            yield (
-                f"notify.{name} is a dead man's switch but also gets other alerts, which reset it and which "
-                "nobody reads there: name it only in the route of the alert that always fires."
-            )
+    for name, keys in misused_switches(settings):
+        yield (
+            f"notify.{name} is a dead man's switch but also gets other alerts "
+            f"({listed(keys, _NAMES_SHOWN_MAX)}), which reset it and which nobody reads there: name it only "
+            "in the route that matches the `alertname` of the alert that always fires, with a `repeat`."
+        )
 
 
 def _possible_facts(settings: Settings) -> list[matching.Facts]:

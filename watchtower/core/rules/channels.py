@@ -7,6 +7,7 @@ imported from Alertmanager has one as a channel: the receiver of the alert that 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 from watchtower.core.schema.label_matchers import examples
 from watchtower.core.schema.routes import Route
 from watchtower.core.secret import Secret
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Channel, Settings
 
 ALWAYS_FIRING: Final = re.compile(r"\*?(watchdog|dead_?m[ae]n\w*|heartbeat|always_?firing)\*?", re.IGNORECASE)
 _SWITCH_HOSTS: Final = ("hc-ping.com", "nosnch.in", "cronitor.link")
@@ -45,12 +46,9 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
     A switch has the address of a watchdog ping or of a known provider, or gets only the alert that always
     fires. A webhook that gets only alerts of a given name, or only frequent reminders, may be one.
     """
-    pings = [settings.watchdog.ping, *settings.watchdog.peer_pings.values()]
-    addresses = {_address(url) for url in pings if url is not None}
     certain, possible = list[str](), list[str]()
     for name, channel in settings.alert_channels.items():
-        address = _address(channel.url)
-        if channel.dead_mans_switch or address in addresses or address.partition("/")[0] in _SWITCH_HOSTS:
+        if channel.dead_mans_switch or _has_address_of_switch(channel, settings):
             continue
         routes = [route for route in settings.routes if name in route.notify]
         is_switch = all(map(_is_always_firing, routes))
@@ -65,6 +63,48 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
 def first_channel(settings: Settings) -> tuple[str, ...]:
     """The default channel, if any. Dead man's switches are skipped, because nobody reads them."""
     return next(((name,) for name in settings.alert_channels if not settings.is_switch(name)), ())
+
+
+def misused_switches(settings: Settings) -> Iterator[tuple[str, list[str]]]:
+    """The dead man's switches that can get more than the alert that always fires, with the keys to blame."""
+    for name, channel in settings.channels.items():
+        is_marked = channel.dead_mans_switch
+        if not (_has_address_of_switch(channel, settings) if is_marked is None else is_marked):
+            continue
+        keys = [f"routes[{index}]" for index in _other_routes(name, settings)]
+        keys += _other_uses(name, settings)
+        keys += [f"status_pages.{page}" for page, one in settings.status_pages.items() if name in one.notify]
+        keys += ["audit.notify"] if name == settings.audit.notify else []
+        if keys:
+            yield name, keys
+
+
+def _other_routes(name: str, settings: Settings) -> list[int]:
+    """The positions of the routes to a switch that match more than the alert that always fires."""
+    routes = {index: route for index, route in enumerate(settings.routes) if name in route.notify}
+    others = [index for index, route in routes.items() if not _is_always_firing(route)]
+    if len(others) < len(routes):
+        return others
+    # That alert may have a name of the operator's choice.
+    feeding = next((index for index in others if _repeats_one_alert(routes[index])), None)
+    return [index for index in others if index != feeding]
+
+
+def _repeats_one_alert(route: Route) -> bool:
+    for matcher in route.match:
+        names = () if matcher.is_not else examples(matcher)
+        is_literal = len(names) == 1 and names == matcher.patterns and not {"*", "?"} & set(names[0])
+        # kube-prometheus gives this severity to Watchdog.
+        if is_literal and (matcher.label == "alertname" or (matcher.label, *names) == ("severity", "none")):
+            return bool(route.repeat_s)
+    return False
+
+
+def _has_address_of_switch(channel: Channel, settings: Settings) -> bool:
+    pings = [settings.watchdog.ping, *settings.watchdog.peer_pings.values()]
+    address = _address(channel.url)
+    is_pinged = any(_address(url) == address for url in pings if url is not None)
+    return is_pinged or address.partition("/")[0] in _SWITCH_HOSTS
 
 
 def _address(url: Secret) -> str:
@@ -90,13 +130,23 @@ def _may_ping(route: Route) -> bool:
 
 def has_other_use(name: str, settings: Settings) -> bool:
     """True if anything but a route sends alerts to the channel."""
-    default = first_channel(settings) if settings.default_alert is None else settings.default_alert
-    if any(not route.match and not route.active for route in settings.routes):
-        default = ()
-    return (
-        name in (*default, settings.cluster.without_quorum.notify)
-        or any(name == one.fallback for one in settings.channels.values())
-        or any(name in one.people for one in settings.rotations.values())
-        or any(name in step.notify for steps in settings.escalations.values() for step in steps)
-        or any(name in (one.alert or ()) for one in settings.services.values())
+    return any(_other_uses(name, settings))
+
+
+def _other_uses(name: str, settings: Settings) -> Iterator[str]:
+    """The keys, other than routes, that send alerts to the channel."""
+    if all(route.match or route.active for route in settings.routes):
+        if settings.default_alert is None and name in first_channel(settings):
+            yield "as the first channel"
+        if name in (settings.default_alert or ()):
+            yield "defaults.alert"
+    if name == settings.cluster.without_quorum.notify:
+        yield "cluster.without_quorum.notify"
+    yield from (f"notify.{key}.fallback" for key, one in settings.channels.items() if name == one.fallback)
+    yield from (f"rotations.{key}" for key, one in settings.rotations.items() if name in one.people)
+    for key, steps in settings.escalations.items():
+        if any(name in step.notify for step in steps):
+            yield f"escalation.{key}"
+    yield from (
+        f"services.{key}.alert" for key, one in settings.services.items() if name in (one.alert or ())
     )

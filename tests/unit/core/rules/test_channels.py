@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
 from watchtower.cli import lint
+from watchtower.cli.lint import warnings
 from watchtower.config.loader import load
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
@@ -63,3 +65,59 @@ def test_check_does_not_take_a_switch_for_a_second_channel(tmp_path: Path) -> No
     assert listeners("chat", settings) == ()
     expected = "notify.chat is the only channel besides a dead man's switch (ping): "
     assert any(text.startswith(expected) for text in lint.warnings(settings))
+
+
+SWITCH = "notify: {chat: 'json://chat.example', ping: {url: 'json://ping.example', dead_mans_switch: true}}\n"
+FEED = "{match: {alertname: Watchdog}, notify: ping, repeat: 1m}"
+FED = f"{SWITCH}routes: [{FEED}]\n"
+
+
+def with_route(match: str, first: str = FEED) -> str:
+    return f"{SWITCH}routes: [{first}, {{match: {match}, notify: [chat, ping], repeat: 1m}}]\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "keys"),
+    [
+        (FED, ""),
+        (FED.replace(", repeat: 1m", ""), ""),
+        (FED.replace("Watchdog", "PipelineAlive"), ""),
+        (FED.replace("Watchdog", "[Watchdog, InfoInhibitor]"), ""),
+        (FED.replace("Watchdog", "Watchdog, team: web"), ""),
+        (FED.replace("{alertname: Watchdog}", "['alertname=~\"Watchdog|DeadMansSwitch\"']"), ""),
+        (FED.replace("{alertname: Watchdog}", "['severity=\"none\"']"), ""),
+        (with_route("{severity: critical}"), "routes[1]"),
+        (with_route("{alertname: DiskFull}"), "routes[1]"),
+        (with_route("{team: web}", FEED.replace("Watchdog", "PipelineAlive")), "routes[1]"),
+        (FED.replace("Watchdog", "DiskFull").replace(", repeat: 1m", ""), "routes[0]"),
+        *(
+            (FED.replace("{alertname: Watchdog}", match), "routes[0]")
+            for match in (
+                "{alertname: '!Watchdog'}",
+                "{alertname: [Watchdog, DiskFull]}",
+                "{alertname: 'Disk*'}",
+                "['alertname=~\"Watchdog|Disk.+\"']",
+                "['alertname=~\"Disk[0-9]+\"']",
+                "['alertname=~\"Watchdog|(a|b)+[^x]{2,}c?\"']",
+                "{team: web}",
+            )
+        ),
+        (FED + "defaults: {alert: ping}\n", "defaults.alert"),
+        (FED + "services: {web: {url: 'tcp://192.0.2.1:80', alert: ping}}\n", "services.web.alert"),
+        (FED + "escalation: {night: [{notify: chat}, {after: 5m, notify: ping}]}\n", "escalation.night"),
+        (FED + "rotations: {duty: {people: [chat, ping], every: monday 09:00}}\n", "rotations.duty"),
+        (FED + "audit: {notify: ping}\n", "audit.notify"),
+        (
+            FED.replace("'json://chat.example'", "{url: 'json://c.example', fallback: ping}"),
+            "notify.chat.fallback",
+        ),
+        (
+            with_route("{team: web}").replace("ping.example', dead_mans_switch: true", "hc-ping.com/a'"),
+            "routes[1]",
+        ),
+        (with_route("{team: web}").replace("ping.example", "hc-ping.com/a").replace("true", "false"), ""),
+    ],
+)
+def test_check_names_what_else_reaches_a_switch(tmp_path: Path, text: str, keys: str) -> None:
+    found = re.findall(r"also gets other alerts \((.*?)\)", "\n".join(warnings(read(tmp_path, text))))
+    assert found == ([keys] if keys else [])
