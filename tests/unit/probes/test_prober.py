@@ -33,6 +33,20 @@ def http(name: str, value: str) -> HttpTarget:
         (http("X-Key", "s3cret-key"), "s3cret-ke s3cret-key", "s3cret-ke ***"),
         (http("X-Key", "short"), "short words are no secrets", "short words are no secrets"),
         (http("Accept", "application/json"), "not application/json", "not application/json"),
+        *(
+            (http(name, value), f"to {value}", f"to {value}")
+            for name, value in (
+                ("Host", "shop.example.com"),
+                ("x-forwarded-host", "shop.example.com"),
+                ("X-Forwarded-For", "192.0.2.1"),
+                ("X-Requested-With", "XMLHttpRequest"),
+                ("Referer", "https://shop.example.com/cart"),
+            )
+        ),
+        (http("Referer", "s3cret-word"), "from s3cret-word", "from ***"),
+        (http("Referer", "https://shop.example.com/?key=s3cret-word"), "no s3cret-word", "no ***"),
+        (http("Forwarded", "host=shop.test;secret=hunter22"), "shop.test hunter22", "shop.test ***"),
+        (http("Sec-WebSocket-Protocol", "s3cret-word"), "no s3cret-word", "no ***"),
         (
             TcpTarget(host="h", port=1, send=Secret("AUTH s3cret-word\r\n")),
             "? AUTH s3cret-word",

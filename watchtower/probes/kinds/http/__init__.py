@@ -45,8 +45,21 @@ _PROXIES: Final = {"http": "http", "https": "https", "socks5": "socks5h", "socks
 _FEATURES: Final = {"2": 1 << 16, "3": 1 << 25}
 """CURL_VERSION_HTTP2 and CURL_VERSION_HTTP3."""
 _PUBLIC_HEADERS: Final = frozenset(
-    ("accept", "accept-encoding", "accept-language", "cache-control", "content-type", "origin", "user-agent")
-)
+    (
+        "accept", "accept-charset", "accept-encoding", "accept-language", "access-control-request-headers",
+        "access-control-request-method", "cache-control", "connection", "content-encoding",
+        "content-language", "content-type", "host", "origin", "pragma", "range", "sec-fetch-dest",
+        "sec-fetch-mode", "sec-fetch-site", "te", "upgrade", "user-agent", "x-forwarded-for",
+        "x-forwarded-host", "x-forwarded-prefix", "x-forwarded-proto", "x-forwarded-scheme",
+        "x-forwarded-server", "x-http-method-override", "x-original-host", "x-real-ip", "x-requested-with",
+    )
+)  # fmt: skip
+"""Their values are not masked in results, where the same names, addresses and words occur."""
+_PUBLIC_PARTS: Final = {
+    "forwarded": re.compile(r"\b(?:by|for|host|proto)=[^;,]*", re.IGNORECASE),
+    "referer": re.compile(r"^https?://[^?#@]*$", re.IGNORECASE),
+}
+"""Other values of these headers can be passwords: S3 accepts one in Referer, and Sanic in Forwarded."""
 _HEADER: Final = re.compile(r"header\.[A-Za-z0-9!#$%&'*+.^_`|-]{1,80}")
 _HEALTH_STATES: Final = "[`up`, `degraded`, `down`, `unknown`](health-endpoints.md#conditions)"
 _PASSWORD: Final = Key(HEADER_VALUE, "never shown", name="password", required=True, secret=True)
@@ -246,6 +259,9 @@ def _secret_parts(name: str, value: str) -> Iterator[str]:
     """The secrets in one header: its value, the password of basic authentication, or the cookie values."""
     if name.lower() == "cookie":
         yield from (pair.partition("=")[2] for pair in value.split(";"))
+        return
+    if public := _PUBLIC_PARTS.get(name.lower()):
+        yield public.sub("", value)
         return
     scheme, _, rest = value.partition(" ")
     yield rest if rest and scheme.lower() in ("basic", "bearer") else value
