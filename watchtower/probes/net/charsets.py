@@ -1,4 +1,7 @@
-"""Decodes a body as browsers do (WHATWG Encoding): by BOM, declared charset, UTF-8, then windows-1252."""
+"""Decodes a body as browsers do (WHATWG Encoding).
+
+The order is: BOM, Content-Type, `<meta>`, XML declaration, UTF-8, then windows-1252.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +12,19 @@ from typing import Final
 
 import webencodings
 
-_CHARSET: Final = re.compile(r"charset\s*=\s*(?:[\"']\s*)?([\w.:+-]{1,40})", re.IGNORECASE | re.ASCII)
+_LABEL: Final = r"(?P<label>[\w.:+-]{1,40})"
+_CHARSET: Final = re.compile(
+    rf"""(?<![\w-])(?<!=")charset\s*=\s*(?:(?P<quote>["'])\s*)?{_LABEL}(?:\s*(?P=quote))?""",
+    re.IGNORECASE | re.ASCII,
+)
+_XML_ENCODING: Final = re.compile(rf"""<\?xml\s[^>]*?\bencoding\s*=\s*["']{_LABEL}["']""", re.ASCII)
 _NO_CHARSETS: Final = ("idna", "punycode", "undefined", "unicode-escape", "raw-unicode-escape", "utf-7")
 """Text codecs of Python that no browser has. Some raise, and some take quadratic time."""
 _NO_TEXT: Final = ("replacement", "x-user-defined")
-"""These encodings of the standard discard the text, so that `not body contains` would always hold."""
+"""These encodings of the standard discard the text, so that `not body contains` would always hold.
+
+Python knows them once w3lib is imported.
+"""
 _SUPERSETS: Final = {"gbk": "gb18030", "iso2022_jp": "iso2022_jp_ext"}
 """The codecs that are closer to the standard than those that webencodings chooses."""
 _EXTENDED: Final = ("gb18030", "big5hkscs", "euc_jp", "iso2022_jp_ext")
@@ -28,8 +39,11 @@ _BOMS: Final = (
 )
 _NOT_LITERAL: Final = re.compile(r"[\ufffd\ufeff\ud800-\udfff]")
 """The characters that decoding UTF-8 adds, removes or never yields."""
-_META_BYTES: Final = 1_024
-"""How far into an HTML page its charset is searched for."""
+_XML_IN_UTF16: Final = {"<?x".encode(name): name for name in ("utf-16-le", "utf-16-be")}
+_PRESCAN_BYTES: Final = 1_024
+"""The standard requires a declaration to be this near the beginning."""
+_HEAD_BYTES_MAX: Final = 262_144
+"""Browsers look further while the `<head>` lasts. This much takes a few milliseconds at worst."""
 
 
 def text_of(raw: bytes, content_type: str) -> str:
@@ -42,11 +56,7 @@ class Decoder:
 
     def __init__(self, beginning: bytes, content_type: str) -> None:
         marked = next((name for mark, name in _BOMS if beginning.startswith(mark)), "")
-        named = marked or _codec(content_type)
-        if not named and "html" in content_type.lower():
-            named = _codec(beginning[:_META_BYTES].decode("latin-1"))
-            if named.startswith(("utf-16", "utf-32")):  # the tag could not have been read in these
-                named = "utf-8"
+        named = marked or _codec_in(_CHARSET.search(content_type)) or _declared(beginning, content_type)
         self._decoder = codecs.getincrementaldecoder(named or "utf-8")("replace" if named else "strict")
         self._codec = named
         self._extensions_left = _EXTENSIONS_MAX if named in _EXTENDED else 0
@@ -93,20 +103,53 @@ class Decoder:
             self._decoder.errors = "replace"
 
 
-def _codec(text: str) -> str:
-    """The codec for the charset declared in `text`, or "". Beyond the standard, Python's labels apply."""
-    named = _CHARSET.search(text)
-    if named is None:
+def _declared(beginning: bytes, content_type: str) -> str:
+    """The codec that an HTML or XML document declares for itself, or ""."""
+    media_type = content_type.partition(";")[0].strip().lower()
+    is_xml = "xml" in media_type
+    is_html = "html" in media_type if media_type else beginning[:_PRESCAN_BYTES].lstrip().startswith(b"<")
+    if not (is_xml or is_html):
         return ""
-    standard = webencodings.lookup(named[1])
+    if beginning[:6] in _XML_IN_UTF16:
+        return _XML_IN_UTF16[beginning[:6]]
+    named = "" if is_xml else _of_meta(beginning)
+    named = named or _codec_in(_XML_ENCODING.match(beginning[:_PRESCAN_BYTES].decode("latin-1")))
+    # The declaration could not have been read in these.
+    return "utf-8" if named.startswith(("utf-16", "utf-32")) else named
+
+
+def _of_meta(beginning: bytes) -> str:
+    """The codec that a `<meta>` names, by the prescan of the WHATWG HTML standard; or ""."""
+    from w3lib.encoding import html_body_declared_encoding as prescan  # noqa: PLC0415 - few pages need it
+
+    # w3lib would prefer an XML declaration, but it finds none after a space.
+    head = b" " + beginning[:_HEAD_BYTES_MAX]
+    if named := _codec(prescan(head) or ""):
+        return named
+    # It skips labels beyond the standard, and quoted ones in `content`. So ask whether UTF-8 counts there.
+    head = head[:_PRESCAN_BYTES]
+    for found in _CHARSET.finditer(head.decode("latin-1")):
+        relabelled = head[: found.start()] + b"charset=utf-8 " + head[found.end() :]
+        if prescan(relabelled) == "utf-8" and (named := _codec_in(found)):
+            return named
+    return ""
+
+
+def _codec_in(found: re.Match[str] | None) -> str:
+    return _codec(found["label"]) if found else ""
+
+
+def _codec(label: str) -> str:
+    """The codec for a label, or "". Beyond the standard, Python's labels apply."""
+    standard = webencodings.lookup(label)
     if standard is not None and standard.name not in _NO_TEXT:
         name: str = standard.codec_info.name
         return _SUPERSETS.get(name, name)
     try:
-        known = codecs.lookup(named[1])
+        known = codecs.lookup(label)
     except LookupError:
         return ""
-    if not known._is_text_encoding or known.name in _NO_CHARSETS:  # noqa: SLF001 - rejects codecs such as `rot13`
+    if not known._is_text_encoding or known.name in _NO_CHARSETS + _NO_TEXT:  # noqa: SLF001 - as `rot13`
         return ""
     return f"{known.name}-le" if known.name in ("utf-16", "utf-32") else known.name
 

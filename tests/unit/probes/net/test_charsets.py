@@ -39,6 +39,91 @@ def test_a_page_that_calls_itself_utf16_in_ascii_is_utf8(label: str) -> None:
     assert text_of(page.encode(), "text/html") == page
 
 
+META, OTHER = '<meta charset="koi8-r">', '<meta charset="gbk">'
+XML = '<?xml version="1.0" encoding="koi8-r"?>'
+
+
+@pytest.mark.parametrize(
+    ("content_type", "beginning"),
+    [
+        *(
+            ("text/html", before + META)
+            for before in (
+                '<script src="a.js" charset="gbk"></script>',
+                f"<!-- {OTHER} -->",
+                "<!-->",
+                f"<!--[if IE]>{OTHER}<![endif]-->",
+                f"<script>write('{OTHER}')</script>",
+                f"<link title='{OTHER}'>",
+                '<meta name="description" content="charset=gbk">',
+                '<meta data-charset="gbk">',
+                '<meta charset="klingon">',
+                '<style>@charset "gbk";</style>',
+                "<head>" + "<link rel=a href=b>" * 2_000,
+                XML.replace("koi8-r", "gbk"),
+            )
+        ),
+        ("text/html", "<META CHARSET=KOI8-R>"),
+        ("text/html", META + OTHER),
+        ("text/html", '<meta content="text/html; charset=koi8-r" http-equiv="Content-Type">'),
+        (
+            "text/html",
+            f"""<!-- {OTHER} --><meta http-equiv=content-type content="text/html; charset='koi8-r'">""",
+        ),
+        ("text/html", XML),
+        ("text/html; charset=klingon", META),
+        ('text/html; name="charset=gbk"', META),
+        ("text/html; charset=koi8-r", OTHER),
+        ("", "<html>" + META),
+        ("", XML),
+        ("application/xml", XML),
+        ("application/rss+xml", XML + OTHER),
+        ("application/xhtml+xml", XML + OTHER),
+        ("text/xml", "<?xml version='1.0'\n encoding = 'koi8-r' ?>"),
+        ("text/xml; charset=koi8-r", XML.replace("koi8-r", "gbk")),
+    ],
+    ids=lambda text: text[:50],
+)
+def test_the_declaration_that_counts(content_type: str, beginning: str) -> None:
+    page = f"{beginning}Доллар"
+    assert text_of(page.encode("koi8-r"), content_type) == page
+
+
+@pytest.mark.parametrize(
+    ("content_type", "beginning"),
+    [
+        ("text/html", '<script charset="gbk"></script>'),
+        ("text/html", f"<!-- {META}"),
+        ("text/html", '<meta content="text/html; charset=koi8-r">'),
+        ("text/html", "<body>" + "<p>text" * 200 + META),
+        ("text/plain", META),
+        ("text/plain", XML),
+        ("application/xhtml+xml", META),
+        ("", f'{{"page": "{META}'),
+        ("text/xml", '<?xml version="1.0"?><!-- encoding="koi8-r" -->'),
+        ("text/xml", XML.replace("koi8-r", "utf-16")),
+        ("text/xml", XML.replace("koi8-r", "punycode")),
+    ],
+    ids=lambda text: text[:50],
+)
+def test_what_declares_nothing(content_type: str, beginning: str) -> None:
+    page = f"{beginning}Доллар"
+    assert text_of(page.encode(), content_type) == page
+
+
+@pytest.mark.parametrize("codec", ["utf-16-le", "utf-16-be"])
+def test_xml_in_utf16_without_a_mark(codec: str) -> None:
+    page = '<?xml version="1.0" encoding="UTF-16"?><a>Доллар</a>'
+    assert text_of(page.encode(codec), "text/xml") == page
+
+
+def test_a_label_means_the_same_in_a_page_as_in_the_header() -> None:
+    for label in (*webencodings.LABELS, "cp850", "cp932", "latin_1"):
+        if webencodings.LABELS.get(label) not in ("utf-16le", "utf-16be", "x-user-defined"):
+            page = f'<meta charset="{label}">'.encode() + bytes(range(256))
+            assert text_of(page, "text/html") == text_of(page, f"text/plain; charset={label}"), label
+
+
 def test_no_label_raises() -> None:
     for label in webencodings.LABELS:
         assert text_of(bytes(range(256)) * 2, f"charset={label}")
