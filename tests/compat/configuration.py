@@ -70,8 +70,9 @@ BESIDE: dict[str, dict[str, Any]] = {
 OAUTH2 = {"token_url": "https://example.com/token", "client_id": "shop", "client_secret": "open"}
 BESIDE |= {
     f"services.<service>.auth.oauth2.{key}": {"auth": {"oauth2": OAUTH2}}
-    for key in (*OAUTH2, "scope", "audience", "resource", "auth_method")
+    for key in (*OAUTH2, "scope", "audience", "resource", "auth_method", "ca", "cert")
 }
+BESIDE["services.<service>.auth.oauth2.key"] = {"auth": {"oauth2": OAUTH2 | {"cert": "/etc/shop.pem"}}}
 BESIDE |= {
     f"routes.group_{key}": {"routes": {"group_by": "team"}} for key in ("wait", "interval", "name", "probes")
 }

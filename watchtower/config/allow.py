@@ -190,10 +190,10 @@ def _target_uses(target: Target, at: KeyPath) -> Iterator[Use]:
         yield Use(at, "exec", argv[0], (*argv, *env.items()), tuple(env))
     if path := target.token_file():
         yield Use((*at, "auth", "bearer_file"), "files", path, ("token", path))
-    if isinstance(target, Trusting):
-        for key, path in (("ca", target.ca), ("cert", target.cert), ("key", target.key)):
+    for files in target.pem_files() if isinstance(target, Trusting) else ():
+        for key, path in (("ca", files.ca), ("cert", files.cert), ("key", files.key)):
             if path:
-                yield Use((*at, key), "files", path, ("tls", path))
+                yield Use((*at, *files.at, key), "files", path, ("tls", path))
 
 
 def _ca_uses(entry: object, at: KeyPath) -> Iterator[Use]:

@@ -46,7 +46,12 @@ _LEXEME: Final = re.compile(r"\$\{[^{}]*\}|[\s{}\[\],\"'$|>&*!%@`#]+|[^\s{}\[\],
 _WORD: Final = re.compile(r"[^\s{}\[\],:?'\"-][^\s{}\[\],'\"]*")
 _LINE_KEY: Final = re.compile(r"\s*[A-Za-z0-9_][A-Za-z0-9._-]{0,62}:(?=\s|$)")
 
-_PATH_KEYS: Final = (("ca",), ("cert",), ("key",), ("auth", "bearer_file"), ("exec",), ("exec", 0))
+_PATH_KEYS: Final = (
+    *((*section, key) for section in ((), ("auth", "oauth2")) for key in ("ca", "cert", "key")),
+    ("auth", "bearer_file"),
+    ("exec",),
+    ("exec", 0),
+)
 """Keys of services, channels and the watchdog that are secret unless they hold a path."""
 _COMMENT: Final = re.compile(r"(?:^|[ \t])#")
 _NEIGHBOURS: Final = (0, -1, 1, -2, -3)
@@ -113,7 +118,7 @@ def secret_ranges(path: KeyPath, value: str, *, as_before: bool = False) -> list
     """
     if not FILE.is_public([part for part in path if isinstance(part, str)]):
         key = {"services": path[2:], "notify": path[2:], "watchdog": path[1:]}.get(str(path[0]))
-        is_path = key in _PATH_KEYS and re.fullmatch(r"/[\w./-]+", value)
+        is_path = key in _PATH_KEYS and re.fullmatch(r"/[\w./-]+|system", value)
         ranges = [] if is_path else [(len(_scheme(value)), len(value))]
     elif _may_hold_secrets(value):
         # The ? is kept, so that the replacement of a query is still a query.

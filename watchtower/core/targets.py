@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
-from typing import Annotated, Any, ClassVar, Final, Self, cast
+from typing import Annotated, Any, ClassVar, Final, NamedTuple, Self, cast
 from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
@@ -159,6 +159,15 @@ def url_endpoint(url: str) -> tuple[str, int] | None:
     return (parts.hostname, parts.port or _DEFAULT_PORTS.get(parts.scheme, 0)) if parts.hostname else None
 
 
+class PemFiles(NamedTuple):
+    """The values of `ca`, `cert` and `key` in the section `at` of a service."""
+
+    at: tuple[str, ...]
+    ca: str
+    cert: str
+    key: str
+
+
 class Trusting(Struct, Target, frozen=True, kw_only=True, tag_field="kind"):
     """The base of targets that can use TLS. The paths are secret because PEM text gets pasted there."""
 
@@ -190,6 +199,10 @@ class Trusting(Struct, Target, frozen=True, kw_only=True, tag_field="kind"):
 
     tls_hint: ClassVar[str] = ""
     """How to turn TLS on; empty when these keys are allowed without it."""
+
+    def pem_files(self) -> Iterator[PemFiles]:
+        """The files that probes of this target read for TLS."""
+        yield PemFiles((), self.ca, self.cert, self.key)
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
         """TLS keys that would have no effect."""

@@ -39,10 +39,11 @@ def unreadable_files(settings: Settings) -> list[str]:
     found = [*_unreadable_authorities(settings), *_unreadable_tokens(settings)]
     unusable = cache(_unusable)  # a TLS context is costly, and services share their files
     found += [
-        f"services.{service.name}.{key}: {reason}; its results will be unknown."
+        f"services.{'.'.join((service.name, *files.at, key))}: {reason}; its results will be unknown."
         for service in settings.allowed_for(settings.me)
         if isinstance(service.target, Trusting)
-        for key, reason in unusable(service.target.ca, service.target.cert, service.target.key)
+        for files in service.target.pem_files()
+        for key, reason in unusable(files.ca, files.cert, files.key)
     ]
     more = len(found) - _WARNINGS_MAX
     return [*found[:_WARNINGS_MAX], f"... and {more} more files."] if more > 0 else found

@@ -94,6 +94,11 @@ def test_a_mention_may_be_for_the_fallback(tmp_path):
         "notify: {a: {url: 'jsons://h.test', ca: /c/a}}",
         "watchdog: {ca: /c/a}",
         "services: {a: {url: 'http://h.test', auth: {bearer_file: /c/a}}}",
+        *(
+            "services: {a: {url: 'http://h.test', auth: {oauth2: {token_url: 'https://i.test', client_id: a, "
+            f"auth_method: tls_client_auth, {keys}}}}}}}}}"
+            for keys in ("ca: /c/a, cert: /c/b", "ca: system, cert: /c/a", "cert: /c/b, key: /c/a")
+        ),
     ],
 )
 def test_a_revision_reads_only_a_file_that_the_host_allows(tmp_path, text):

@@ -421,3 +421,17 @@ def test_a_name_in_another_script_gives_way_to_the_host(
 def test_other_differences_are_reported(tmp_path: Path, condition: str, remark: str) -> None:
     text = f"endpoints: [{{name: a, url: 'http://example.com', conditions: ['{condition}']}}]"
     assert remark in "".join(imported(tmp_path, text, WORD="x").report())
+
+
+def test_the_client_certificate_also_goes_to_the_token_endpoint(tmp_path: Path) -> None:
+    text = """
+endpoints:
+  - name: api
+    url: https://api.test/
+    conditions: ["[STATUS] == 200"]
+    client:
+      tls: {certificate-file: /etc/cert.pem, private-key-file: /etc/key.pem}
+      oauth2: {token-url: "https://id.test/token", client-id: me, client-secret: hunter22}
+"""
+    oauth2 = imported(tmp_path, text).services["api"]["auth"]["oauth2"]
+    assert (oauth2["cert"], oauth2["key"]) == ("/etc/cert.pem", "/etc/key.pem")

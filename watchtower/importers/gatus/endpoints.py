@@ -158,6 +158,8 @@ class Endpoint:
             }
             if scope := " ".join(oauth2.texts("scopes")):
                 login["scope"] = scope
+            if not login["token_url"].startswith("http:"):  # Gatus requests the token with the same client
+                login |= {key: self.settings[key] for key in ("cert", "key") if self.settings.get(key)}
             self.settings["auth"] = {"oauth2": login}
             self.notes.append(OAUTH2_IN_HEADER)
 

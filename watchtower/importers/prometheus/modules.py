@@ -15,6 +15,7 @@ from watchtower.importers.result import CannotImport
 from watchtower.importers.section import Section, key_list
 from watchtower.importers.text import operand
 from watchtower.importers.variables import MARKER
+from watchtower.probes.kinds.http import SYSTEM_CA
 
 _STARTTLS: Final = {
     r"^STARTTLS": "smtp",
@@ -169,6 +170,11 @@ def _login(probe: Probe, http: Section) -> dict[str, Any] | None:
         keys["scope"] = " ".join(scopes)
     params = oauth.section("endpoint_params")
     keys |= {key: params.text(key) for key in ("scope", "audience", "resource") if params.text(key)}
+    # The `tls_config` of the target does not apply to the token request.
+    tls = oauth.section("tls_config")
+    keys |= {key: tls.text(f"{key}_file") for key in ("ca", "cert", "key") if tls.text(f"{key}_file")}
+    if http.section("tls_config").text("ca_file"):
+        keys.setdefault("ca", SYSTEM_CA)
     probe.lost.append(OAUTH2_IN_HEADER)
     if params.text("grant_type") not in {"", "client_credentials"}:
         probe.lost.append("the token is requested with the grant type client_credentials")

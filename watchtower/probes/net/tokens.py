@@ -15,6 +15,8 @@ from urllib.parse import quote, urlencode
 import msgspec
 from msgspec import Struct
 
+from watchtower.core.formatting import clean
+from watchtower.core.model import EVIDENCE_TEXT_MAX
 from watchtower.core.secret import Secret
 from watchtower.core.status import Clock
 from watchtower.outbound.threads import Jobs
@@ -34,6 +36,7 @@ _TOKEN_RETRY_S: Final = 2.0
 _TOKEN_LIFETIME_S: Final = 300.0
 """The lifetime of a token without `expires_in`."""
 _TOKEN_LIFETIME_MAX_S: Final = 86_400.0
+_URL_MIN: Final = 40
 TOKEN_BYTES_MAX: Final = 16_384
 
 Ask = Callable[[HttpTarget, ProbeRun], Awaitable[tuple[int, bytes]]]
@@ -129,7 +132,7 @@ class Tokens:
 
 def _parse_token(status: int, body: bytes) -> tuple[Secret, float]:
     """Return the token and its lifetime. Raises ValueError."""
-    if status != 200:
+    if not 200 <= status < 300:  # RFC 6749 says 200, but some providers answer 201
         raise ValueError(f"HTTP {status}{_oauth_error(body)}")
     try:
         granted = msgspec.json.decode(body, type=_TokenResponse, strict=False)
@@ -150,7 +153,9 @@ def _token_target(oauth2: OAuth2) -> HttpTarget:
         "resource": oauth2.resource,
     }
     headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
-    if oauth2.auth_method == "client_secret_post":
+    if oauth2.client_secret is None:  # the certificate authenticates the client (RFC 8705, 2)
+        form |= {"client_id": oauth2.client_id}
+    elif oauth2.auth_method == "client_secret_post":
         form |= {"client_id": oauth2.client_id, "client_secret": oauth2.client_secret.reveal()}
     else:
         pair = f"{quote(oauth2.client_id, safe='')}:{quote(oauth2.client_secret.reveal(), safe='')}"
@@ -161,11 +166,19 @@ def _token_target(oauth2: OAuth2) -> HttpTarget:
         body=urlencode({name: value for name, value in form.items() if value}),
         headers=tuple((name, Secret(value)) for name, value in headers.items()),
         follow_redirects=0,
+        ca=oauth2.ca,
+        cert=oauth2.cert,
+        key=oauth2.key,
     )
 
 
 def _no_token(oauth2: OAuth2, reason: str) -> str:
-    return f"no token from {oauth2.token_url.partition('?')[0]}: {reason}"
+    # A long URL must leave room for the reason, which may name the key to set.
+    url = clean(
+        oauth2.token_url.partition("?")[0],
+        max(EVIDENCE_TEXT_MAX - len(f"no token from : {reason}"), _URL_MIN),
+    )
+    return f"no token from {url}: {reason}"
 
 
 def _oauth_error(body: bytes) -> str:

@@ -23,7 +23,7 @@ from watchtower.core.settings import Settings
 HIDDEN: Final = "\N{BULLET}" * 8
 _REFERENCE: Final = re.compile(r"\$\{(?:file:[\w./~-]+|\w+)\}")
 _WHOLE: Final = re.compile(r"()(.+)", re.DOTALL)
-_UNLESS_PATH: Final = re.compile(r"^(?!/[\w./-]+$)()(.+)")
+_UNLESS_PATH: Final = re.compile(r"^(?!/[\w./-]+$|system$)()(.+)")
 _IN_PAIR: Final = re.compile(r"^(?!(?i:accept|content-type|host|user-agent):)([\w-]+ ?[:=] ?|)(.+)")
 _SENSITIVE_KEY: Final = r"(?i:auth|cookie|key|pass|secret|sig|token)[\w-]{0,40} ?[:=] ?"
 _IN_URL: Final = (
@@ -33,6 +33,7 @@ _IN_URL: Final = (
 )
 _PATTERNS: Final = {
     **dict.fromkeys(("ca", "cert", "key", "auth.bearer_file", "exec"), (_UNLESS_PATH,)),
+    **dict.fromkeys(("auth.oauth2.ca", "auth.oauth2.cert", "auth.oauth2.key"), (_UNLESS_PATH,)),
     "name": (re.compile(r"(://)(.+)"),),
     # A query is corrected from one try to the next, so only what looks like a secret is hidden.
     "query": (re.compile(rf"({_SENSITIVE_KEY}|://)(.+)"),),

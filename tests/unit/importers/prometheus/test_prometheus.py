@@ -307,6 +307,18 @@ def test_a_file_that_is_read_once_is_reported(tmp_path: Path, login: str) -> Non
     assert "after a rotation" in "".join(probes(tmp_path, f"http: {{{login}}}", "a.test").notes)
 
 
+def test_the_token_endpoint_has_its_own_tls_config(tmp_path: Path) -> None:
+    client = {"token_url": "https://id.test/token", "client_id": "me", "client_secret": "hunter22"}
+    for tls, keys in (
+        ({}, {"ca": "system"}),
+        ({"ca_file": "/a.pem", "cert_file": "/b.pem"}, {"ca": "/a.pem", "cert": "/b.pem"}),
+    ):
+        module = f"http: {{tls_config: {{ca_file: /own.pem}}, oauth2: {client | {'tls_config': tls}}}}"
+        assert probes(tmp_path, module, "https://a.test").services["a-test"]["auth"] == {
+            "oauth2": client | keys
+        }
+
+
 def test_the_parameters_of_oauth2(tmp_path: Path) -> None:
     client = {"token_url": "https://id.test/", "client_id": "a", "client_secret": "b"}
     known = {"audience": "api", "resource": "https://a.test/"}

@@ -22,10 +22,11 @@ from watchtower.core.model import Opinion
 from watchtower.core.probing.conditions import Clause
 from watchtower.core.probing.health import component_name
 from watchtower.core.secret import Secret
-from watchtower.core.targets import Conflict, Keys, StatusCheck, Trusting, url_endpoint
+from watchtower.core.targets import Conflict, Keys, PemFiles, StatusCheck, Trusting, url_endpoint
 from watchtower.core.values import (
     DNS_SERVER,
     HEADER_VALUE,
+    PEM_FILE,
     count,
     line,
     one_of,
@@ -64,6 +65,7 @@ _HEADER: Final = re.compile(r"header\.[A-Za-z0-9!#$%&'*+.^_`|-]{1,80}")
 _HEALTH_STATES: Final = "[`up`, `degraded`, `down`, `unknown`](health-endpoints.md#conditions)"
 _PASSWORD: Final = Key(HEADER_VALUE, "never shown", name="password", required=True, secret=True)
 NO_BODY: Final = "a response to HEAD has no body"
+SYSTEM_CA: Final = "system"
 SERVER_ERRORS: Final = range(500, 600)
 STATUS_CHECK: Final = StatusCheck(
     condition="status < 400",
@@ -84,17 +86,54 @@ class OAuth2(Struct, frozen=True, kw_only=True):
         ),
     ]
     client_id: Annotated[str, Key(line(), "client identifier", secret=True)]
-    client_secret: Annotated[Secret, Key(HEADER_VALUE, "never shown")]
+    client_secret: Annotated[
+        Secret | None, Key(HEADER_VALUE, "never shown; required unless the method is `tls_client_auth`")
+    ] = None
     scope: Annotated[str, Key(line(), "scope to request")] = ""
     audience: Annotated[str, Key(line(), "API that the token is for, as Auth0 requires it")] = ""
     resource: Annotated[str, Key(line(), "URI of the API that the token is for (RFC 8707)")] = ""
     auth_method: Annotated[
         str,
         Key(
-            one_of("client_secret_basic", "client_secret_post"),
-            "whether the secret is sent in a header or in the body",
+            one_of("client_secret_basic", "client_secret_post", "tls_client_auth"),
+            "whether the secret is sent in a header or in the body, or `cert` takes its place (RFC 8705)",
         ),
     ] = "client_secret_basic"
+    ca: Annotated[
+        str,
+        Key(
+            Value(read_token_ca, f"absolute path, or {SYSTEM_CA}"),
+            "PEM file with the authorities to trust for `token_url`",
+            unset="the service's",
+            secret=True,
+        ),
+    ] = ""
+    cert: Annotated[
+        str,
+        Key(
+            PEM_FILE,
+            "PEM file with the client certificate for `token_url`",
+            unset="the service's if the origin is the same",
+            secret=True,
+        ),
+    ] = ""
+    key: Annotated[
+        str, Key(PEM_FILE, "private key of that certificate", unset="the one in `cert`", secret=True)
+    ] = ""
+
+    def conflicts(self) -> Iterator[tuple[str, str]]:
+        """What is wrong with the keys of a `token_client`, each with its fix."""
+        if self.key and not self.cert:
+            yield "a key without its certificate", "add `cert:` beside it"
+        if self.cert and not self.token_url.startswith("https:"):
+            yield "`cert` needs TLS, which `token_url` does not use", "write https://"
+        if self.auth_method != "tls_client_auth":
+            if self.client_secret is None:
+                yield "`client_secret` is missing", "add it, or `auth_method: tls_client_auth` and `cert`"
+        elif self.client_secret is not None:
+            yield "`tls_client_auth` sends no secret", "remove `client_secret`, or choose another method"
+        elif not self.cert:
+            yield "`tls_client_auth` needs a client certificate", "add `cert:` beside it"
 
 
 class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
@@ -180,6 +219,8 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
         elif self.headers:
             yield from headers[:1]
         yield from super().conflicts(keys)
+        if "oauth2" in methods and (client := self.with_keys(keys).token_client()):
+            yield from (("auth.oauth2", what, fix) for what, fix in client.conflicts())
         if "address" in keys and "proxy" in keys:
             yield "address", "`address` cannot be combined with `proxy`", "remove one of the two"
         if keys.get("http_version") == "3" and not self.uses_tls():
@@ -197,9 +238,35 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
         yield from header_secrets(self.headers)
         if self.digest is not None:
             yield self.digest[1].reveal()
-        if self.oauth2 is not None:
+        if self.oauth2 is not None and self.oauth2.client_secret is not None:
             yield self.oauth2.client_secret.reveal()
         yield proxy_password(self.proxy)
+
+    def token_client(self) -> OAuth2 | None:
+        """`oauth2` with the files that its requests use. An empty `ca` stands for the system's authorities.
+
+        The service's `ca` is not widened, because it decides who can receive the client secret. Its `cert`
+        goes to no other origin.
+        """
+        client = self.oauth2
+        if client is None:
+            return None
+        is_own = self.uses_tls() and client.token_url.startswith("https:")
+        if (
+            is_own
+            and not (client.cert or client.key)
+            and url_endpoint(client.token_url) == url_endpoint(self.url)
+        ):
+            client = replace(client, cert=self.cert, key=self.key)
+        return replace(client, ca="" if client.ca == SYSTEM_CA else client.ca or self.ca)
+
+    def pem_files(self) -> Iterator[PemFiles]:
+        """The files for the service, and those for its token endpoint."""
+        yield from super().pem_files()
+        if (client := self.oauth2) is not None:
+            yield PemFiles(
+                ("auth", "oauth2"), "" if client.ca == SYSTEM_CA else client.ca, client.cert, client.key
+            )
 
     def token_file(self) -> str:
         """The value of `auth.bearer_file`."""
@@ -304,6 +371,14 @@ def read_token_url(text: str) -> str:
     if credentials is not None:
         raise InvalidValue("user info is not allowed in this URL", "write `client_id:` and `client_secret:`")
     return url
+
+
+def read_token_ca(text: str) -> str:
+    """The authorities of a token endpoint."""
+    try:
+        return text if text == SYSTEM_CA else read_file(text)
+    except InvalidValue as error:
+        raise InvalidValue(error.what, f"name a PEM file, or write {SYSTEM_CA}") from None
 
 
 def read_proxy(text: str) -> Secret:

@@ -12,6 +12,7 @@ import errno
 import re
 import socket
 from collections.abc import Awaitable
+from functools import partial
 from itertools import chain, zip_longest
 from typing import Any, Final
 
@@ -26,14 +27,16 @@ from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Repeated, is_negative
 from watchtower.probes.attempts import ADDRESSES_MAX, Attempts, ip_of, tried
 from watchtower.probes.failures import (
+    CLIENT_CERT_REQUIRED,
     FAILURES,
     LOCAL_ERRORS,
     REFUSALS,
     ProtocolError,
+    failure,
     reason_of,
     with_redirect,
 )
-from watchtower.probes.kinds.http import NO_BODY, SERVER_ERRORS, HttpTarget, health, reads_body
+from watchtower.probes.kinds.http import NO_BODY, SERVER_ERRORS, SYSTEM_CA, HttpTarget, health, reads_body
 from watchtower.probes.net import tls
 from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX, Body
 from watchtower.probes.net.certificate_cache import usable_for_s
@@ -175,8 +178,8 @@ def _status_failure(status: str, cause: Failure | None, run: ProbeRun) -> Failur
 
 def _handle_401(answer: HttpResponse, target: HttpTarget, tools: Tools) -> str:
     """Forget the refused token, so that the next probe gets a new one. Returns what to add to the status."""
-    if target.oauth2 is not None:
-        tools.tokens.forget(target.oauth2)
+    if (client := target.token_client()) is not None:
+        tools.tokens.forget(client)
     explanation = _explain_401(answer, target)
     file_problem = tools.tokens.file_problems.get(target.bearer_file)
     return f"{explanation}, and {file_problem}" if explanation and file_problem else explanation
@@ -295,20 +298,37 @@ async def _authorized(request: HttpRequest, tools: Tools, run: ProbeRun) -> Http
     """The request with its current token, if it needs one. Raises LocalError if none can be obtained."""
     if request.target.bearer_file:
         return request.as_bearer(await tools.tokens.from_file(request.target.bearer_file, run))
-    oauth2 = request.target.oauth2
-    if oauth2 is None:
+    service = request.target
+    if (client := service.token_client()) is None:
         return request
+    return request.as_bearer(await tools.tokens.token(client, run, partial(_ask_for_token, service, tools)))
 
-    async def ask(question: HttpTarget, auxiliary: ProbeRun) -> tuple[int, bytes]:
-        # Use the service's network settings, but always verify: the request contains the client secret.
-        service = request.target
-        token_target = replace(
-            question, ca=service.ca, proxy=service.proxy, ip=service.ip, resolver=service.resolver
-        )
-        answer = await fetch(token_target, tools, auxiliary)
-        return answer.status, answer.body.raw
 
-    return request.as_bearer(await tools.tokens.token(oauth2, run, ask))
+async def _ask_for_token(
+    service: HttpTarget, tools: Tools, question: HttpTarget, run: ProbeRun
+) -> tuple[int, bytes]:
+    """Perform the token request of `service`. Raises FAILURES; those of TLS name the key that mends them."""
+    # Use the service's network settings, but always verify: the request contains the client secret.
+    target = replace(question, proxy=service.proxy, ip=service.ip, resolver=service.resolver)
+    await tools.check_files(target, run)
+    try:
+        answer = await fetch(target, tools, run)
+    except VerificationError as error:
+        if error.is_of_proxy or error.verify_code in (UNSPECIFIED, *BY_DATE):
+            raise
+        fix = f"`{SYSTEM_CA}` or its CA file" if target.ca else "its CA file"
+        raise ProtocolError(f"its certificate is not trusted; set `auth.oauth2.ca` to {fix}") from None
+    except (HandshakeError, HungUpError, EOFError) as error:
+        text = failure(error, run).text
+        if not isinstance(error, EOFError):
+            with contextlib.suppress(HandshakeError, HungUpError):
+                text = (await _observe_client_refusal(error, tools, run)).text
+        if text.endswith(CLIENT_CERT_REQUIRED):
+            text += "; set `auth.oauth2.cert`"
+        elif service.cert and target.uses_tls() and not target.cert:  # some servers close without an alert
+            text += "; it may need `auth.oauth2.cert`"
+        raise ProtocolError(text) from None
+    return answer.status, answer.body.raw
 
 
 async def _resolve(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun) -> str:
