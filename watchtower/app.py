@@ -194,7 +194,11 @@ def build(
 
     def snapshot() -> Snapshot:
         snap = replace(
-            peer.snapshot(), watchdog=watchdog.stats, revision=follower.running, run_probes=shared.run_probes
+            peer.snapshot(),
+            watchdog=watchdog.stats,
+            revision=follower.running,
+            run_probes=shared.run_probes,
+            expiries=shared.expiries,
         )
         # A peer that waits to be added gets the history before it knows who may read it.
         return shared.added_to(snap) if kept and follower.has_ledger else without_history(snap)

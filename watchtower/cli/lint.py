@@ -27,7 +27,8 @@ from watchtower.core.alerting.context import severity
 from watchtower.core.formatting import listed
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
-from watchtower.core.rules import matching
+from watchtower.core.records.certificates import CERTIFICATE_PREFIX
+from watchtower.core.rules import expiries, matching
 from watchtower.core.rules.channels import misused_switches, read_by_people
 from watchtower.core.rules.reachability import accepts_unreachable
 from watchtower.core.rules.response_status import unchecked_status_warning
@@ -85,6 +86,7 @@ def warnings(settings: Settings) -> list[str]:
         *_ssh_penalties(settings),
         *_single_channel(settings),
         *_unrouted_services(settings),
+        *_unwarned_certificates(settings),
         *_channel_options(settings),
         *_ended_maintenance(settings),
         *_unused_matchers(settings),
@@ -255,6 +257,26 @@ def _unrouted_services(settings: Settings) -> Iterator[str]:
         )
 
 
+def _unwarned_certificates(settings: Settings) -> Iterator[str]:
+    """Services whose warnings go only to on-call services, which get none about a certificate."""
+    if not any(map(settings.is_pager, settings.channels)):
+        return
+    verifying = (
+        one for one in settings.watched if expiries.has_tls(one) and getattr(one.target, "verify", False)
+    )
+    audiences = (
+        (one.name, routing.of_certificate(f"{CERTIFICATE_PREFIX}*/*", (one.name,), settings, time.time()))
+        for one in filter(expiries.is_watched, verifying)
+    )
+    if names := [
+        name for name, found in audiences if not found.calls and routing.ONLY_ON_CALL in found.reason
+    ]:
+        yield (
+            f"nobody is warned before the certificate of {listed(names, _NAMES_SHOWN_MAX)} expires: "
+            f"{routing.ONLY_ON_CALL}. Add one, or set `certificate_warning: false`."
+        )
+
+
 def _channel_options(settings: Settings) -> Iterator[str]:
     """Hard rate limits without a fallback, and URLs that do not do what they seem to."""
     for name, channel in settings.alert_channels.items():
@@ -286,6 +308,8 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
     for where, matchers in rules:
         if all(one.label in of_alerts or (one.syntax and of_alerts) for one in matchers):
             continue
+        if matching.names_certificates(matchers) and where.startswith(("routes", "maintenance")):
+            continue  # the file does not say which certificates there are
         if matchers and not any(matching.fits(matchers, facts) for facts in possible):
             yield f"{where} ({matching.shown(matchers)}) matches no service of this file."
 

@@ -29,6 +29,7 @@ SECTIONS: Final = {
         "oncall": ("oncall", "Show who is on call, or swap a shift."),
         "statuspage": ("statuspage", "Post on a public status page, or export it."),
         "uptime": ("uptime", "Show uptime and error budgets."),
+        "certificates": ("certificates", "List certificates and domains, the soonest to expire first."),
     },
     "Setting up": {
         "demo": ("demo", "Run a sample cluster on this machine."),
@@ -82,6 +83,8 @@ _SHORT_FOR: Final = {
     "mute": "silence add",
     "unmute": "silence end",
     "validate": "check",
+    "certs": "certificates",
+    "domains": "certificates",
 }
 _WORDS: Final = "watchtower.words"
 """The key of the command and its arguments in the context."""

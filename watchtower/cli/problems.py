@@ -14,6 +14,7 @@ from msgspec import Struct
 from watchtower.cli.output import DETAIL_MAX, STYLES, Cell, period_text, service_text, time_text
 from watchtower.core import phrases
 from watchtower.core.formatting import clean, duration, listed, plural, vote_text
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules.urgency import (
     Kind,
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from rich.console import Console
     from rich.segment import Segments
 
+_WORDS: Final = {Kind.ALERT: "firing", Kind.CERTIFICATE: "expiring", Kind.DRILL: "drill"}
 NAMED_MAX: Final = 3
 _MARGIN: Final = 12
 """The width of the column of statuses."""
@@ -355,7 +357,7 @@ def heading(text: str) -> list[Line]:
 
 def status_cell(problem: Problem) -> Cell:
     """Its status, which has an alarming colour only while it needs a person."""
-    word = {Kind.ALERT: "firing", Kind.DRILL: "drill"}.get(problem.kind, problem.level)
+    word = _WORDS.get(problem.kind, problem.level)
     return Cell(word, problem.urgency.style or ("unknown" if word in ("up", "drill") else problem.level))
 
 
@@ -388,7 +390,7 @@ def _by_result(votes: Iterable[_Vote]) -> list[str]:
 
 
 def _name(subject: str, title: str) -> str:
-    return title if is_posted(subject) else service_text(subject, title)
+    return title if is_posted(subject) or is_certificate(subject) else service_text(subject, title)
 
 
 def _margin(status: Cell | None = None) -> Cell:

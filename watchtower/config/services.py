@@ -46,7 +46,7 @@ _RESERVED_KEYS: Final = (
     "external",
     "profile",
 )
-_PROBED_ONLY: Final = ("interval", "timeout", "jitter", "confirm", "recover")
+_PROBED_ONLY: Final = ("interval", "timeout", "jitter", "confirm", "recover", "certificate_warning")
 _STORED_INTERVAL_S: Final = 60.0
 _URL_DOC: Final = (
     "what to probe, see [kinds](#kinds); user info in an http(s) or ws(s) URL is sent as a header; "

@@ -262,6 +262,8 @@ def _has_same_rules(old: Settings, new: Settings) -> bool:
 def _reconfigured(before: Context, context: Context) -> Iterator[str]:
     """The changed services, and the incidents that another configuration in force ends."""
     yield from changed(before.settings.services, context.settings.services)
+    if before.settings is not context.settings:  # certificates are routed by their services
+        yield from context.state.certificates or ()
     old, new = ((one.config, decide.is_config_agreed(one)) for one in (before.state, context.state))
     if old != new and before.state.incidents:  # otherwise all are new to the agenda
         opened = (one for one in context.state.incidents.values() if one.is_open)
@@ -271,6 +273,7 @@ def _reconfigured(before: Context, context: Context) -> Iterator[str]:
 def _with_changed_status(before: Context, context: Context) -> Iterator[str]:
     """The subjects with new votes, pings or statuses. A heartbeat whose age has merely grown is ignored."""
     yield from changed(before.state.heartbeats, context.state.heartbeats)
+    yield from changed(before.state.certificates or {}, context.state.certificates or {})
     for subject in changed(before.view.held_verdicts, context.view.held_verdicts):
         service = context.settings.services.get(subject)
         is_heartbeat = service is not None and isinstance(service.target, HeartbeatTarget)

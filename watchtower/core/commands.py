@@ -33,6 +33,7 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.certificates import CertificateChange
 from watchtower.core.records.chaos import Run, RunUpdate
 from watchtower.core.records.oncall import Swap
 from watchtower.core.records.prometheus import Alert
@@ -158,6 +159,13 @@ class SetReadings(Struct, frozen=True, kw_only=True, tag="set_readings"):
 
     epoch: int
     readings: dict[str, Reading | None]
+
+
+class ReportCertificates(Struct, frozen=True, kw_only=True, tag="report_certificates"):
+    """Change which services use the certificates that expire soon, as the proposer sees it."""
+
+    changes: tuple[CertificateChange, ...]
+    at_wall: float
 
 
 # The alerting lease
@@ -699,6 +707,7 @@ Command = (
     | Forget
     | Arm
     | SetReadings
+    | ReportCertificates
     | SendAudit
     | PutAlerts
     | SweepAlerts

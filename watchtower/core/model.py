@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.certificates import ExpiringCertificate, Validity
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.oncall import Swaps
 from watchtower.core.records.prometheus import Alert
@@ -49,7 +50,11 @@ UNPROVEN_KEPT: Final = 50
 DRILL_PREFIX: Final = "drill/"
 """A fire drill on the channel `chat` is an incident of the subject `drill/chat`."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 20
+OF_THE_PROBE: Final = "probe"
+"""The condition that stands for the warnings that a kind of probe gives by itself."""
+DOWN_FOR_SOME: Final = "down"
+"""The condition of a warning that stands for a minority of peers which see the service down."""
+COMMAND_VERSION: Final = 21
 
 
 class Instant(Struct, frozen=True, kw_only=True):
@@ -116,6 +121,7 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     `facts`: the values that conditions test, kept for metrics and the API. `basis` applies only to the kinds
     CONDITION and OK. `without_lookup`: the result if a slow or unanswered lookup is not held against the
     service; None if that changes nothing. `conditions` identifies the `warn` conditions that have failed.
+    `certificates`: by server, those of its chain that matter; `is_verified` if all were accepted.
     """
 
     service: str
@@ -129,6 +135,8 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     basis: Basis = Basis.CONTENT
     without_lookup: Result | None = None
     conditions: tuple[str, ...] = ()
+    certificates: dict[str, tuple[Validity, ...]] = {}
+    is_verified: bool = False
 
     @property
     def latency_ms(self) -> float:
@@ -175,6 +183,7 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
 
     `since_wall` is the first failure of any kind. `down_wall` is since when the votes see it down, if any do.
     `keeps_failing`: a vote says so, and its peer's network does not explain that.
+    `is_internal`: only warnings fail that customers cannot notice (rules/internal_warnings.py).
     """
 
     level: Level | None
@@ -184,6 +193,7 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     awaits: Awaited | None = None
     down_wall: float = 0.0
     keeps_failing: bool = False
+    is_internal: bool = False
 
 
 # Heartbeats
@@ -1123,6 +1133,7 @@ class State(Struct, frozen=True, kw_only=True):
     `groups`: when each group of a route was last flushed on a channel.
     `posts`, `runs`, `revisions`: of all status pages, all experiments and the configuration, oldest first.
     `replaced`: the peers that have substitutes. If there are too few of those, the last keep their places.
+    `certificates`: those that expire soon, by subject.
     """
 
     entries: int = 0
@@ -1159,6 +1170,7 @@ class State(Struct, frozen=True, kw_only=True):
     revisions: tuple[Revision, ...] | UnsetType = UNSET
     groups: dict[str, float] | UnsetType = UNSET
     replaced: tuple[str, ...] | UnsetType = UNSET
+    certificates: dict[str, ExpiringCertificate] | UnsetType = UNSET
 
     def row(self, peer: str) -> PeerRow:
         """The row of `peer`; an empty one when it never joined."""

@@ -557,6 +557,10 @@ class Service(Struct, frozen=True, kw_only=True):
     ] = 0.1
     expect: tuple[Condition, ...] = ()
     warn: tuple[Condition, ...] = ()
+    certificate_warning: Annotated[
+        bool,
+        Key(FLAG, "`false`: no [warning](certificates.md) before a certificate that it verifies expires"),
+    ] = True
     confirm: Confirm = Confirm()
     recover: Recover = Recover()
     alert: Annotated[
@@ -640,6 +644,7 @@ _BESIDE_PROBING: Final = (
     "alert",
     "slo",
     "formerly",
+    "certificate_warning",
 )
 _OF_PROBING: Final = attrgetter(*(name for name in Service.__struct_fields__ if name not in _BESIDE_PROBING))
 

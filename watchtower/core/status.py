@@ -6,7 +6,7 @@ answered from.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from enum import StrEnum
 from typing import Annotated, Final, Protocol
 
@@ -20,6 +20,7 @@ from watchtower.core.history.run_probes import ProbeLog, RunProbes, no_probes
 from watchtower.core.history.uptime import Uptime
 from watchtower.core.model import Incident, Instant, Level, MuteReason, Result, Severity, State, Vote
 from watchtower.core.records.prometheus import Alert as PostedAlert
+from watchtower.core.rules.expiries import Expiries, Sighting
 from watchtower.core.settings import Service, Settings
 from watchtower.core.view import View
 
@@ -664,6 +665,11 @@ class RunningRevision(Struct, frozen=True, kw_only=True):
         return ""
 
 
+async def no_expiries() -> Expiries:
+    """The list of a peer that asks nobody."""
+    return Expiries()
+
+
 class Snapshot(Struct, frozen=True, kw_only=True):
     """Everything that a peer answers requests from, at one moment; available without a leader.
 
@@ -700,6 +706,10 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     probe_log: ProbeLog | None = None
     run_probes: Callable[[str], Awaitable[RunProbes]] = no_probes
     """Collects the `probe_log` of every peer for the run with this id."""
+    sightings: Callable[[Settings], Iterable[Sighting]] = lambda _: ()
+    """The certificates that its own probes see."""
+    expiries: Callable[[], Awaitable[Expiries]] = no_expiries
+    """Collects the certificates and domains from every peer."""
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False

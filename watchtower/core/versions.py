@@ -132,3 +132,8 @@ name the failing conditions, and count the failed probes."""
 TOGETHER_SINCE: Final = 20
 """Alerts that follow each other on a channel for people wait for a digest, and dependents wait for a minute
 after the recovery of their cause. An incident records when a condition has joined its warning."""
+
+CERTIFICATES_SINCE: Final = 21
+"""The ledger holds the certificates that expire soon."""
+INTERNAL_WARNINGS_SINCE: Final = 21
+"""Every peer can read the layer INTERNAL of the uptime history. `apply` does not depend on this."""

@@ -28,7 +28,8 @@ from watchtower.core.history.run_probes import PROBES_MAX, RunProbe, RunProbes
 from watchtower.core.history.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Second, SpanRow, Spans
 from watchtower.core.history.uptime import WINDOW_MAX_S, Uptime
 from watchtower.core.model import Result, State
-from watchtower.core.rules import placement
+from watchtower.core.rules import expiries, placement
+from watchtower.core.rules.expiries import Expiries, Sightings
 from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import Latencies, LatencyReader, Snapshot
 from watchtower.errors import HistoryError
@@ -95,7 +96,7 @@ class OfRun(Struct, frozen=True):
 
 
 class Question(Struct, frozen=True, tag=True):
-    """Asks for a series, the probes of a run, addresses, or else what follows the cursors of `process`.
+    """Asks for a series, a run's probes, addresses, sightings, or what follows the cursors of `process`.
 
     An earlier release has no `incident_cursor`, and gets no incidents.
     """
@@ -107,6 +108,7 @@ class Question(Struct, frozen=True, tag=True):
     series: Series | None = None
     run: OfRun | None = None
     wants_addresses: bool = False
+    wants_sightings: bool = False
 
 
 class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
@@ -122,6 +124,7 @@ class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
     latest: Result | None = None
     probes: Annotated[tuple[RunProbe, ...], Meta(max_length=PROBES_MAX)] | None = None
     addresses: dict[str, str] | None = None
+    sightings: Sightings | None = None
 
 
 class SharedHistory(LatencyReader):
@@ -154,6 +157,7 @@ class SharedHistory(LatencyReader):
         self._is_save_due = False
         self._saving: asyncio.Task[None] | None = None
         self._latencies: dict[tuple[str, float], asyncio.Task[Latencies]] = {}
+        self._expiries: asyncio.Task[Expiries] | None = None
         self._step = self._followed_in_step = 0
         self._loaded = asyncio.Event()
         self._use(Spans(), Archive())
@@ -356,6 +360,8 @@ class SharedHistory(LatencyReader):
             reply = Reply(question.nonce, probes=self._own_probes(question.run))
         elif question.wants_addresses:
             reply = Reply(question.nonce, addresses=_addresses(self._snapshot()))
+        elif question.wants_sightings:
+            reply = Reply(question.nonce, sightings=_sightings(self._snapshot()))
         else:
             reply = self._changes(question)
         return self._cipher.seal(msgspec.json.encode(reply))
@@ -417,6 +423,27 @@ class SharedHistory(LatencyReader):
             if reply and reply.addresses is not None:
                 found[peer.name] = reply.addresses
         return found
+
+    # Certificates and domains
+
+    async def expiries(self) -> Expiries:
+        """What all peers have seen. Each probes only some services, or may be served by another machine."""
+        if self._expiries is None:
+            self._expiries = asyncio.create_task(self._collect_expiries())
+            self._expiries.add_done_callback(lambda _: setattr(self, "_expiries", None))
+        return await asyncio.shield(self._expiries)
+
+    async def _collect_expiries(self) -> Expiries:
+        peers = _linked(self._snapshot())
+        replies = await asyncio.gather(
+            *(self._ask(peer, Question(_nonce(), wants_sightings=True)) for peer in peers)
+        )
+        snap = self._snapshot()
+        seen = {snap.settings.me: _sightings(snap)}
+        for peer, reply in zip(peers, replies, strict=True):
+            if reply and reply.sightings is not None:
+                seen[peer.name] = reply.sightings
+        return expiries.merged(seen, snap.state, snap.settings)
 
     # Latencies
 
@@ -511,6 +538,11 @@ def _series(service: str, now_wall: float, window_s: float) -> Series:
 def _is_plausible(rollup: Rollup) -> bool:
     *counts, histogram = astuple(rollup)
     return all(0 <= count < 2**63 for count in counts) and all(0 <= one <= BUCKET_MAX for one in histogram)
+
+
+def _sightings(snap: Snapshot) -> Sightings:
+    domains = expiries.registrations(snap.results, snap.settings)
+    return Sightings(tuple(snap.sightings(snap.settings)), tuple(domains))
 
 
 def _addresses(snap: Snapshot) -> dict[str, str]:

@@ -15,6 +15,7 @@ from watchtower.core import phrases
 from watchtower.core.alerting import groups
 from watchtower.core.ledger.incidents import worst_of
 from watchtower.core.model import Course, Incident, Level, NoticeKind, Problem
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import Alert, api_fingerprint, fingerprint
 from watchtower.core.rules import matching
 from watchtower.core.settings import Channel, Settings
@@ -104,10 +105,11 @@ def _of_probe(incident: Incident, settings: Settings, *, follows_outage: bool = 
         "runbook_url": service.runbook if service else "",
         "dashboard_url": service.dashboard if service else "",
     }
+    own_name = "CertificateExpiring" if is_certificate(subject) else "WatchtowerFailing"
     identity = {"cluster": settings.cluster.name, "service": subject}
     return GroupedAlert(
         labels={
-            "alertname": "ServiceFailing" if is_of_service else "WatchtowerFailing",
+            "alertname": "ServiceFailing" if is_of_service else own_name,
             **matching.facts(subject, worst.level, worst.severity, settings),
         },
         annotations={name: text for name, text in annotations.items() if text},

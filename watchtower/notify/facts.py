@@ -43,6 +43,7 @@ from watchtower.core.model import (
 from watchtower.core.probing import redundancy, route53
 from watchtower.core.quorum_loss.incidents import is_outage
 from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.certificates import ExpiringCertificate, is_certificate
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.records.statuspage import Post
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
@@ -319,6 +320,7 @@ class IncidentFacts(Struct, frozen=True, kw_only=True):
     affected: causes.AffectedServices
     """All dependents. Only the channel limits how many are named."""
     is_drill_confirmed: bool
+    certificate: ExpiringCertificate | None = None
     still_muted: StillMuted | None = None
     root_causes: tuple[RootCause, ...] = ()
     need_warnings: tuple[RecentWarning, ...] = ()
@@ -352,6 +354,7 @@ def of_incident(
         is_alone=is_alone,
         affected=causes.impact(state, settings, subject, limit=len(settings.services)),
         is_drill_confirmed=is_drill_confirmed(subject, state),
+        certificate=(state.certificates or {}).get(subject),
     )
     if item.kind.is_end:
         return replace(
@@ -397,6 +400,8 @@ def _still_muted(
 ) -> StillMuted | None:
     """What would mute an outage of the subject, or else the milder failure that the incident has had."""
     if not end.kind.is_end or incident is None or Ending.of(end.notice.reason) is Ending.CLOSED:
+        return None
+    if is_certificate(end.service):  # it cannot fail again
         return None
     if incident.alert:
         why = silences.matching(incident)

@@ -1,4 +1,4 @@
-"""The words of a message about one incident: an alert, its end, or a fire drill.
+"""The words of a message about one incident: an alert, its end, a certificate, or a fire drill.
 
 To add a field to an alert:
 
@@ -28,10 +28,11 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
-from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
+from watchtower.core.formatting import lifetime, listed, plural, rounded_duration, utc_and_local
 from watchtower.core.history.downtime import downtime
 from watchtower.core.model import DRILL_PREFIX, Evidence, Level, Notice, NoticeKind, Opinion, finding_of
 from watchtower.core.probing import route53
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.notify import need_warnings, wording
@@ -71,6 +72,8 @@ def describe(facts: IncidentFacts, settings: Settings) -> Message:
         message = _alert(context, opening)
     if context.subject.startswith(DRILL_PREFIX):
         return _as_drill(context, message)
+    if is_certificate(context.subject):
+        return _as_certificate(context, message)
     return _with_outage(context, message)
 
 
@@ -613,6 +616,46 @@ def _has_failed_back(context: _Context) -> bool:
         return True
     has_peer_seen_it = any(phrases.has_failed_back(vote.text) for vote in context.notice.evidence)
     return has_peer_seen_it and last_finding != route53.Finding.STANDBY_DOWN
+
+
+# Certificates
+
+
+def _as_certificate(context: _Context, message: Message) -> Message:
+    """Say how much time is left and who uses it, in place of votes and the duration of a failure."""
+    certificate, kind = context.facts.certificate, context.facts.item.kind
+    services = [name_of(name, context.settings) for name in certificate.users] if certificate else []
+    used_by = ("Used by", wording.in_one_line(services))
+    if kind is NoticeKind.RESOLVED or certificate is None:
+        _, predicate = wording.ending(context.subject, context.notice.reason, context.settings)
+        predicate = predicate if kind.is_end else context.phrase()
+        tag = "RENEWED" if message.state == "RECOVERED" else message.state
+        title, remark = f"[{tag}] {context.name}", ""
+        facts = filled((WHY, context.reason), used_by)
+    else:
+        validity = certificate.validity
+        left_s = validity.expires_wall - context.notice.at_wall
+        predicate = f"expires in {lifetime(left_s)}" if left_s > 0 else "has expired"
+        title = f"[{context.level}] {context.name} {predicate} ({clean(listed(services, 2), NAME_MAX)})"
+        remark = _unacknowledged_remark(context.facts) if kind.is_follow_up else ""
+        facts = filled(
+            ("Expires", context.time(validity.expires_wall)),
+            used_by,
+            ("Issuer", clean(validity.issuer, LINE_MAX)),
+            ("Acknowledged", _acknowledged(context)),
+            ("Severity", context.notice.severity.value),
+        )
+    headline = context.sentence(predicate)
+    return replace(
+        message,
+        subject=subject_line([title], context.settings),
+        summary=clean(f"{headline}. {remark}", LINE_MAX),
+        outline=Outline(
+            headline=headline, text=remark, is_acknowledged=bool(_acknowledged(context)), facts=facts
+        ),
+        facts=facts,
+        evidence=(),
+    )
 
 
 # Fire drills

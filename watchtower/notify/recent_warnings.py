@@ -12,9 +12,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting.problems import DOWN_FOR_SOME
 from watchtower.core.dependencies.causes import dependencies_of
-from watchtower.core.model import Course, Evidence, Incident, Level, Opinion, State
+from watchtower.core.model import DOWN_FOR_SOME, Course, Evidence, Incident, Level, Opinion, State
 from watchtower.core.probing.conditions import condition_name
 from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings

@@ -26,6 +26,7 @@ from watchtower.core import phrases
 from watchtower.core.formatting import listed, utc_and_local
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Severity, State
 from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.settings import Settings
 from watchtower.core.status import Notified
 from watchtower.notify import alertmanager, digests, incidents, wording
@@ -123,7 +124,8 @@ def _with_envelope(message: Message, facts: Facts, settings: Settings) -> Messag
         timezone=settings.alerting.timezone,
         opened=facts.delivery.opened,
         is_interactive=bool(channel and channel.app_token),
-        is_broadcast=notice.severity is Severity.CRITICAL,
+        # Nobody looks into the thread of a certificate's warning a week later.
+        is_broadcast=notice.severity is Severity.CRITICAL or is_certificate(item.service),
     )
 
 

@@ -34,6 +34,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.probing import health
 from watchtower.core.probing.route53 import Finding
+from watchtower.core.records.certificates import certificate_title, is_certificate
 from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.records.prometheus import SHORT_MAX, Alert, alert_title, is_posted
 from watchtower.core.rules import action_links
@@ -100,6 +101,8 @@ def name_of(subject: str, settings: Settings) -> str:
         return "test outage"
     if is_posted(subject):
         return clean(alert_title(subject), 2 * NAME_MAX)
+    if is_certificate(subject):
+        return clean(certificate_title(subject), 2 * NAME_MAX)
     if subject == CLUSTER_SUBJECT:
         return "the cluster"
     for prefix, name in (
@@ -139,6 +142,8 @@ def _phrase(subject: str, level: Level) -> str:
         return "may not work" if level is Level.DEGRADED else "does not work"
     if subject.startswith((EXPERIMENT_PREFIX, RESTORE_PREFIX)):
         return "needs attention"
+    if is_certificate(subject):
+        return "needs to be renewed"
     return "is firing" if is_posted(subject) else _PHRASE[level]
 
 
@@ -165,6 +170,8 @@ def _recovery_phrase(subject: str, how: Ending, settings: Settings) -> str:
     """How the subject has recovered; "" if it is no longer configured."""
     if subject.startswith(RESTORE_PREFIX):
         return "is complete"
+    if is_certificate(subject):
+        return "has been renewed" if how is Ending.RESOLVED else ""
     if subject.startswith(EXPERIMENT_PREFIX) and how is Ending.RESOLVED:
         return "has a new result"
     if subject.startswith(CHANNEL_PREFIX) and subject.removeprefix(CHANNEL_PREFIX) in settings.channels:
@@ -346,6 +353,8 @@ def peer_evidence(evidence: tuple[Evidence, ...], settings: Settings) -> tuple[P
 
 def level_word(subject: str, level: Level) -> str:
     """The status in capitals, such as `DOWN`, or `FIRING` for a Prometheus alert."""
+    if is_certificate(subject):
+        return "EXPIRING"
     return "FIRING" if is_posted(subject) else level.value.upper()
 
 
@@ -418,6 +427,8 @@ def links(
 def _page_of(subject: str, incident: int, settings: Settings) -> str:
     if incident and is_posted(subject):
         return f"incidents/{incident}"
+    if is_certificate(subject):
+        return "certificates"
     if subject.startswith(PEER_PREFIX):
         return "#peers"
     return f"services/{quote(subject)}" if subject in settings.services else ""

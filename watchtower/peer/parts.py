@@ -19,6 +19,7 @@ from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.peer.other_peers import OtherPeers
+from watchtower.probes.certificate_watch import CertificateWatch
 from watchtower.probes.health import Reference
 from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.votes import Vantage
@@ -88,6 +89,7 @@ class Parts:
     """The number of the revision that runs; 0 for the local file."""
     observer: Observer = field(default_factory=Observer)
     agenda: Agenda = field(default_factory=Agenda)
+    certificates: CertificateWatch = field(default_factory=CertificateWatch)
 
     def session(self, state: State, me: str) -> int:
         """The session number of this process; 0 until it has joined."""

@@ -161,6 +161,8 @@ class Peer:
             self._note_sections(result)
         with self._tasks.contained("the history"):
             self._parts.history.take(result)
+        with self._tasks.contained("the certificates"):
+            self._parts.certificates.take(result)
         if self._probe_log:
             self._probe_log.take(result)
 
@@ -241,6 +243,7 @@ class Peer:
                 drain_reason=self._shutdown.phase,
             ),
             results=self._local.results,
+            sightings=parts.certificates.sightings,
             unhealthy_reason=parts.vantage.unhealthy_reason(now),
             loop_lag_s=self._reports.loop_lag_s,
             probes=parts.scheduler.stats,

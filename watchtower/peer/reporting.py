@@ -15,7 +15,7 @@ from watchtower.clock import IDLE_TICK_S, until_tick
 from watchtower.cluster.raft.node import Cluster
 from watchtower.core.commands import Command, Found, Join, Leaving, Report
 from watchtower.core.ledger import peers
-from watchtower.core.model import COMMAND_VERSION, Instant
+from watchtower.core.model import COMMAND_VERSION, Instant, State
 from watchtower.core.settings import (
     Settings,
 )
@@ -24,6 +24,7 @@ from watchtower.notify.dispatcher import Dispatcher
 from watchtower.peer.pacing import debounce, pause_after_s, report_gap_s
 from watchtower.peer.parts import LocalState, Parts
 from watchtower.peer.shutdown import Shutdown
+from watchtower.probes.certificate_watch import CertificateWatch
 from watchtower.probes.unreported import has_room
 from watchtower.probes.votes import Vantage
 
@@ -48,7 +49,9 @@ class ReportLoop:
         self._local = local
         self._shutdown = shutdown
         self._may_sleep = may_sleep
-        self._reporter = Reporter(parts.cluster, parts.vantage, parts.dispatcher, parts.boot_id)
+        self._reporter = Reporter(
+            parts.cluster, parts.vantage, parts.dispatcher, parts.boot_id, parts.certificates
+        )
         self._lag_due_boot = math.inf
 
     async def run(self) -> None:
@@ -108,9 +111,17 @@ class ReportLoop:
 
 
 class Reporter:
-    """Derives from the applied state what this process must submit: Found, Join, Leaving or Report."""
+    """Derives from the applied state what this process must submit: Found, Join, Leaving or a report."""
 
-    def __init__(self, cluster: Cluster, vantage: Vantage, dispatcher: Dispatcher, boot_id: str) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        vantage: Vantage,
+        dispatcher: Dispatcher,
+        boot_id: str,
+        certificates: CertificateWatch,
+    ) -> None:
+        self._certificates = certificates
         self._cluster = cluster
         self._vantage = vantage
         self._dispatcher = dispatcher
@@ -149,8 +160,14 @@ class Reporter:
             return Leaving(for_s=drained_until_wall - now.wall, at_wall=now.wall)
         if row.leaving_until_wall and not is_draining:
             return Leaving(for_s=0.0, at_wall=now.wall)  # this ends the drain
+        return self._report(state, settings, now, revision)
+
+    def _report(self, state: State, settings: Settings, now: Instant, revision: int) -> Command | None:
+        """Votes come first: an alert may wait for them."""
         report = self._vantage.report(state, now, self._boot_id, self._dispatcher.blocked(), revision)
-        return None if report is None else replace(report, checkpoint=self._cluster.checkpoint)
+        if report is None:
+            return self._certificates.report(state, settings, now)
+        return replace(report, checkpoint=self._cluster.checkpoint)
 
     def _joining(self, now: Instant) -> Join:
         return Join(

@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
-from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, ResultKind
+from watchtower.core.model import EVIDENCE_TEXT_MAX, OF_THE_PROBE, Basis, Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Condition, Unmet, condition_name
 from watchtower.core.probing.health import is_implied
 from watchtower.core.rules.response_status import fails_on_server_error
@@ -28,8 +28,6 @@ _DATES: Final = ("cert.expires", "domain.expires", "signatures.expires")
 UNMET_MAX: Final = 2_000
 CONDITIONS_MAX: Final = 16
 """The limit of failing conditions that a vote names."""
-OF_THE_PROBE: Final = "probe"
-"""Stands for the warnings that a kind of probe gives without a condition."""
 
 
 def failure_of(

@@ -26,6 +26,7 @@ from watchtower.core.formatting import clean, endpoint_text
 from watchtower.core.model import Basis, Opinion, ResultKind
 from watchtower.core.probing.conditions import Condition, Outcome, Unmet, describe, evaluate, may_take_long
 from watchtower.core.probing.excerpts import SECRET_MIN
+from watchtower.core.records.certificates import Validity
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock, Trouble
 from watchtower.outbound.threads import Jobs
@@ -148,6 +149,9 @@ class ProbeRun:
         """`after a redirect to https://...` once a redirect was followed."""
         self.has_missed_certificate = False
         """A connection went to another address than the one whose certificate was in the cache."""
+        self.certificates: dict[str, tuple[Validity, ...]] = {}
+        self.is_verified = False
+        """These two are as in Result."""
         self.ssl_object: ssl.SSLObject | None = None
         self.alpn: tuple[str, ...] = ("http/1.1",)
         """Protocols that the next handshake offers. Strict mail servers reject clients that offer HTTP."""
@@ -187,6 +191,11 @@ class ProbeRun:
                     await asyncio.wrap_future(job.future)
         self.overhead_s += self.elapsed_s() - began_s
         return job.future
+
+    def note_certificate(self, server: str, chain: tuple[Validity, ...], *, is_verified: bool) -> None:
+        """Record what a server has presented. `server` tells it from the others of this probe."""
+        self.is_verified = is_verified and (self.is_verified or not self.certificates)
+        self.certificates[server] = chain
 
     def new_connection(self) -> None:
         """Forget the details of the previous connection."""

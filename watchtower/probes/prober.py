@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
-from watchtower.core.model import Opinion, Result, ResultKind
+from watchtower.core.model import OF_THE_PROBE, Opinion, Result, ResultKind
 from watchtower.core.probing import health
 from watchtower.core.probing.excerpts import SECRET_MIN, mask_secrets
 from watchtower.core.rules import reachability
@@ -24,7 +24,7 @@ from watchtower.core.settings import PEERS_MAX, SERVICES_MAX, Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target
 from watchtower.probes import kinds, redundancy
-from watchtower.probes.evaluation import OF_THE_PROBE, failure_of, with_cause
+from watchtower.probes.evaluation import failure_of, with_cause
 from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kind import Probe
 from watchtower.probes.probe import (
@@ -202,6 +202,8 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
         facts=_masked(kept, secrets) if secrets else dict(kept),
         basis=reason.basis,
         conditions=reason.conditions or ((OF_THE_PROBE,) if reason.opinion is Opinion.DEGRADED else ()),
+        certificates=run.certificates,
+        is_verified=run.is_verified,
     )
 
 

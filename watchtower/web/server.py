@@ -33,6 +33,7 @@ from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 from watchtower.web import cors
 from watchtower.web.actions import Actions
+from watchtower.web.api.certificates import CertificatesApi
 from watchtower.web.api.chaos import ChaosApi
 from watchtower.web.api.chaos_builtin import BuiltinApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
@@ -62,6 +63,7 @@ from watchtower.web.auth import CALLER, PERSON, Access, Denied, Scope
 from watchtower.web.filtering import ignored
 from watchtower.web.metrics.scrape import Metrics
 from watchtower.web.pages.action_links import ActionLinks
+from watchtower.web.pages.certificates import CertificatesPage
 from watchtower.web.pages.chaos import ExperimentsPage
 from watchtower.web.pages.cluster import ClusterPage
 from watchtower.web.pages.map import MapPage
@@ -180,6 +182,7 @@ class WebServer:
             ServicesApi(snapshot, control, history),
             BuiltinApi(snapshot, control),
             RiskApi(snapshot, control),
+            CertificatesApi(snapshot, control),
             ChaosApi(snapshot, control),
             UptimeApi(snapshot, control),
             self._exchange,
@@ -202,6 +205,7 @@ class WebServer:
             self._metrics,
             Pages(snapshot, templates, incidents, silences),
             ServicePage(snapshot, templates),
+            CertificatesPage(templates),
             ClusterPage(templates),
             MapPage(snapshot, templates, control.infer),
             ExperimentsPage(snapshot, templates),

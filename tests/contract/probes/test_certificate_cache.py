@@ -196,3 +196,17 @@ def test_the_cache_is_limited(world: World, monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_slow_service_keeps_its_connection(world: World) -> None:
     results = [world.probe(connection="reuse", warn="time > 1h") for _ in range(3)]
     assert ({one.opinion for one in results}, world.site.handshakes) == ({Opinion.DEGRADED}, 1)
+
+
+@pytest.mark.parametrize("connection", ["fresh", "reuse"])
+def test_the_renewal_of_one_that_expires_soon_is_seen_soon(world: World, connection: str) -> None:
+    """A fresh connection shows it at once, and also a machine that still has the old one."""
+    world.site.install(begins_days=-80, ends_days=10)
+    world.probe(connection=connection)
+    world.site.install(ends_days=89)
+    if connection == "reuse":  # libcurl ages a connection by the real clock
+        wait_for(lambda: days_left(world.probe(259, connection=connection)) == 89, 10, "a new connection")
+        return
+    assert days_left(world.probe()) == 89
+    world.site.install(begins_days=-80, ends_days=10)
+    assert days_left(world.probe()) == 10

@@ -6,6 +6,7 @@ import asyncio
 import re
 import ssl
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -322,3 +323,68 @@ def test_a_refused_starttls_is_reported(protocol: str, says: bytes, text: str) -
     )
     assert result.opinion is Opinion.DOWN
     assert re.fullmatch(text, result.text), result.text
+
+
+def warned(result: Result) -> list[str]:
+    """The names of the verified certificates in a result whose warning is due."""
+    seen = (one for chain in result.certificates.values() for one in chain)
+    return [one.name for one in seen if result.is_verified and one.warns_wall <= time.time()]
+
+
+CHAINS = {
+    "a leaf with ten days left": (
+        lambda authority, _: authority.context("localhost", begins_days=-80, ends_days=10),
+        ["localhost"],
+    ),
+    "an authority with ten days left above a leaf with five": (
+        partial(below_intermediate, begins_days=-900),
+        ["Middle"],
+    ),
+    "an authority of a week that outlasts its last leaf": (
+        partial(below_intermediate, begins_days=-6, ends_days=1, leaf_ends_days=0.3),
+        [],
+    ),
+    "a root that clients do not need": (partial(cross_signed, ends_days=3), []),
+    "no end": (lambda authority, _: authority.context("localhost", ends_days=2_900_000), []),
+}
+
+
+@pytest.mark.parametrize("chain", CHAINS)
+def test_a_result_has_the_certificates_that_expire_soon(tmp_path: Path, chain: str) -> None:
+    authority, (make, names) = Authority(tmp_path), CHAINS[chain]
+    ca = str(authority.ca_file)
+
+    async def run() -> dict[str, Result]:
+        async with HttpServer({"/": http(200)}, make(authority, tmp_path)) as server:
+            by_curl = HttpTarget(url=server.url(host="localhost"), ca=ca)
+            return await probe_all(
+                {"http": by_curl, "tls": TlsTarget(host="localhost", port=server.port, ca=ca)}
+            )
+
+    for protocol, result in asyncio.run(run()).items():
+        assert (result.opinion, warned(result)) == (Opinion.UP, names), protocol
+
+
+def test_a_rejected_certificate_is_known_but_not_verified(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    context = authority.context("localhost", begins_days=-90, ends_days=-1)
+    for protocol, result in see(context, ca=str(authority.ca_file)).items():
+        assert (len(result.certificates), result.is_verified) == (1, False), protocol
+
+
+@pytest.mark.parametrize("verify", [True, False])
+def test_a_host_that_redirects_is_not_hidden_by_a_brief_certificate(tmp_path: Path, *, verify: bool) -> None:
+    authority = Authority(tmp_path)
+    first = authority.context("localhost", begins_days=-80, ends_days=10)
+    last = authority.context("127.0.0.1", begins_days=-1, ends_days=5)
+
+    async def run() -> Result:
+        async with (
+            HttpServer({"/": http(200)}, last) as shop,
+            HttpServer({"/": http(302, Location=shop.url())}, first) as old,
+        ):
+            ca = str(authority.ca_file) * verify
+            return await probe_once(HttpTarget(url=old.url(host="localhost"), ca=ca, verify=verify))
+
+    result = asyncio.run(run())
+    assert (len(result.certificates), warned(result)) == (2, ["localhost"] * verify)

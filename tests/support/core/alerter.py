@@ -39,6 +39,8 @@ class Alerter:
         self.path, self.book, self.now_s = folder / "watchtower.yaml", Book(), 0.0
         self.book.state = replace(self.book.state, gate=COMMAND_VERSION)
         self.got: list[tuple[float, str, Message]] = []
+        self.peers = PEERS
+        """Those that report."""
         self.broken: set[str] = set()
         self.annotations: dict[str, str] = {}
         self.down: set[str] = set()
@@ -99,7 +101,7 @@ class Alerter:
         while self.now_s < end_s:
             now = Instant(wall=WALL + self.now_s, boot=self.now_s)
             votes = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
-            for peer in PEERS:
+            for peer in self.peers:
                 book.report(
                     peer,
                     votes | self.votes | self.votes_of.get(peer, {}),

@@ -26,6 +26,7 @@ def below_intermediate(
     is_sent: bool = True,
     begins_days: float = -10,
     ends_days: float = 10,
+    leaf_ends_days: float = 5,
 ) -> ssl.SSLContext:
     """A server's context for localhost, below `CN=Middle`, which is sent along or not."""
     now = datetime.now(UTC)
@@ -37,7 +38,7 @@ def below_intermediate(
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .sign(authority._key, hashes.SHA256())
     )
-    leaf = _leaf(middle_name, key, now).sign(middle_key, hashes.SHA256())
+    leaf = _leaf(middle_name, key, now, leaf_ends_days).sign(middle_key, hashes.SHA256())
     sent = [leaf, middle] if is_sent else [leaf]
     return _context(folder / "below.pem", sent, key)
 
@@ -70,7 +71,7 @@ def _name(common: str) -> x509.Name:
 
 
 def _leaf(
-    issuer: x509.Name, key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey, now: datetime
+    issuer: x509.Name, key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey, now: datetime, days: float = 5
 ) -> x509.CertificateBuilder:
     names = x509.SubjectAlternativeName([x509.DNSName("localhost")])
     return (
@@ -80,7 +81,7 @@ def _leaf(
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - timedelta(days=1))
-        .not_valid_after(now + timedelta(days=5))
+        .not_valid_after(now + timedelta(days=days))
         .add_extension(names, critical=False)
     )
 

@@ -30,6 +30,7 @@ from watchtower.core.model import (
     SilenceKind,
 )
 from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.certificates import CertificateChange, Validity
 from watchtower.core.records.chaos import Run, RunOutcome, RunUpdate
 from watchtower.core.records.oncall import Swap
 from watchtower.core.records.prometheus import Alert
@@ -47,6 +48,7 @@ QUIET = Silence(
     ends_wall=WALL + 60,
     created_wall=WALL,
 )
+CERTIFICATE = Validity(fingerprint="f00", name="*.test", issuer="CN=Test", begins_wall=1.0, expires_wall=9.0)
 SAMPLES: list[Command] = [
     c.Mute(epoch=1, incident=2, muted=Muted(why=MuteReason.SILENCED, text="silenced"), at_wall=WALL),
     c.Drop(epoch=1, id="x", reason="silenced"),
@@ -133,6 +135,10 @@ SAMPLES: list[Command] = [
     c.AddNote(incident=1, note=Note(by="jane", text="rolled back", at_wall=1.0)),
     c.Arm(epoch=1, gen=1, at_wall=1.0, armed=("a",), paused=("b",), renamed={"new": "old"}),
     c.SetReadings(epoch=1, readings={"api.example.com": Reading(error="throttled"), "old": None}),
+    c.ReportCertificates(
+        changes=(CertificateChange(validity=CERTIFICATE, added=("web",), withdrawn=(("api", "b"),)),),
+        at_wall=WALL,
+    ),
 ]
 
 

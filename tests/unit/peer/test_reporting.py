@@ -16,6 +16,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import ClusterStatus
 from watchtower.errors import ClusterError
 from watchtower.peer.reporting import Reporter
+from watchtower.probes.certificate_watch import CertificateWatch
 
 NOW = instant(100.0)
 MARK = Checkpoint(entries=512, hash="f00d")
@@ -62,7 +63,7 @@ class FakeDispatcher:
 def reporter_on(log: Log, boot_id: str) -> Reporter:
     """A reporter of peer a."""
     vantage, dispatcher = FakeVantage(), FakeDispatcher()
-    return Reporter(log, vantage, dispatcher, boot_id)
+    return Reporter(log, vantage, dispatcher, boot_id, CertificateWatch())
 
 
 def next_of(

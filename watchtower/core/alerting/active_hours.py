@@ -18,6 +18,7 @@ from watchtower.core.alerting.context import Context, is_full, per_pass
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, NoticeKind, Notification, zero_if_future
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import matching, oncall, schedules
 
 DAYS_MAX: Final = 22
@@ -32,6 +33,8 @@ def since_walls(context: Context, incident: Incident, elapsed_s: float) -> dict[
     """The current recipients that count from later than the first alert, which was `elapsed_s` ago."""
     settings, now_wall = context.settings, context.now.wall
     if not _has_hours(context) or routing.by_subject(incident.service, settings) is not None:
+        return {}
+    if is_certificate(incident.service):  # its routes are those of its services
         return {}
     places = tuple(routing.route_index(context).fitting(matching.incident_facts(incident, settings)))
     began_wall = now_wall - elapsed_s

@@ -47,6 +47,7 @@ from watchtower.core.model import (
     Vote,
     finding_of,
 )
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import placement
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service
 from watchtower.core.verdicts import other_configs, quorum, unknown
@@ -259,6 +260,8 @@ def _first_kind(
     """What a channel needs that knows nothing of the incident. None leaves it to its escalation step."""
     if not announced.latest or channel in announced.withdrawn or announced.has_removed_channel:
         return first_kind(incident)
+    if is_certificate(incident.service):  # its audience grows with its services
+        return NoticeKind.FIRING
     if not announced.is_current_somewhere:
         return NoticeKind.WORSENED
     missed = _sent_without(context, incident, channel, announced.latest.values())

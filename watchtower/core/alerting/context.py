@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
+from operator import attrgetter
 from typing import Any, TypeVar, TypeVarTuple
 
 from msgspec import UNSET, Struct, field
@@ -29,9 +30,10 @@ from watchtower.core.model import (
     finding_of,
 )
 from watchtower.core.probing.redundancy import is_watched
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.schema.prometheus import alert_severity
 from watchtower.core.settings import Settings
-from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts import certificates, evaluate
 from watchtower.core.view import View
 
 _Args = TypeVarTuple("_Args")
@@ -146,6 +148,9 @@ def severity_now(context: Context, subject: str, level: Level) -> Severity:
     """Like `severity`, but not lowered for a partial outage in which no voter sees the service up."""
     if alert := (context.state.alerts or {}).get(subject):
         return alert_severity(alert)
+    if certificate := (context.state.certificates or {}).get(subject):
+        severities = (severity(name, Level.DEGRADED, context.settings) for name in certificate.users)
+        return min(severities, key=attrgetter("rank"), default=Severity.WARNING)
     if level is Level.PARTIAL:
         held, service = context.view.held_verdicts.get(subject), context.settings.services.get(subject)
         counts = held.verdict.counts if held else {}
@@ -160,6 +165,8 @@ def notice(context: Context, subject: str, level: Level, reason: str, since_wall
     seen: tuple[Evidence, ...] = ()
     if service is not None:
         seen = evaluate.evidence(service, context.state, context.view, context.now)
+    elif is_certificate(subject):
+        seen = certificates.evidence(context.state, subject, context.now.wall)
     return Notice(
         level=level,
         reason=reason,
@@ -172,6 +179,8 @@ def notice(context: Context, subject: str, level: Level, reason: str, since_wall
 
 def agreed_finding(context: Context, subject: str) -> str:
     """The finding that a majority of the voters has confirmed, or ""."""
+    if is_certificate(subject):
+        return certificates.finding(context.state, subject, context.now.wall)
     service = context.settings.services.get(subject)
     if service is None or not (service.target.has_findings or is_watched(service.expect + service.warn)):
         return ""

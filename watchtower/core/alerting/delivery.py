@@ -50,6 +50,7 @@ from watchtower.core.model import (
     State,
     zero_if_future,
 )
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import oncall
 from watchtower.core.settings import Channel, Rate, Settings
 from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE, TOGETHER_SINCE
@@ -106,7 +107,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
     pager. `is_near_limit`: a storm is using up its hourly limit. `urgent`: its `urgent_messages`, while
     it is slowed. `waits`: its `digest_waits.until_walls`, which only senders and the API fill in.
-    `fallback_waits`: a copy for its fallback may have such a wait.
+    `fallback_waits`: a copy for its fallback may have such a wait. `fallback_pages`: that is a pager.
     """
 
     name: str
@@ -128,6 +129,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     copies_recoveries: bool = True
     waits: dict[str, float] = {}
     fallback_waits: bool = False
+    fallback_pages: bool = False
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -377,10 +379,12 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Delay, n
 
 
 def can_fall_back(item: Notification, channel: ChannelState) -> bool:
-    """False for a recovery that the fallback does not want.
+    """False for a recovery that the fallback does not want, and a certificate's warning that would page.
 
     A pager gets its own recovery if it has a page to close.
     """
+    if channel.fallback_pages and not channel.is_pager and is_certificate(item.service):
+        return False
     return channel.copies_recoveries or not item.kind.is_end
 
 
@@ -493,6 +497,7 @@ def channel_states(
             is_pager=settings.is_pager_to_all(name, state.gate),  # any peer may have to close its pages
             copies_recoveries=fallback is None or (fallback.resolved and not fallback.is_pager),
             fallback_waits=fallback is not None and fallback.is_for_people and state.gate >= TOGETHER_SINCE,
+            fallback_pages=fallback is not None and fallback.is_pager,
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(copied.get(name, ())),

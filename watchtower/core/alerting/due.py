@@ -23,7 +23,7 @@ from watchtower.core.alerting.context import Context, notifications_by_subject, 
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import alternated_wall
-from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification, Opinion
+from watchtower.core.model import CLOCKS_DIFFER_S, DOWN_FOR_SOME, Incident, Level, Notification, Opinion
 
 
 def is_polled(context: Context, subject: str) -> bool:
@@ -37,7 +37,7 @@ def is_polled(context: Context, subject: str) -> bool:
     if incident is None and held and incidents.may_share_lost_uplink(context, subject, held):
         return True
     if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
-        is_known = incident.course and problems.DOWN_FOR_SOME in incident.course.failing_conditions
+        is_known = incident.course and DOWN_FOR_SOME in incident.course.failing_conditions
         if not (is_known or problems.is_down(incident)):
             return True  # those votes are news once they have lasted
     if incident and _cause_due_in_s(context, incident) <= 0:

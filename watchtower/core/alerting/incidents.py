@@ -45,6 +45,7 @@ from watchtower.core.model import (
     trouble_text,
 )
 from watchtower.core.phrases import CloseCause
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import is_catching_up
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
@@ -147,6 +148,8 @@ def _without_course(
         return _of_move(context, incident, held, move)
     if _has_other_finding(context, incident, held) or _is_confirmed_now(context, incident, held):
         return _shift(context, incident, held)  # announce.py sends the notification, if one is due
+    if is_certificate(incident.service) and move is None and held.verdict.reason != incident.reason:
+        return _shift(context, incident, held)  # other services use it, or it has expired
     return None
 
 

@@ -91,9 +91,21 @@ class Silences:
             return None
         if not self._indexed:
             return None
+        if certificate := (self._state.certificates or {}).get(incident.service):
+            return self._of_all(incident.service, certificate.users)
         if incident.awaits_end and (problem := incident.problem):  # its alerts are about that
             incident = replace(incident, level=problem.level, severity=problem.severity)
         return self.of_facts(matching.incident_facts(incident, self._settings))
+
+    def _of_all(self, subject: str, names: Iterable[str]) -> Muted | None:
+        """What mutes a certificate: the warnings of all its services must be muted."""
+        reasons = []
+        for service in filter(None, map(self._settings.services.get, names)):
+            why = self.of_facts(matching.certificate_facts(subject, service))
+            if why is None:
+                return None
+            reasons.append(why)
+        return min(reasons, key=lambda why: why.until_wall, default=None)
 
     def of_facts(self, facts: Facts) -> Muted | None:
         """The same for an alert with these facts."""
@@ -246,10 +258,18 @@ def preview(state: State, settings: Settings, matchers: Iterable[Matcher]) -> Pr
             sorted(
                 incident.number
                 for incident in opened
-                if matching.fits(wanted, matching.incident_facts(incident, settings))
+                if all(matching.fits(wanted, facts) for facts in _all_facts(incident, state, settings))
             )
         ),
     )
+
+
+def _all_facts(incident: Incident, state: State, settings: Settings) -> list[dict[str, str]]:
+    """What a silence has to match: for a certificate, the facts of each of its services."""
+    certificate = (state.certificates or {}).get(incident.service)
+    services = filter(None, map(settings.services.get, certificate.users if certificate else ()))
+    of_services = [matching.certificate_facts(incident.service, one) for one in services]
+    return of_services or [matching.incident_facts(incident, settings)]
 
 
 def _could_match(matchers: tuple[Matcher, ...], subject: str, settings: Settings) -> bool:

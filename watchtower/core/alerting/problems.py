@@ -41,6 +41,7 @@ from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
+    DOWN_FOR_SOME,
     Course,
     Flapping,
     Incident,
@@ -73,8 +74,6 @@ LASTING_MIN_S: Final = 60.0
 AFTER_EXPERIMENT_S: Final = 30.0
 """A failure that is confirmed this soon after an experiment is still put down to it."""
 ENDED_KEPT: Final = 5
-DOWN_FOR_SOME: Final = "down"
-"""The condition of a warning that stands for a minority of peers which see the service down."""
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 
 

@@ -1,7 +1,8 @@
 """Routing: which channels are notified of an incident, when, and by which rule.
 
 A service's own `alert:` wins. Otherwise the first matching route applies, and later ones too if it says
-`continue`. Without a match it is `defaults.alert`, or the first channel.
+`continue`. Without a match it is `defaults.alert`, or the first channel. A certificate is routed as the
+warnings of its services are.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context, per_pass, severity_now
-from watchtower.core.formatting import clean
+from watchtower.core.formatting import clean, listed
 from watchtower.core.model import DRILL_PREFIX, REASON_MAX, Incident, Level, Notice, Notification, Severity
+from watchtower.core.records.certificates import ExpiringCertificate
 from watchtower.core.records.oncall import Swaps
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.rules import matching, oncall, schedules
@@ -29,6 +31,7 @@ from watchtower.core.verdicts import selfcheck
 
 _T = TypeVar("_T")
 _NOT_FAILING: Final = (Level.UP, Level.UNKNOWN)
+ONLY_ON_CALL: Final = "only a route for `service: certificate/*` sends it to an on-call service"
 
 
 class Recipient(Struct, frozen=True, kw_only=True):
@@ -102,12 +105,57 @@ def audience(
     alert: Alert | None = None,
     swaps: Swaps = (),
     index: matching.Index | None = None,
+    certificate: ExpiringCertificate | None = None,
 ) -> Audience:
     """The audience of an incident of `subject` at `at_wall`."""
+    if certificate is not None:
+        return of_certificate(subject, certificate.users, settings, at_wall, swaps)
     named = by_subject(subject, settings)
     if named is None:
         named = by_routes(matching.facts(subject, level, severity, settings, alert), settings, at_wall, index)
     return resolved(named, settings, swaps, at_wall)
+
+
+def of_certificate(
+    subject: str,
+    services: Iterable[str],
+    settings: Settings,
+    at_wall: float,
+    swaps: Swaps = (),
+) -> Audience:
+    """The recipients of the warnings of these services, and those of the routes that name certificates.
+
+    Only such a route leads to an on-call service. Nobody is reminded: the stages of the warning do that.
+    """
+    calls: dict[tuple[float, str], Recipient] = {}
+    reasons: dict[str, None] = {}
+    for named, may_page in _certificate_rules(subject, services, settings, at_wall):
+        everybody = resolved(named, settings, swaps, at_wall).calls
+        wanted = [call for call in everybody if not settings.is_switch(call.channel)]
+        wanted = [call for call in wanted if may_page or not settings.is_pager(call.channel)]
+        for call in wanted:  # an escalation begins with the first step that is left
+            after_s = call.after_s - wanted[0].after_s
+            calls.setdefault((after_s, call.channel), replace(call, after_s=after_s, repeat_s=0.0))
+        reasons[named.reason if wanted or not everybody else ONLY_ON_CALL] = None
+    reason = clean(listed(list(reasons), 3), 2 * REASON_MAX) or "no service uses it"
+    return Audience(calls=tuple(sorted(calls.values(), key=lambda call: call.after_s)), reason=reason)
+
+
+def _certificate_rules(
+    subject: str, services: Iterable[str], settings: Settings, at_wall: float
+) -> Iterator[tuple[Audience, bool]]:
+    """Each distinct audience among the services, and whether its routes name certificates."""
+    index = settings.cached(_index_of_routes)
+    rules: dict[tuple[tuple[str, ...] | None, tuple[int, ...]], str] = {}
+    for service in filter(None, map(settings.services.get, services)):
+        places = index.fitting(matching.certificate_facts(subject, service)) if settings.routes else ()
+        rules.setdefault((service.alert, tuple(places)), service.name)
+    for (_, fitting_places), first_service in rules.items():
+        yield by_subject(first_service, settings) or among(fitting_places, settings, at_wall), False
+        for place in fitting_places:
+            route = settings.routes[place]
+            if matching.names_certificates(route.match) and _is_active(route, at_wall):
+                yield among((place,), settings, at_wall), True
 
 
 def resolved(named: Audience, settings: Settings, swaps: Swaps, at_wall: float) -> Audience:
@@ -220,6 +268,8 @@ def of(context: Context, incident: Incident) -> Audience:
 def _audience_now(context: Context, subject: str, level: Level, severity: Severity) -> Audience:
     """The current `audience`. Alerts about a channel avoid the broken channels."""
     state, settings, now_wall = context.state, context.settings, context.now.wall
+    if certificate := (state.certificates or {}).get(subject):
+        return of_certificate(subject, certificate.users, settings, now_wall, state.swaps)
     named = by_subject(subject, settings, broken_channels(context))
     if named is not None:
         return resolved(named, settings, state.swaps, now_wall)
@@ -236,10 +286,13 @@ def _of_routes(context: Context, places: tuple[int, ...]) -> Audience:
     return resolved(among(places, settings, now_wall), settings, context.state.swaps, now_wall)
 
 
-@per_pass
 def route_index(context: Context) -> matching.Index:
     """The index of the routes' matchers."""
-    return matching.Index(route.match for route in context.settings.routes)
+    return context.settings.cached(_index_of_routes)
+
+
+def _index_of_routes(settings: Settings) -> matching.Index:
+    return matching.Index(route.match for route in settings.routes)
 
 
 @per_pass
@@ -315,6 +368,7 @@ def at_time_of(context: Context, incident: Incident, notice: Notice, at_wall: fl
         alert=incident.alert or None,
         swaps=context.state.swaps,
         index=route_index(context),
+        certificate=(context.state.certificates or {}).get(incident.service),
     )
 
 

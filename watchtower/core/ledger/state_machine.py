@@ -20,6 +20,7 @@ from watchtower.core.commands import Entry
 from watchtower.core.ledger import (
     acknowledgements,
     arming,
+    certificates,
     chaos,
     decisions,
     digests,
@@ -297,6 +298,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Close: decisions.apply,
     c.Forget: _by_alerter(_forget),
     c.SetReadings: _by_alerter(_set_readings),
+    c.ReportCertificates: certificates.report,
     c.SendAudit: _by_alerter(_send_audit),
     c.PutAlerts: _by_any_peer(prometheus.put),
     c.SweepAlerts: _by_alerter(prometheus.sweep),

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import HIDDEN, is_line, shown_key, suggestion
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Matcher, Severity, Syntax
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.schema import label_matchers
@@ -38,6 +39,8 @@ ANY: Final = "*"
 """A known value that allows any value. It is used for the labels of Prometheus alerts."""
 _OF_ALERT: Final = {label: f"prometheus_{label}" for label in ("service", "severity", "level")}
 """The facts under which an alert's own labels with built-in names are kept. A matcher tests both values."""
+_OF_CERTIFICATE: Final = "service/certificate"
+"""The fact with the subject of a certificate's warning. No label can have this name."""
 PATTERNS_MAX: Final = 20
 PATTERN_MAX: Final = 200
 _LEVELS: Final = (Level.DEGRADED, Level.PARTIAL, Level.DOWN)
@@ -68,6 +71,18 @@ def facts(
 def incident_facts(incident: Incident, settings: Settings) -> dict[str, str]:
     """The `facts` of an incident."""
     return facts(incident.service, incident.level, incident.severity, settings, incident.alert or None)
+
+
+def certificate_facts(subject: str, service: Service) -> dict[str, str]:
+    """The facts of a warning of `service`, which also match a `service` pattern for this certificate."""
+    own = {"service": service.name, "severity": service.severity.milder.value, "level": Level.DEGRADED.value}
+    return {**labels_of(service), **own, _OF_CERTIFICATE: subject}
+
+
+def names_certificates(matchers: Iterable[Matcher]) -> bool:
+    """True if the matchers ask for the warnings of certificates by name."""
+    wanted = (one for one in matchers if one.label == "service" and not (one.is_not or one.syntax))
+    return any(is_certificate(pattern) for one in wanted for pattern in one.patterns)
 
 
 def labels_of(service: Service) -> dict[str, str]:
@@ -119,6 +134,8 @@ def _fits(matcher: Matcher, found: Facts) -> bool:
         return label_matchers.accepts(matcher, *as_sent(matcher.label, found))
     for value in _values(matcher.label, found):
         is_like = _is_like_subject if matcher.label == "service" and value == found["service"] else _is_like
+        if matcher.label == "service" and is_certificate(value):
+            is_like = _is_like_certificate
         if value in matcher.patterns or any(is_like(value, pattern) for pattern in matcher.patterns):
             return not matcher.is_not
     return matcher.is_not
@@ -129,6 +146,8 @@ def _values(label: str, found: Facts) -> tuple[str, ...]:
     values: tuple[str, ...] = (found[label],) if label in found else ()
     if (other := _OF_ALERT.get(label)) and other in found:
         values += (found[other],)
+    if label == "service" and _OF_CERTIFICATE in found:
+        values += (found[_OF_CERTIFICATE],)
     sent = found.alert.labels.get(label) if isinstance(found, AlertFacts) else None
     return (*values, sent) if sent and sent not in values else values
 
@@ -141,6 +160,11 @@ def _is_like_subject(subject: str, pattern: str) -> bool:
         return True
     name, _, digits = subject.rpartition("/")
     return digits[:6] in pattern or _is_like(f"{name}/{'#' * len(digits)}", pattern)
+
+
+def _is_like_certificate(subject: str, pattern: str) -> bool:
+    """A pattern for services, such as `*shop*`, must not match the name in a certificate."""
+    return is_certificate(pattern) and _is_like(subject, pattern)
 
 
 def _is_like(value: str, pattern: str) -> bool:

@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion, Severity
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 
@@ -64,7 +65,8 @@ class Kind(IntEnum):
     ALERT = 1
     PEER = 2
     OTHER = 3
-    DRILL = 4
+    CERTIFICATE = 4
+    DRILL = 5
 
 
 class _Seen(Protocol):
@@ -268,6 +270,8 @@ def _kind(subject: str) -> Kind:
         return Kind.OTHER if subject == CLUSTER_SUBJECT else Kind.SERVICE
     if subject.startswith(DRILL_PREFIX):
         return Kind.DRILL
+    if is_certificate(subject):
+        return Kind.CERTIFICATE
     return Kind.ALERT if is_posted(subject) else Kind.PEER if subject.startswith(PEER_PREFIX) else Kind.OTHER
 
 

@@ -43,7 +43,7 @@ from watchtower.core.rules.chaos_builtin import outage_verdicts
 from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
-from watchtower.core.verdicts import other_configs, quorum, route53, unknown
+from watchtower.core.verdicts import certificates, other_configs, quorum, route53, unknown
 from watchtower.core.verdicts.chaos import experiment_verdicts
 from watchtower.core.verdicts.heartbeats import FUTURE_MAX_S, judge_heartbeat, judge_runs, unfinished_runs
 from watchtower.core.verdicts.placement import (
@@ -124,6 +124,7 @@ def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[
         for name, service in settings.services.items()
     }
     held.update(of_alerts(state.alerts or (), state, view, now))
+    held.update(of_certificates(state.certificates or (), state, view, now))
     return held | of_monitoring(held, state, settings, view, now)
 
 
@@ -155,6 +156,15 @@ def of_alerts(
     for name in subjects:
         verdict = alert_verdict(state, name, watch, now.wall, now.boot - view.alone_boot)
         yield name, remember(view.held_verdicts.get(name), verdict, now)
+
+
+def of_certificates(
+    subjects: Iterable[str], state: State, view: View, now: Instant
+) -> Iterator[tuple[str, HeldVerdict]]:
+    """The current statuses of those of these certificates that have one."""
+    for name in subjects:
+        if verdict := certificates.verdict(state, name, now.wall):
+            yield name, remember(view.held_verdicts.get(name), verdict, now)
 
 
 def of_monitoring(

@@ -18,7 +18,7 @@ from watchtower.core.rules import matching, placement
 from watchtower.core.rules.priority import Priority, SubjectQueue, priority
 from watchtower.core.settings import Service, Settings
 from watchtower.core.tables import Table
-from watchtower.core.verdicts import evaluate, other_configs
+from watchtower.core.verdicts import certificates, evaluate, other_configs
 from watchtower.core.verdicts.deadlines import Deadlines
 from watchtower.core.verdicts.placement import is_unprobed
 from watchtower.core.verdicts.prometheus import lasts_s
@@ -71,7 +71,7 @@ class Observer:
 
         held: dict[str, HeldVerdict]
         if settings_before is None or shared != self._shared:
-            due = dict.fromkeys((*settings.services, *(state.alerts or ())))
+            due = dict.fromkeys((*settings.services, *(state.alerts or ()), *(state.certificates or ())))
             held = dict.fromkeys(settings.services, self._undecided(None))  # in the order of the file
         else:
             if settings is not settings_before or configs != self._configs:
@@ -88,6 +88,10 @@ class Observer:
         for name, verdict in evaluate.of_alerts(due_alerts, state, view, now):
             held[name] = verdict
             self._deadlines.set(name, lasts_s(state, name, now.wall))
+        due_certificates = [name for name in due if name in (state.certificates or ())]
+        held.update(dict(evaluate.of_certificates(due_certificates, state, view, now)))
+        for name in due_certificates:
+            self._deadlines.set(name, certificates.lasts_s(state, name, now.wall))
         of_monitoring = evaluate.of_monitoring(held, state, settings, view, now)
         held.update(of_monitoring)
 
@@ -133,7 +137,7 @@ class Observer:
     def _forget_removed(
         self, held: dict[str, HeldVerdict], due: Iterable[str], state: State, settings: Settings
     ) -> None:
-        """Drop the statuses of removed subjects, and those of the monitoring, which each pass makes anew."""
+        """Drop the statuses of removed subjects, and those of certificates and the monitoring: made anew."""
         alerts = state.alerts or {}
         for name in (*due, *self._own):
             if name not in settings.services and name not in alerts:
@@ -214,6 +218,7 @@ class Observer:
     def _changed(self, state: State) -> list[str]:
         before = self._state
         names = changed(before.services, state.services) + changed(before.alerts or {}, state.alerts or {})
+        names += changed(before.certificates or {}, state.certificates or {})
         names += [state.incidents[number].service for number in written(before.incidents, state.incidents)]
         for peer, row in state.peers.items():
             names += changed(before.row(peer).votes, row.votes)

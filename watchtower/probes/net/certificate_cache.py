@@ -5,6 +5,7 @@ which is a tenth of the cost of a probe, so the expiry date and the issuer are n
 
 A cached certificate never decides a result. It is shown only if the service has no condition on it, has
 been up ever since it was read from the same address, and will be probed again before it is AGE_MAX_S old.
+A service that has lately shown one that expires soon uses none, so that every probe tests its renewal.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ AGE_MAX_S: Final = 270.0
 """Five minutes, less a margin for a probe that starts late."""
 SERVERS_MAX: Final = 16
 """The limit for one service, over all its redirects and addresses."""
+READS_AFTER_WARNING: Final = 100
+"""More probes than a warning needs in order to end."""
 
 Server = tuple[Target, str, int, str]
 """The target, and the host, port and address of one of its requests."""
@@ -32,6 +35,7 @@ class CertificateCache:
     def __init__(self) -> None:
         self._services: dict[str, dict[Server, tuple[float, Certificate]]] = {}
         self._doubted: dict[str, None] = {}
+        self._reads_left: dict[str, int] = {}
 
     def get(self, server: Server, run: ProbeRun) -> Certificate | None:
         """The certificate that this probe may show without reading it, if any."""
@@ -41,7 +45,8 @@ class CertificateCache:
         read_boot, certificate = entry
         is_recent = run.begun.boot - read_boot < usable_for_s(service)
         is_valid = run.begun.wall + AGE_MAX_S < certificate.ends_wall
-        return certificate if is_recent and is_valid and not self.must_read(run) else None
+        is_needed = service.name in self._reads_left or self.must_read(run)
+        return certificate if is_recent and is_valid and not is_needed else None
 
     def put(self, server: Server, certificate: Certificate, run: ProbeRun) -> None:
         """Keep a certificate that this probe has read."""
@@ -50,6 +55,15 @@ class CertificateCache:
             servers[server] = run.begun.boot, _brief(certificate)
             _limit(servers, SERVERS_MAX)
             _limit(self._services, SERVICES_MAX)
+            self._count_read(run.service.name, certificate, run.begun.wall)
+
+    def _count_read(self, service: str, certificate: Certificate, now_wall: float) -> None:
+        left = self._reads_left.pop(service, 0) - 1
+        if any(one.warns_wall <= now_wall for one in certificate.validities):
+            left = READS_AFTER_WARNING
+        if left > 0:
+            self._reads_left[service] = left
+            _limit(self._reads_left, SERVICES_MAX)
 
     def note(self, result: Result, run: ProbeRun) -> None:
         """Have the next probe read the certificate if this one has put it in doubt."""
@@ -86,6 +100,7 @@ def _brief(certificate: Certificate) -> Certificate:
         begins_wall=certificate.begins_wall,
         expires_wall=certificate.expires_wall,
         weakest=certificate.weakest and _brief(certificate.weakest),
+        validities=certificate.validities,
     )
 
 

@@ -7,6 +7,7 @@ roots and takes tens of milliseconds.
 from __future__ import annotations
 
 import base64
+import hashlib
 import os
 import re
 import ssl
@@ -21,6 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean, listed, span, utc
+from watchtower.core.records.certificates import WARN_AHEAD_S, Validity
 from watchtower.core.targets import Trusting
 from watchtower.probes.net import x509
 from watchtower.probes.probe import CURRENT
@@ -42,6 +44,7 @@ _DER: Final = 2
 """_ssl.ENCODING_DER."""
 _SUBJECT_MAX: Final = 60
 _NAMES_MAX: Final = 3
+_FINGERPRINT_DIGITS: Final = 12
 CIPHERS: Final = "DEFAULT:@SECLEVEL=2"
 LEGACY_CIPHERS: Final = "ALL:@SECLEVEL=0"
 """libcurl gets the same cipher lists, so that all kinds of probes accept the same servers."""
@@ -69,7 +72,8 @@ class Certificate(Struct, frozen=True, kw_only=True):
     `names` are the subject alternative names, or the common name if there are none (`no_san`). `key` and
     `signature` read like `RSA 2048 bits` and `sha256`. `above` is the rest of the chain as sent. `name` and
     `signer` are subject and issuer normalized for comparison. `weakest` is a required certificate of the
-    chain that expires before this one.
+    chain that expires before this one. `validities` are its own, and those of required certificates that
+    may get a warning before it expires.
     """
 
     names: tuple[str, ...]
@@ -86,6 +90,7 @@ class Certificate(Struct, frozen=True, kw_only=True):
     key_id: bytes = b""
     signer_key_id: bytes = b""
     weakest: Certificate | None = None
+    validities: tuple[Validity, ...] = ()
 
     @property
     def ends_wall(self) -> float:
@@ -257,6 +262,20 @@ def _parse(der: bytes) -> Certificate:
         signer=fields.issuer.casefold(),
         key_id=fields.key_id,
         signer_key_id=fields.signer_key_id,
+        validities=(_validity(der, fields),),
+    )
+
+
+def _validity(der: bytes, fields: x509.Fields) -> Validity:
+    """It is named by its common name, unless clients would ignore that."""
+    names = fields.alternative_names or fields.common_names
+    name = next((one for one in fields.common_names if one in names), names[0] if names else fields.subject)
+    return Validity(
+        fingerprint=hashlib.sha256(der).hexdigest()[:_FINGERPRINT_DIGITS],
+        name=clean(name, _SUBJECT_MAX) or "unnamed",
+        issuer=clean(fields.issuer, _SUBJECT_MAX),
+        begins_wall=fields.begins_wall,
+        expires_wall=fields.expires_wall,
     )
 
 
@@ -279,10 +298,23 @@ Authorities = dict[str, tuple[Certificate, ...]]
 
 
 def with_weakest(leaf: Certificate, ca_file: str, roots: Roots) -> Certificate:
-    """Return `leaf` with `weakest` set if a required certificate of its chain expires sooner."""
+    """Return `leaf` with its `weakest` and its `validities`, which depend on its chain."""
     chain = _trust_path(leaf, authorities(ca_file, roots))
     first = min(chain, key=lambda one: one.expires_wall)
-    return leaf if first is chain[0] else replace(leaf, weakest=first)
+    above = (one.validities[0] for one in chain[1:])
+    soon = tuple(one for one in above if _needs_attention(one, leaf))
+    if not soon:
+        return leaf
+    return replace(leaf, weakest=None if first is leaf else first, validities=(leaf.validities[0], *soon))
+
+
+def _needs_attention(authority: Validity, leaf: Certificate) -> bool:
+    """Whether a CA certificate may get a warning while this leaf is in use.
+
+    A short-lived one is renewed automatically, but stays in the chain until the leaf is renewed too.
+    """
+    is_long_lived = authority.warn_ahead_s == WARN_AHEAD_S
+    return (authority.warns_wall if is_long_lived else authority.expires_wall) <= leaf.expires_wall
 
 
 def authorities(ca_file: str, roots: Roots) -> Authorities:

@@ -110,6 +110,8 @@ def certificate_facts(
     if certificate is not None and run.ssl_object is not None:
         ca_file = getattr(run.ssl_object.context, "ca_file", "")
         certificate = with_weakest(certificate, ca_file, tools.roots)
+        is_verified = run.ssl_object.context.verify_mode is not ssl.CERT_NONE
+        run.note_certificate("", certificate.validities, is_verified=is_verified)
     version = (run.ssl_object and run.ssl_object.version()) or ""
     facts = certificate.facts(now_wall) if certificate else {}
     kept = certificate.kept() if certificate else {}
@@ -123,6 +125,8 @@ async def observe_rejected_certificate(
     run.enter("")
     found = peer_certificate(run.ssl_object) if server.leave else None
     found = found or await _fetch_certificate(server, tools, run)
+    if found is not None:
+        run.note_certificate("", found.validities, is_verified=False)
     text = clean(verification_failure(error, server.name, found, tools.clock.now().wall))
     return Observation(
         text=text,

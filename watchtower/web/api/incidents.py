@@ -482,6 +482,7 @@ def _rule(snap: Snapshot, incident: Incident) -> str:
         settings=snap.settings,
         alert=incident.alert or None,
         at_wall=snap.now.wall,
+        certificate=(snap.state.certificates or {}).get(incident.service),
     )
     return found.reason
 

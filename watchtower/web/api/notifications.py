@@ -41,6 +41,7 @@ from watchtower.core.model import (
     Severity,
     Stage,
 )
+from watchtower.core.records.certificates import certificate_title, is_certificate
 from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.rules import oncall
 from watchtower.core.rules.channels import read_by_people
@@ -452,6 +453,8 @@ def title_of(snap: Snapshot, subject: str) -> str:
         return "Test outage"
     if is_posted(subject):
         return alert_title(subject)
+    if is_certificate(subject):
+        return certificate_title(subject).replace("c", "C", 1)
     kind, slash, name = subject.partition("/")
     if kind == "test":
         return "of the channel"

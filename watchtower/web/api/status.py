@@ -25,6 +25,7 @@ from watchtower.core.dependencies.risk import has_map
 from watchtower.core.formatting import duration, listed, plural, utc
 from watchtower.core.history import archive
 from watchtower.core.model import Incident, Level, MuteReason
+from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules.filters import Filters
 from watchtower.core.rules.urgency import FAILING, Problem, by_urgency, symptom
@@ -451,7 +452,7 @@ def _is_unconfirmed_selected(query: Query[ServiceDoc], subject: str) -> bool:
 
 
 def _is_about_monitoring(subject: str, settings: Settings) -> bool:
-    if is_posted(subject):
+    if is_posted(subject) or is_certificate(subject):
         return False
     return subject.startswith(PEER_PREFIX) or settings.service_called(subject) is None
 

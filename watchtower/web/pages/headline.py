@@ -54,6 +54,8 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     detail = f"{len(status.peers)} peers agree." if len(status.peers) > 1 else "Seen from one peer."
     if dissent := sum(one.kind is Kind.SERVICE and not one.number for one in problems):
         detail = f"{dissent} of them {'fails' if dissent == 1 else 'fail'} from a minority of the peers."
+    if expiring := sum(one.kind is Kind.CERTIFICATE for one in problems):
+        detail += f" {plural(expiring, 'certificate expires', 'certificates expire')} soon."
     detail += f" Paused: {listed(status.paused, 3)}." if status.paused else ""
     return Headline(tone="up", text="All systems operational", detail=f"{text}. {detail}", brief="all up")
 
@@ -87,7 +89,9 @@ def _makes_headline(problem: Problem) -> bool:
     why = problem.muted.why if problem.muted else None
     if problem.kind is Kind.ALERT and why == MuteReason.UNROUTED:
         return False  # some alerts always fire, to show that Prometheus works
-    return problem.kind is not Kind.DRILL and (problem.level != Level.UP or _is_unstable(problem))
+    if problem.kind in (Kind.DRILL, Kind.CERTIFICATE):
+        return False
+    return problem.level != Level.UP or _is_unstable(problem)
 
 
 def _is_unstable(problem: Problem) -> bool:

@@ -12,6 +12,7 @@ from msgspec import Struct
 from watchtower.core.ledger.incidents import OUTAGE_ENDED
 from watchtower.core.model import DRILL_PREFIX, Step
 from watchtower.core.phrases import StepKind
+from watchtower.core.records.certificates import is_certificate
 from watchtower.web.api.incidents import IncidentDetail, StepDoc
 from watchtower.web.api.notifications import NotificationDoc
 
@@ -47,7 +48,8 @@ def _wall(entry: Entry) -> float:
 
 def _steps(incident: IncidentDetail, steps: Sequence[Step]) -> Iterator[Entry]:
     if incident.since and not incident.service.startswith(DRILL_PREFIX):
-        title = "First failed probe" if incident.evidence else "Problem began"
+        has_failed = incident.evidence and not is_certificate(incident.service)
+        title = "First failed probe" if has_failed else "Problem began"
         yield Entry(at=incident.since, kind="first", title=title)
     if incident.timeline and incident.timeline[0].at != incident.opened_at:
         text = "its first changes are no longer stored"

@@ -99,8 +99,8 @@ _STATIC: Final = {
 }
 _ORIGIN: Final = re.compile(r"^https?://[^/]*")
 _OWN_PATH: Final = re.compile(
-    r"/(?:(?:cluster|config|experiments|incidents|map|notifications|oncall|silences|services|status-pages)"
-    r"[a-zA-Z0-9/._-]{0,200})?"
+    r"/(?:(?:certificates|cluster|config|experiments|incidents|map|notifications|oncall|silences|services"
+    r"|status-pages)[a-zA-Z0-9/._-]{0,200})?"
     r"(?:\?[a-zA-Z0-9/._~%&=+:,;@!$'()*?-]{0,2000})?(?:#[a-zA-Z0-9._-]{1,200})?"
 )
 

@@ -13,10 +13,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import lifetime, utc
+from watchtower.core.rules.expiries import DOMAIN_WARN_AHEAD_S
 from watchtower.probes.kinds.domain.rdap import Domain
 
 DAY_S: Final = 86_400.0
-WARN_AHEAD_S: Final = 30 * DAY_S
 UNANSWERED_MAX_S: Final = 7 * DAY_S
 PAUSE_MAX_S: Final = 2 * DAY_S
 _HOUR_S: Final = 3_600.0
@@ -98,7 +98,7 @@ class Registration(Struct, frozen=True, kw_only=True):
         found = {}
         if self.domain is not None and not self.domain.is_registered:
             found["missing"] = "the registry no longer lists the domain"
-        if self.expires_wall and self.expires_wall - now_wall <= WARN_AHEAD_S:
+        if self.expires_wall and self.expires_wall - now_wall <= DOMAIN_WARN_AHEAD_S:
             found["expiring"] = self.expiry(now_wall)
         if self.error and (silent_s := now_wall - self.answered_wall) >= UNANSWERED_MAX_S:
             found["unanswered"] = f"not checked for {lifetime(silent_s - silent_s % DAY_S)}: {self.error}"

@@ -233,6 +233,7 @@ async def fetch(
             easy.response.conditions = run.conditions
         try:
             is_whole, certificate = await _exchange(request, easy, tools, run)
+            _note_certificate(request, certificate, run, is_verified=target.verify)
             shown = _with_earliest(certificate, shown)
             status = easy.getinfo(pycurl.RESPONSE_CODE)
             is_redirect = target.follow_redirects and status in REDIRECTS
@@ -285,6 +286,14 @@ def _certificate(request: HttpRequest, easy: Easy, tools: Tools) -> Certificate 
         return None
     known = tools.engine().remember(easy, sent_certificate(easy))
     return with_weakest(known, request.target.ca, request.roots) if known is not None else None
+
+
+def _note_certificate(
+    request: HttpRequest, certificate: Certificate | None, run: ProbeRun, *, is_verified: bool
+) -> None:
+    if certificate is not None:
+        server = f"{request.host}:{request.port}"
+        run.note_certificate(server, certificate.validities, is_verified=is_verified)
 
 
 def _with_earliest(now: Certificate | None, before: Certificate | None) -> Certificate | None:
@@ -638,6 +647,7 @@ async def _observe_rejected_certificate(error: VerificationError, tools: Tools, 
         text = f"through the proxy: {verification_failure(error, error.request.endpoint[0], seen, now_wall)}"
     else:
         text = verification_failure(error, error.request.host, seen, now_wall)
+        _note_certificate(error.request, seen, run, is_verified=False)
     text = with_redirect(text, run)
     return Observation(
         text=text,

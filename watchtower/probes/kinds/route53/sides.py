@@ -40,7 +40,7 @@ from watchtower.probes.kinds.http import probe as http
 from watchtower.probes.net.authoritative import missing_route
 from watchtower.probes.net.body import BODY_BYTES_MAX
 from watchtower.probes.net.http import REDIRECTS, redirected
-from watchtower.probes.probe import Observation, ProbeRun
+from watchtower.probes.probe import CURRENT, Observation, ProbeRun
 from watchtower.probes.prober import run_probe
 from watchtower.probes.tools import Tools
 
@@ -192,6 +192,9 @@ class _Exchange(Struct):
         )
         service = Service(name=address, target=pinned, voters=(), expect=self.expect, warn=self.warn)
         result = await run_probe(self._probe, service, tools, deadline_boot)
+        if result.is_verified and (outer := CURRENT.get()):
+            for server, chain in result.certificates.items():
+                outer.note_certificate(f"{server} at {address}", chain, is_verified=True)
         response = Response(
             opinion=result.opinion,
             kind=result.kind,
