@@ -65,6 +65,8 @@ class Target:
     """The prefix of the reason when a probe gets no response."""
     has_findings: ClassVar[bool] = False
     """Whether results carry the fact `finding`, a change of which is notified even at the same status."""
+    internal_findings: ClassVar[str] = "(?!)"
+    """A pattern for the findings of the probe's own warnings about an expiry or about redundancy."""
 
     def with_keys(self, keys: Keys) -> Self:
         """This target, as parsed from the URL or the selecting key, with the other keys applied."""

@@ -41,12 +41,14 @@ class HeldVerdict(Struct, frozen=True, kw_only=True, gc=False):
 
     `level` is its status, or the previous status while no rule applies. `since_boot` is when that status was
     first seen, and `held_boot` when a rule last applied.
+    `is_internal` is that of the latest verdict with this status.
     """
 
     verdict: Verdict
     level: Level
     since_boot: float
     held_boot: float
+    is_internal: bool = False
 
 
 class View(Struct, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ can know the cluster's statuses. Time in which no peer could is time without dat
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from collections.abc import Set as AbstractSet
 from itertools import pairwise
 from typing import Final
 
@@ -17,6 +18,7 @@ from watchtower.core.model import Incident, Level, Matcher, MuteReason
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import quorum
+from watchtower.core.versions import INTERNAL_WARNINGS_SINCE
 from watchtower.core.view import STILL_S, HeldVerdict
 
 STEP_S: Final = 10
@@ -76,6 +78,8 @@ class Recorder:
         self._incidents: Mapping[int, Incident] = {}
         self._layers: dict[str, Layer] = {}
         """The layers of `_open`."""
+        self._internal: set[str] = set()
+        self._internal_since: dict[str, int] = {}
 
     def observe(self, snap: Snapshot) -> None:
         """Record the current statuses, if this peer knows them."""
@@ -92,7 +96,8 @@ class Recorder:
             self._incidents = snap.state.incidents
             self._follow_causes(snap)
         troubled = self._troubled | self._in_maintenance | self._by_cause
-        self.record(int(snap.now.wall), settings.services, troubled)
+        internal = self._internal if snap.state.gate >= INTERNAL_WARNINGS_SINCE else frozenset[str]()
+        self.record(int(snap.now.wall), settings.services, troubled, internal)
 
     def _follow_settings(self, settings: Settings, rules: tuple[tuple[Matcher, ...], ...]) -> None:
         names, self._configured = changed(self._configured, settings.services), settings.services
@@ -113,6 +118,10 @@ class Recorder:
                 self._troubled[name] = _LAYERS[held.level]
             else:
                 self._troubled.pop(name, None)
+            if held is not None and held.is_internal:
+                self._internal.add(name)
+            else:
+                self._internal.discard(name)
 
     def _follow_causes(self, snap: Snapshot) -> None:
         """Count outages caused by maintenance as maintenance, including the waits before and after."""
@@ -129,11 +138,18 @@ class Recorder:
             if service and 0 <= now_wall - failed_wall <= holds.for_cause_s(service, snap.settings) + EARLY_S:
                 self._spans.add(Layer.MAINTENANCE, name, [(int(failed_wall) - EARLY_S, int(now_wall))])
 
-    def record(self, second: int, services: Collection[str], troubled: Mapping[str, Layer]) -> None:
-        """From `second` on, all `services` but the `troubled` are up."""
+    def record(
+        self,
+        second: int,
+        services: Collection[str],
+        troubled: Mapping[str, Layer],
+        internal: AbstractSet[str] = frozenset(),
+    ) -> None:
+        """From `second` on, all `services` but the `troubled` are up. Some have only `internal` warnings."""
         if not 0 <= second - self._last <= GAP_MAX_S:  # this peer was blind, or the clock was set
             self.flush()
             self._open, self._layers, self._written, self._configured_until = {}, {}, second, 0
+            self._internal_since = {}
         self._last = second
         self._configure(second, services)
         layers = {**troubled, **dict.fromkeys(self._removed, Layer.REMOVED)}
@@ -144,6 +160,11 @@ class Recorder:
             if name in layers:
                 self._open[name] = (layers[name], second)
         self._layers = layers
+        for name in self._internal_since.keys() ^ internal:
+            if name in internal:
+                self._internal_since[name] = second
+            else:
+                self._spans.add(Layer.INTERNAL, name, [(self._internal_since.pop(name), second)])
         self._write(second // STEP_S * STEP_S)
 
     def flush(self) -> None:
@@ -156,6 +177,8 @@ class Recorder:
         if until > self._written:
             for name, (layer, since) in self._open.items():
                 self._spans.add(layer, name, [(since, until)])
+            for name, since in self._internal_since.items():
+                self._spans.add(Layer.INTERNAL, name, [(since, until)])
             self._spans.add(Layer.WATCHED, CLUSTER, [(self._written, until)])
             recent = (span for span in self._watched if span[1] > until - DAY_S)
             self._watched, self._written = union((*recent, (self._written, until))), until

@@ -46,6 +46,8 @@ class Layer(IntEnum):
     SAMPLE = 6
     CONFIGURED = 7
     WATCHED = 8
+    INTERNAL = 9
+    """Of the time in DEGRADED or PARTIAL, that which customers could not notice."""
 
 
 class SpanRow(Struct, frozen=True, array_like=True):

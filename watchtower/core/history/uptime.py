@@ -170,6 +170,7 @@ class Uptime:
         """The former names of each service. Their history counts as that of the service."""
         self._axes: dict[tuple[str, int, int], _Axis] = {}
         self._cached = 0
+        self._is_public = False
 
     @property
     def sample_until_wall(self) -> int:
@@ -183,6 +184,17 @@ class Uptime:
             if at_wall < self.as_of_wall
             else self
         )
+
+    def for_customers(self) -> Uptime:
+        """The same history, in which a service was up while it had only internal warnings."""
+        public = Uptime(self._spans, self.as_of_wall, self.timezone, self.former_names)
+        public._is_public = True
+        return public
+
+    def internal_until_wall(self, name: str) -> int:
+        """The end of the latest time in which the service had only internal warnings; 0 if there is none."""
+        spans = (span for one in self._recorded_as(name) for span in self._spans.within(Layer.INTERNAL, one))
+        return max((end for _, end in spans), default=0)
 
     def copy(self) -> Uptime:
         """The same history, which another thread may read while this one records."""
@@ -357,6 +369,8 @@ class Uptime:
         troubles: dict[Status, list[Span]] = {}
         for status, layer in LAYERS.items():
             if spans := self._spans.within(layer, name, axis.edges[0], self.as_of_wall):
+                if self._is_public and status in (Status.DEGRADED, Status.PARTIAL):
+                    spans = split(spans, self._spans.within(Layer.INTERNAL, name, axis.edges[0]))[1]
                 troubles[status], up = split(up, spans)
         return troubles, up
 

@@ -38,7 +38,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.probing.health import notified_finding
 from watchtower.core.records.revisions import base_of, is_behind
-from watchtower.core.rules import placement
+from watchtower.core.rules import internal_warnings, placement
 from watchtower.core.rules.chaos_builtin import outage_verdicts
 from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
@@ -241,6 +241,9 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     voting = voting.of(service, state)
     counted = _eligible_votes(service, voters, voting, state, view)
     verdict = _by_votes(service, counted, voters, voting, state=state, view=view, now=now)
+    incident = state.open_incident(service.name)
+    if internal_warnings.is_by_votes(service, verdict.level, list(counted.values()), len(voters), incident):
+        verdict = replace(verdict, is_internal=True)
     if verdict.level is Level.UP and service.kind == "dns":
         return _with_answers(verdict, counted)
     if isinstance(target, PeerTarget):
@@ -485,13 +488,19 @@ def remember(old: HeldVerdict | None, verdict: Verdict, now: Instant) -> HeldVer
     if verdict.level is not None:
         is_same = old is not None and old.level is verdict.level
         since_boot = old.since_boot if old is not None and is_same else now.boot
-        return HeldVerdict(verdict=verdict, level=verdict.level, since_boot=since_boot, held_boot=now.boot)
+        return HeldVerdict(
+            verdict=verdict,
+            level=verdict.level,
+            since_boot=since_boot,
+            held_boot=now.boot,
+            is_internal=verdict.is_internal,
+        )
     if old is None or (old.level is not Level.UNKNOWN and now.boot - old.held_boot >= _hold_s(verdict)):
         return HeldVerdict(verdict=verdict, level=Level.UNKNOWN, since_boot=now.boot, held_boot=now.boot)
     # A named peer that returns gets the full time to vote, however long it was away.
     is_back = old.level is Level.UNKNOWN and is_unprobed(old.verdict) and not is_unprobed(verdict)
     since_boot = now.boot if is_back else old.since_boot
-    return HeldVerdict(verdict=verdict, level=old.level, since_boot=since_boot, held_boot=old.held_boot)
+    return replace(old, verdict=verdict, since_boot=since_boot)
 
 
 def _hold_s(verdict: Verdict) -> float:

@@ -6,7 +6,9 @@ The history also stops at maintenance, a pause and a gap in the data. None of th
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from msgspec import Struct
 
 from watchtower.core.history.downtime import last_period, level_since_wall
 from watchtower.core.history.uptime import BRIDGED_S, BRIEF_S, MergedOutage, Status
@@ -15,19 +17,34 @@ from watchtower.core.statuspage.rows import Row
 from watchtower.web.statuspage.document import STATUSES, PublicOutage, PublicStatus, public_time, worst
 
 
+class Recorded(Struct, frozen=True):
+    """The `history` of a row, and the `incidents` that are known for its services.
+
+    An incident may have begun as an internal warning, which `internal_until_wall` gives the end of.
+    """
+
+    history: Sequence[MergedOutage]
+    incidents: Sequence[Incident]
+    internal_until_wall: Callable[[str], int]
+
+    def public_wall(self, incident: Incident, level: Level, since_wall: float) -> float:
+        """From when customers could notice a status that the incident has had since that time."""
+        return (
+            since_wall if level is Level.DOWN else max(since_wall, self.internal_until_wall(incident.service))
+        )
+
+
 def outages_of(
-    row: Row,
-    status: PublicStatus,
-    history: Sequence[MergedOutage],
-    incidents: Sequence[Incident],
-    in_maintenance: Collection[str],
+    row: Row, status: PublicStatus, recorded: Recorded, unpublished: Collection[str]
 ) -> Iterator[PublicOutage]:
-    """The row's outages. `status` is its current status; `incidents` are those known for its services."""
-    opened = [one for one in incidents if one.is_open and one.service not in in_maintenance]
+    """The row's outages. `status` is its current status. The open incidents of `unpublished` do not count."""
+    history = recorded.history
+    opened = [one for one in recorded.incidents if one.is_open and one.service not in unpublished]
     present = worst(STATUSES[one.level] for one in opened)
     failing = {one.service: one for one in opened if present.is_failing and STATUSES[one.level] is present}
     is_down = present is PublicStatus.OUTAGE
-    since_wall = min(map(level_since_wall, failing.values()), default=math.inf)
+    starts = (recorded.public_wall(one, one.level, level_since_wall(one)) for one in failing.values())
+    since_wall = min(starts, default=math.inf)
     began_wall = since_wall = since_wall if is_down else _after_outages(since_wall, history)
     for one in history:
         # The history is some seconds behind the incident of a service that was resumed or renamed.
@@ -35,11 +52,11 @@ def outages_of(
         is_current = (one.status is Status.DOWN) is is_down and (one.to_wall > since_wall or is_resumed)
         if is_current and status.is_failing:
             level = next(iter(failing.values())).level
-            began_wall = min(began_wall, _announced_wall(one, level, incidents, history))
+            began_wall = min(began_wall, _announced_wall(one, level, recorded))
         elif one.is_ongoing and is_down and status.is_failing:
             continue  # a warning that the outage has ended, which the history will show in a moment
         elif one.unrecovered:
-            yield _unrecovered(row, one, incidents, history)
+            yield _unrecovered(row, one, recorded)
         elif not is_current:
             yield _ended(row, one)
     if status.is_failing and failing:
@@ -55,37 +72,34 @@ def _after_outages(since_wall: float, history: Sequence[MergedOutage], until_wal
     return max((end for end in ends if since_wall + BRIEF_S < end <= until_wall), default=since_wall)
 
 
-def _periods(outage: MergedOutage, level: Level, incidents: Sequence[Incident]) -> list[tuple[float, float]]:
+def _periods(outage: MergedOutage, level: Level, recorded: Recorded) -> list[tuple[float, float]]:
     """The latest time with that status of each incident that was open during the outage, unless earlier."""
-    during = (one for one in incidents if one.since_wall < outage.to_wall)
+    during = (one for one in recorded.incidents if one.since_wall < outage.to_wall)
     during = (one for one in during if one.is_open or one.closed_wall > outage.from_wall)
-    periods = filter(None, (last_period(one, level) for one in during))
+    latest = ((one, period) for one in during if (period := last_period(one, level)))
+    periods = ((recorded.public_wall(one, level, start), end) for one, (start, end) in latest)
     return [(start, end or math.inf) for start, end in periods if not 0 < end <= outage.from_wall]
 
 
-def _announced_wall(
-    outage: MergedOutage, level: Level, incidents: Sequence[Incident], history: Sequence[MergedOutage]
-) -> float:
+def _announced_wall(outage: MergedOutage, level: Level, recorded: Recorded) -> float:
     """The outage's start according to its incidents, which determines its feed id.
 
     Incidents begin earlier than the history does.
     """
-    since_wall = min((start for start, _ in _periods(outage, level, incidents)), default=None)
+    since_wall = min((start for start, _ in _periods(outage, level, recorded)), default=None)
     if since_wall is None:
         return outage.from_wall if Level(outage.status) is level else math.inf
-    return since_wall if level is Level.DOWN else _after_outages(since_wall, history, outage.to_wall)
+    return since_wall if level is Level.DOWN else _after_outages(since_wall, recorded.history, outage.to_wall)
 
 
-def _unrecovered(
-    row: Row, outage: MergedOutage, incidents: Sequence[Incident], history: Sequence[MergedOutage]
-) -> PublicOutage:
+def _unrecovered(row: Row, outage: MergedOutage, recorded: Recorded) -> PublicOutage:
     """An outage whose end was not seen, with the status and the start that it had while it was seen."""
     level = Level(outage.status)
     if level is not Level.DOWN:
         milder = (Level.DEGRADED, Level.PARTIAL)
-        ends = {one: end for one in milder for _, end in _periods(outage, one, incidents)}
+        ends = {one: end for one in milder for _, end in _periods(outage, one, recorded)}
         level = max(ends, key=ends.__getitem__, default=level)
-    since_wall = _announced_wall(outage, level, incidents, history)
+    since_wall = _announced_wall(outage, level, recorded)
     if since_wall > outage.to_wall:  # it has failed again since
         since_wall = outage.from_wall
     return _not_ended(row, STATUSES[level], since_wall, 0 if outage.is_ongoing else outage.to_wall)

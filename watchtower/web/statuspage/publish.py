@@ -19,7 +19,7 @@ from watchtower.core.history.uptime import BRIDGED_S, MergedOutage, Period, Upti
 from watchtower.core.model import Incident, Level, Matcher
 from watchtower.core.records.statuspage import PostStatus, by_incident
 from watchtower.core.records.statuspage_rows import AnnouncementKind, PageRecord
-from watchtower.core.rules import matching, schedules
+from watchtower.core.rules import internal_warnings, matching, schedules
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.status import Snapshot
 from watchtower.core.statuspage import maintenance
@@ -43,7 +43,7 @@ from watchtower.web.statuspage.document import (
     public_time,
     worst,
 )
-from watchtower.web.statuspage.outages import outages_of
+from watchtower.web.statuspage.outages import Recorded, outages_of
 
 NOTICE_S: Final = 7 * DAY_S
 """How long a notice stays at the top of the page."""
@@ -118,7 +118,10 @@ class Publisher:
                     days=_with_today(history.days, shown),
                 )
             )
-            outages += outages_of(row, status, history.outages, known, covered)
+            opened = (one.service for one in known if one.is_open)
+            unpublished = {name for name in opened if name in covered or is_internal(snap, name)}
+            recorded = Recorded(history.outages, known, snap.uptime.internal_until_wall)
+            outages += outages_of(row, status, recorded, unpublished)
         ongoing = (one for one in outages if not one.ended_at)
         ended = (one for one in outages if one.ended_at)
         incidents = tuple(_incidents(snap, page.name, self._by_key))
@@ -164,7 +167,8 @@ class Publisher:
             self._row_ids, self._rows = record.row_ids, rows_of(self._page, settings, record.row_ids)
             self._by_key, self._works = by_key(self._rows), None
         if snap.uptime is not self._uptime:
-            self._uptime, self._histories = snap.uptime, [_history(row, snap) for row in self._rows]
+            public = snap.uptime.for_customers()
+            self._uptime, self._histories = snap.uptime, [_history(row, public, snap) for row in self._rows]
             self._archived = _archived(self._rows, self._histories, snap)
         if (works := maintenance.works_of(state, settings, snap.now.wall)) != self._works:
             self._works, self._plans = works, maintenance.plans_of(works, self._rows, settings)
@@ -231,7 +235,21 @@ def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStat
     if is_in_maintenance:
         return PublicStatus.MAINTENANCE
     known = snap.state.open_incident(name) or snap.view.held_verdicts.get(name)
+    if known and is_internal(snap, name):
+        return PublicStatus.OPERATIONAL
     return STATUSES[known.level] if known else PublicStatus.NO_DATA
+
+
+def is_internal(snap: Snapshot, name: str) -> bool:
+    """True if the service has a warning, and customers cannot notice that."""
+    incident, held = snap.state.open_incident(name), snap.view.held_verdicts.get(name)
+    if incident is not None and incident.level is Level.DOWN:
+        return False
+    if held is not None and held.level in (Level.DEGRADED, Level.PARTIAL):
+        return held.is_internal
+    # The incident lags behind a recovery and an outage, and outlasts a restart.
+    service = snap.settings.service_called(name)
+    return bool(incident and service and internal_warnings.is_by_incident(service, incident))
 
 
 def _is_paused_while_failing(snap: Snapshot, history: _RowHistory, incidents: Iterable[Incident]) -> bool:
@@ -239,8 +257,9 @@ def _is_paused_while_failing(snap: Snapshot, history: _RowHistory, incidents: It
     paused, now_wall = snap.settings.paused_services, snap.now.wall
     recent = (one for one in incidents if one.is_open or now_wall - one.closed_wall < BRIDGED_S)
     outages = (one for one in history.outages if now_wall - one.to_wall < UNRECOVERED_S)
+    unresolved = (one for one in recent if one.service in paused and ending_of(one) is not Ending.RESOLVED)
     return any(name in paused for one in outages for name in one.unrecovered) or any(
-        one.service in paused and ending_of(one) is not Ending.RESOLVED for one in recent
+        not internal_warnings.is_by_incident(paused[one.service], one) for one in unresolved
     )
 
 
@@ -262,8 +281,8 @@ def _summary(
     return status, _HEADLINES[status]
 
 
-def _history(row: Row, snap: Snapshot) -> _RowHistory:
-    uptime, services = snap.uptime, filter(None, map(snap.settings.service_called, row.services))
+def _history(row: Row, uptime: Uptime, snap: Snapshot) -> _RowHistory:
+    services = filter(None, map(snap.settings.service_called, row.services))
     names = row.services[0] if len(row.services) == 1 else row.services
     days = tuple(map(_day, uptime.days(names, DAYS)))
     outages = uptime.merged_outages(services, DAYS * DAY_S, OUTAGES_MAX)

@@ -38,6 +38,7 @@ class AwsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind"):
     ] = ""
 
     proves_network = False  # the answer may be from an earlier reading
+    internal_findings = ".*"  # it warns of members that fail while the resource works
 
     def instance(self) -> str:
         """Region and identifier."""

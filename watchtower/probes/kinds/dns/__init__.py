@@ -58,6 +58,8 @@ class DnsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
     compare: Annotated[bool, Key(FLAG, "whether answers are compared between nameservers and peers")] = True
     dns: DnsSettings = DnsSettings()
 
+    internal_findings = r"\d+-answer"  # some of the nameservers answer
+
     @property
     def is_authoritative(self) -> bool:
         """Whether all nameservers of the zone are queried."""

@@ -31,6 +31,8 @@ class ZoneTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
     ] = 300.0
     dns: DnsSettings = DnsSettings()
 
+    internal_findings = r"\d+-answer|expiry"
+
     def instance(self) -> str:
         """The name of the zone."""
         return self.name

@@ -36,6 +36,7 @@ class DomainTarget(Trusting, frozen=True, kw_only=True, tag="domain"):
 
     proves_network = False  # nearly every result comes from a stored answer
     has_findings = True
+    internal_findings = "expiring|unanswered"
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
         """Report conflicting keys. Only one key can select the RDAP server."""

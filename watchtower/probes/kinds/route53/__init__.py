@@ -87,6 +87,7 @@ class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
     layout: Layout | None = None
 
     has_findings = True
+    internal_findings = "standby_down|no_standby|check_(fails|disabled|differs)"
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
         """Report conflicting keys. Both sides must be set together, and they must differ."""

@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import phrases
 from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, listed
 from watchtower.core.model import CheckRequest, Layout, Opinion, ResultKind, Side
@@ -389,7 +390,7 @@ class _Probe(Struct, kw_only=True):
         where, worst = min(results, key=lambda one: _WORST_FIRST.index(one[1].opinion))
         down = sum(one.opinion is Opinion.DOWN for _, one in results)
         if 0 < down < len(results):
-            text = f"{down} of {len(results)} addresses down, {where}{worst.text}"
+            text = f"{down} of {len(results)} {phrases.ADDRESSES_DOWN}, {where}{worst.text}"
             return replace(self._result(side, Opinion.DEGRADED, worst.kind, text), is_partly_down=True)
         return self._result(side, worst.opinion, worst.kind, worst.text)
 

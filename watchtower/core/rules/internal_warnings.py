@@ -1,0 +1,73 @@
+"""Which warnings are internal: about an expiry or about redundancy, which no customer can notice.
+
+The invariant: a service counts as operational for customers only if every failing condition is known to be
+internal. Whatever else a majority sees fail at the same time is published.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from watchtower.core import phrases
+from watchtower.core.model import DOWN_FOR_SOME, OF_THE_PROBE, Evidence, Incident, Level, Opinion, Vote
+from watchtower.core.probing import redundancy
+from watchtower.core.probing.conditions import Condition, condition_name
+from watchtower.core.probing.route53 import Finding
+from watchtower.core.settings import Service
+
+FIELDS: Final = frozenset(
+    (
+        *("cert.expires", "domain.expires", "signatures.expires"),
+        *redundancy.FIELDS,
+        *("nameservers", "zones", "multi_az", "cross_zone", "backup.age", "backup.retention"),
+    )
+)
+_MILD: Final = (Level.DEGRADED, Level.PARTIAL)
+_FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+
+
+def is_by_votes(
+    service: Service, level: Level | None, votes: Sequence[Vote], voter_count: int, incident: Incident | None
+) -> bool:
+    """True if the service would be up without its internal warnings."""
+    if level not in _MILD or DOWN_FOR_SOME in _failing_conditions(incident):
+        return False
+    failing = [vote for vote in votes if vote.opinion in _FAILING]
+    others = sum(not _is_internal(service, vote.conditions or (), vote) for vote in failing)
+    # A minority changes no status at first. If it goes on to see the service down, that is DOWN_FOR_SOME.
+    tolerated = 0 if level is Level.PARTIAL else voter_count // 2
+    return others <= tolerated and others < len(failing)
+
+
+def is_by_incident(service: Service, incident: Incident) -> bool:
+    """The same by the ledger alone, for a peer that has no status yet."""
+    conditions = _failing_conditions(incident)
+    seen = next((one for one in incident.evidence if one.opinion is Opinion.DEGRADED), None)
+    return incident.level in _MILD and seen is not None and _is_internal(service, conditions, seen)
+
+
+def _failing_conditions(incident: Incident | None) -> set[str]:
+    return incident.course.failing_conditions if incident and incident.course else set()
+
+
+def _is_internal(service: Service, conditions: Collection[str], seen: Vote | Evidence) -> bool:
+    if seen.opinion is not Opinion.DEGRADED or not conditions:
+        return False
+    internal = _internal_names(service.warn)
+    findings = (seen.finding or "").split(" ")
+    is_own = all(re.fullmatch(service.target.internal_findings, finding) for finding in findings)
+    # The conditions of `route53:` apply to its sides, and its vote does not say which has failed.
+    is_of_side = seen.finding == Finding.SIDE_DEGRADED and phrases.ADDRESSES_DOWN not in seen.text
+    if is_own or (is_of_side and 0 < len(internal) == len(service.warn)):
+        internal.add(OF_THE_PROBE)
+    return internal.issuperset(conditions)
+
+
+def _internal_names(warn: Sequence[Condition]) -> set[str]:
+    return {
+        condition_name(place, warn)
+        for place, condition in enumerate(warn)
+        if all(clause.field in FIELDS for clause in condition.clauses)
+    }
