@@ -198,6 +198,8 @@ class History:
         self.calm_at = 0.0
         """The service that fails after the healing, and when it fails."""
         self.published: dict[str, Published] = {}
+        self.certificate: tuple[float, float, float] | None = None
+        """From when the sites have a certificate that expires soon, when it is renewed, and its expiry."""
         self.problems: list[str] = []
         self.finals: dict[str, State] = {}
         self.final_conditions: dict[str, str] = {}

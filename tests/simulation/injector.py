@@ -53,7 +53,7 @@ REBOOTS: Final = 0.3
 """The share of crashes that reboot the machine and reset its boot clock."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
-    "withdraw", "acknowledge-all", "post", "edit-post", "outage", "trouble", "edit",
+    "withdraw", "acknowledge-all", "post", "edit-post", "outage", "trouble", "edit", "certificate",
 )  # fmt: skip
 """The faults that do not justify a late notification."""
 LASTING: Final = ("cut", "paused", "slow disk", "full disk", "spared")

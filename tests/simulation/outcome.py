@@ -52,7 +52,7 @@ from simulation.configuration import CHANNEL_KINDS
 from simulation.exemptions import Exemptions
 from simulation.history import History, Tenure
 from simulation.ideal import IdealWorld, paced
-from simulation.ordinary import drawing, twins
+from simulation.ordinary import certificates, drawing, twins
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.plans import Plan
 from simulation.replay import Replay
@@ -104,6 +104,7 @@ RULES: Final[dict[str, Callable[[Facts], Iterable[Breach]]]] = {
     "closed": safety.closed,
     "truthful": safety.truthful,
     "mentioned": safety.mentioned,
+    "announced": certificates.announced,
     "noise": lambda facts: Noise(facts).beyond_budget,
 }
 

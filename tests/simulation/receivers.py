@@ -16,6 +16,8 @@ from msgspec import Struct
 OWN: Final = "watchtower"
 """Stands for peers, channels, experiments and the cluster: all that the monitoring says about itself."""
 _OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Monitoring has", re.IGNORECASE)
+CERTIFICATE: Final = "certificate"
+"""The name that a line about a certificate begins with. ordinary/certificates.py judges those."""
 DOUBT: Final = "The alert itself may not have reached you"
 _BLIND: Final = "MONITORING IS BLIND"
 _CLOSED: Final = re.compile(r"^ *Closed:? +(.*)", re.MULTILINE)
@@ -185,7 +187,7 @@ def read(delivery: Delivery) -> dict[str, Word]:
     for paragraph in text.split("\n\n"):
         for name, word in _listed(paragraph, Word.PAST if tag == "MISSED" else Word.DOWN):
             words[name] = Word.DOWN if words.get(name) is Word.DOWN else word
-    return words
+    return {name: word for name, word in words.items() if name.lower() != CERTIFICATE}
 
 
 def _of_alerts(alerts: list[dict]) -> dict[str, Word]:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from simulation.clocks import TrueTime
 
 from watchtower.core.model import Basis, Opinion, Result, ResultKind
+from watchtower.core.records.certificates import Validity
 from watchtower.core.rules.reachability import may_be_unreachable
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock
@@ -64,6 +65,8 @@ class Targets:
         self.misled: list[tuple[str, str, float, float]] = []
         self._troubles = defaultdict[str, Counter[str]](Counter)
         self._requests = Counter[str]()
+        self.certificates: dict[str, Validity] = {}
+        """What each service shows to a probe that gets an answer."""
 
     def become(self, service: str, condition: str) -> None:
         """The service itself changes."""
@@ -140,7 +143,10 @@ class Targets:
         basis = Basis.CONTENT
         if may_be_unreachable(service) and (condition == "well" or me in self.offline):
             opinion, kind, text, basis = Opinion.UP, ResultKind.OK, "not reachable", Basis.ABSENCE
+        shown = self.certificates.get(service.name) if condition not in ("hangs", "refuses") else None
         return Result(
+            certificates={"": (shown,)} if shown else {},
+            is_verified=bool(shown),
             basis=basis,
             service=service.name,
             opinion=opinion,

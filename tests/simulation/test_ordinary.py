@@ -44,7 +44,7 @@ def test_days_have_every_behaviour_and_some_have_one_fault_of_a_peer() -> None:
         ("errs", True),
         ("refuses", True),
     }
-    assert {fault.kind for fault in lines} >= {"acknowledge", "silence", "maintenance"}
+    assert {fault.kind for fault in lines} >= {"acknowledge", "silence", "maintenance", "certificate"}
     edits = {fault.who[0].partition(":")[0] for fault in lines if fault.kind == "edit"}
     assert edits == {"pause", "rename", "label", "limit"}
     faults = Counter(sum(fault.kind in drawing.PEER_FAULTS for fault in day.faults) for day in days)

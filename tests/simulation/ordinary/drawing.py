@@ -10,6 +10,7 @@ from random import Random
 from typing import Final
 
 from msgspec.structs import replace
+from simulation.ordinary.certificates import REPEATS_S
 from simulation.ordinary.file import DEPENDENTS, OLD_NAME, SERVICES, SINGLES, SITES
 from simulation.plans import Fault, Plan, Shape
 
@@ -32,7 +33,7 @@ def draw_plan(seed: int) -> Plan:
     day = _Day(Random(f"ordinary {seed}"))  # noqa: S311 - a plan is repeated by its seed
     troubles = [*day.outages(), *day.hovering(), *day.overload(), *day.dead_backends(), *day.shared_host()]
     troubles += [*day.lost_need(), *day.slow_need(), *day.flapping_need()]
-    faults = [*day.warnings(), *troubles, *day.people(troubles), *day.peer_fault(troubles)]
+    faults = [*day.warnings(), *troubles, *day.people(troubles), *day.peer_fault(troubles), day.wildcard()]
     ordered = tuple(sorted(faults, key=lambda fault: fault.at))
     shape = Shape(features="ordinary", timers="default")
     return Plan(seed=seed, peers=3, faults=ordered, shape=shape, level="ideal", lasts=DAY_S)
@@ -68,6 +69,12 @@ class _Day:
         for name in (name for name in SERVICES if self._random.random() < WARNED):
             until = self._random.choice((DAY_S - 300, 2 * DAY_S))
             yield _line(10, "trouble", STANDING_WARNING, name, for_s=until - 10)
+
+    def wildcard(self) -> Fault:
+        """The certificate of the sites reaches the next stage of its warning, and is often renewed."""
+        left_s = self._random.choice(REPEATS_S) + self._time()
+        until = self._random.choice((self._time(), self._time(), 2 * DAY_S))
+        return _line(10, "certificate", for_s=until - 10, much=left_s)
 
     def outages(self) -> Iterator[Fault]:
         """A service fails alone, and often again some minutes later."""

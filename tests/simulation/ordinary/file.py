@@ -92,6 +92,8 @@ def _for_history(document: dict, count: int) -> dict:
 def _services(edits: list[str]) -> dict[str, dict]:
     warnings = ["cert.expires > 21d", "time < 1s"]
     services = {name: {"url": f"https://{name}.example/", "warn": [*warnings]} for name in SERVICES}
+    for name in SITES:  # their certificate warns by itself
+        del services[name]["warn"][0]
     for need, dependents in DEPENDENTS.items():
         for name in dependents:
             services[name]["needs"] = [need]

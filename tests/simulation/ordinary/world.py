@@ -11,7 +11,7 @@ from simulation.clocks import WALL_S
 from simulation.history import Published, Second
 from simulation.ideal import IdealWorld
 from simulation.injector import Injector
-from simulation.ordinary import file
+from simulation.ordinary import certificates, file
 from simulation.plans import Fault, Plan
 
 from watchtower.core.commands import ProposeRevision
@@ -41,6 +41,15 @@ class Life(Injector):
             for service in services:
                 time.at(since, targets.add, service, condition, 1)
                 time.at(until, targets.add, service, condition, -1)
+        return ""
+
+    def certificate(self, fault: Fault, _who: tuple[str, ...]) -> str:
+        """The sites share a certificate that expires `much` seconds later. It is renewed after `for`."""
+        shown, renewed = self._world.targets.certificates, fault.at + fault.for_s
+        self._world.history.certificate = fault.at, renewed, fault.at + fault.much
+        shown.update(dict.fromkeys(file.SITES, certificates.issued(fault.at + fault.much)))
+        successor = certificates.issued(renewed + 89 * certificates.DAY_S)
+        self._world.time.at(renewed, shown.update, dict.fromkeys(file.SITES, successor))
         return ""
 
     def edit(self, fault: Fault, who: tuple[str, ...]) -> str:

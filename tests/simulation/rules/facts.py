@@ -46,6 +46,7 @@ class Facts:
         self.peers = tuple(history.statuses)
         self.deliveries = history.deliveries
         self.published = history.published
+        self.certificate = history.certificate
         self.spans = history.spans
         self.slower_s = history.slower_s
         self.healed_at = history.healed_at
