@@ -217,7 +217,6 @@ LAST_REPORTED: Final = "; it last reported: "
 LAST_VOTE: Final = " (its last vote; the peer is not responding)"
 NOT_RESPONDING: Final = "not responding; its last vote was "
 FAILED_BACK: Final = "failed back: "
-ADDRESSES_DOWN: Final = "addresses down"
 _VOTE_COUNT: Final = re.compile(r"\d+ of \d+ peers see it [\w ,]+")
 
 

@@ -28,9 +28,11 @@ from support.servers.targets import Authority
 from watchtower.aws.layouts import for_gate
 from watchtower.aws.readings import read_once
 from watchtower.clock import SystemClock
+from watchtower.config.loader import service_from_url
 from watchtower.core.history.run_probes import ProbeLog, RunProbe
-from watchtower.core.model import Layout
+from watchtower.core.model import OF_THE_PROBE, Layout, Result
 from watchtower.core.probing import sides
+from watchtower.core.probing.conditions import condition_name
 from watchtower.core.probing.sides import STEP_MAX_S
 from watchtower.core.settings import Service
 from watchtower.core.versions import ROUTE53_VIEWS_SINCE
@@ -352,17 +354,35 @@ def test_for_an_experiment_a_dead_address_fails_only_if_it_is_served(
     assert probed_in_a_run(shop, monkeypatch).opinion == opinion
 
 
-def probed_in_a_run(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> RunProbe:
+@pytest.mark.parametrize("has_dead_address", [False, True])
+def test_a_result_names_the_conditions_that_fail_at_any_side(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, *, has_dead_address: bool
+) -> None:
+    """Public pages tell an expiry from other trouble by these names."""
+    primary, standby = pair(ONE, THREE)
+    addresses = {"ResourceRecords": [{"Value": ONE}, {"Value": TWO}]}
+    shop.set([primary | addresses, standby], "", "/=503" * has_dead_address, "broken")
+    warn = service_from_url("http://shop.test", "www", {"warn": ["time < 1m", "body contains db: ok"]}).warn
+    expected = {condition_name(1, warn), *[OF_THE_PROBE] * has_dead_address}
+    assert set(result_of(shop, monkeypatch, warn=warn).conditions) == expected
+
+
+def result_of(shop: Shop, monkeypatch: pytest.MonkeyPatch, **keys) -> Result:
     target = Route53Target(name=NAME, servers=(shop.nameserver,), layout=read_layout(shop, monkeypatch))
-    service, clock = Service(name="www", target=target, voters=()), SystemClock()
-    log = ProbeLog("run", ["www"], {})
+    service, clock = Service(name="www", target=target, voters=(), **keys), SystemClock()
 
-    async def probe() -> None:
+    async def probe() -> Result:
         prober = Prober(clock, "a", bool)
-        log.take(await prober.probe(service, clock.now().boot + 30))
+        result = await prober.probe(service, clock.now().boot + 30)
         await prober.close()
+        return result
 
-    asyncio.run(probe())
+    return asyncio.run(probe())
+
+
+def probed_in_a_run(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> RunProbe:
+    log = ProbeLog("run", ["www"], {})
+    log.take(result_of(shop, monkeypatch))
     (found,) = log.read(0)
     return found
 

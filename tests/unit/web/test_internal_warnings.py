@@ -18,9 +18,10 @@ from watchtower.core.versions import INTERNAL_WARNINGS_SINCE
 from watchtower.history.recording import Recorder
 from watchtower.web.statuspage.document import PublicPage
 from watchtower.web.statuspage.publish import Publisher, service_status
+from watchtower.web.statuspage.suggestions import suggested_posts
 
 SHOP = "{url: 'https://shop.test', warn: [cert.expires > 21d, time < 1s]}"
-SIDES = "{route53: shop.example.com, warn: cert.expires > 9d}"
+SIDES = "{route53: shop.example.com, warn: [cert.expires > 9d, time < 1s]}"
 CERTIFICATE, TIME = 0, 1
 DOWN = Vote(opinion=Opinion.DOWN, kind=ResultKind.STATUS, text="HTTP 503")
 
@@ -37,10 +38,10 @@ class Shop(Day):
         """Each status that the page has had, in order."""
         self.feed: dict[tuple[str, str], None] = {}
 
-    def warning(self, *places: int, finding: str = "", text: str = "") -> Vote:
+    def warning(self, *places: int, finding: str = "") -> Vote:
         warn = self.settings.services["shop"].warn
         conditions = tuple(sorted(condition_name(place, warn) for place in places)) or (OF_THE_PROBE,)
-        return Vote(opinion=Opinion.DEGRADED, text=text, conditions=conditions, finding=finding or UNSET)
+        return Vote(opinion=Opinion.DEGRADED, conditions=conditions, finding=finding or UNSET)
 
     def has(self, vote: Vote | None, for_s: int) -> Shop:
         self.votes = {"shop": replace(vote, since_wall=WALL + self.now_s)} if vote else {}
@@ -64,32 +65,33 @@ class Shop(Day):
 
 
 @pytest.mark.parametrize(
-    ("service", "place", "finding", "text", "is_internal"),
+    ("service", "place", "finding", "is_internal"),
     [
-        (SHOP, CERTIFICATE, "", "", True),
-        (SHOP, TIME, "", "", False),
-        (SHOP, None, "", "", False),
-        ("{url: 'https://shop.test', warn: cert.expires > 21d or status == 200}", 0, "", "", False),
-        ("{url: 'redis://db.test', warn: replicas >= 1}", 0, "no-replica", "", True),
-        ("{url: 'redis://db.test', warn: failover == automatic}", 0, "no-failover", "", True),
-        ("{url: 'redis://db.test', warn: replicas >= 1}", None, "no-spare no-writes", "", False),
-        ("{domain: example.com}", None, "expiring", "", True),
-        ("{domain: example.com}", None, "missing expiring", "", False),
-        ("{dns_zone: example.com}", None, "1-answer expiry", "", True),
-        ("{dns_zone: example.com}", None, "1-answer bogus", "", False),
-        ("{rds: orders}", None, "", "", True),
-        ("{route53: shop.example.com}", None, "standby_down", "", True),
-        ("{route53: shop.example.com}", None, "failing_over", "", False),
-        (SIDES, None, "side_degraded", "expires", True),
-        (SIDES, None, "side_degraded", "1 of 2 addresses down", False),
+        (SHOP, CERTIFICATE, "", True),
+        (SHOP, TIME, "", False),
+        (SHOP, None, "", False),
+        ("{url: 'https://shop.test', warn: cert.expires > 21d or status == 200}", 0, "", False),
+        ("{url: 'redis://db.test', warn: replicas >= 1}", 0, "no-replica", True),
+        ("{url: 'redis://db.test', warn: failover == automatic}", 0, "no-failover", True),
+        ("{url: 'redis://db.test', warn: replicas >= 1}", None, "no-spare no-writes", False),
+        ("{domain: example.com}", None, "expiring", True),
+        ("{domain: example.com}", None, "missing expiring", False),
+        ("{dns_zone: example.com}", None, "1-answer expiry", True),
+        ("{dns_zone: example.com}", None, "1-answer bogus", False),
+        ("{rds: orders}", None, "", True),
+        ("{route53: shop.example.com}", None, "standby_down", True),
+        ("{route53: shop.example.com}", None, "failing_over", False),
+        (SIDES, CERTIFICATE, "side_degraded", True),
+        (SIDES, TIME, "side_degraded", False),
+        (SIDES, None, "side_degraded", False),
     ],
 )  # fmt: skip
 def test_only_expiries_and_redundancy_leave_it_operational(
-    service: str, place: int | None, finding: str, text: str, *, is_internal: bool
+    service: str, place: int | None, finding: str, *, is_internal: bool
 ) -> None:
     shop = Shop(service)
     places = () if place is None else (place,)
-    shop.has(shop.warning(*places, finding=finding, text=text), 40)
+    shop.has(shop.warning(*places, finding=finding), 40)
     expected = "operational" if is_internal else "degraded"
     (row,) = shop.page().components
     assert (row.status, row.days[-1].status, service_status(shop.snap(), "shop")) == (expected,) * 3
@@ -119,6 +121,20 @@ def test_a_peer_that_keeps_seeing_it_down_is_published() -> None:
     shop.votes_of["b"] = {"shop": replace(DOWN, since_wall=WALL + 30)}
     assert shop.has(shop.warning(CERTIFICATE), 100).page().status == "operational"
     assert shop.has(shop.warning(CERTIFICATE), 40).page().status == "degraded"
+
+
+def test_a_peer_that_sees_it_slow_is_published_as_it_is_without_the_warning() -> None:
+    shop = Shop()
+    shop.has(shop.warning(CERTIFICATE), 30)
+    shop.votes_of["b"] = {"shop": replace(shop.warning(CERTIFICATE, TIME), since_wall=WALL + 30)}
+    assert shop.has(shop.warning(CERTIFICATE), 60).page().status == "degraded"
+
+
+@pytest.mark.parametrize(("place", "pages"), [(CERTIFICATE, []), (TIME, ["public"])])
+def test_a_post_is_suggested_only_for_what_the_page_shows(place: int, pages: list) -> None:
+    shop = Shop()
+    shop.has(shop.warning(place), 40)
+    assert list(suggested_posts(shop.snap(), shop.incident("shop"))) == pages
 
 
 def test_a_peer_without_statuses_goes_by_the_incident() -> None:

@@ -107,6 +107,8 @@ class SideResult(Struct, frozen=True, kw_only=True):
     inner: FailoverJudgement | None = None
     """The result of the routed records that it leads to."""
     is_partly_down: bool = False
+    conditions: tuple[str, ...] = ()
+    """The names of the `warn` conditions that fail."""
 
     @property
     def fails_users(self) -> bool:

@@ -43,6 +43,8 @@ class Response(Struct, frozen=True, kw_only=True):
     origin: str = ""
     """Set if the request went to the HTTPS port, and not where the visit began."""
     page: Page | None = None
+    conditions: tuple[str, ...] = ()
+    """The names of the `warn` conditions that fail."""
 
     @property
     def is_down(self) -> bool:

@@ -1,7 +1,7 @@
 """Which warnings are internal: about an expiry or about redundancy, which no customer can notice.
 
 The invariant: a service counts as operational for customers only if every failing condition is known to be
-internal. Whatever else a majority sees fail at the same time is published.
+internal. Whatever else fails at the same time is published.
 """
 
 from __future__ import annotations
@@ -10,11 +10,9 @@ import re
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from watchtower.core import phrases
 from watchtower.core.model import DOWN_FOR_SOME, OF_THE_PROBE, Evidence, Incident, Level, Opinion, Vote
 from watchtower.core.probing import redundancy
 from watchtower.core.probing.conditions import Condition, condition_name
-from watchtower.core.probing.route53 import Finding
 from watchtower.core.settings import Service
 
 FIELDS: Final = frozenset(
@@ -35,10 +33,11 @@ def is_by_votes(
     if level not in _MILD or DOWN_FOR_SOME in _failing_conditions(incident):
         return False
     failing = [vote for vote in votes if vote.opinion in _FAILING]
-    others = sum(not _is_internal(service, vote.conditions or (), vote) for vote in failing)
-    # A minority changes no status at first. If it goes on to see the service down, that is DOWN_FOR_SOME.
-    tolerated = 0 if level is Level.PARTIAL else voter_count // 2
-    return others <= tolerated and others < len(failing)
+    others = [vote for vote in failing if not _is_internal(service, vote.conditions or (), vote)]
+    # A minority that sees it down changes no status at first. If that lasts, it is DOWN_FOR_SOME.
+    may_pass = all(vote.suspect or vote.opinion is Opinion.DOWN for vote in others)
+    tolerated = voter_count // 2 if may_pass and level is Level.DEGRADED else 0
+    return len(others) <= tolerated and len(others) < len(failing)
 
 
 def is_by_incident(service: Service, incident: Incident) -> bool:
@@ -57,10 +56,7 @@ def _is_internal(service: Service, conditions: Collection[str], seen: Vote | Evi
         return False
     internal = _internal_names(service.warn)
     findings = (seen.finding or "").split(" ")
-    is_own = all(re.fullmatch(service.target.internal_findings, finding) for finding in findings)
-    # The conditions of `route53:` apply to its sides, and its vote does not say which has failed.
-    is_of_side = seen.finding == Finding.SIDE_DEGRADED and phrases.ADDRESSES_DOWN not in seen.text
-    if is_own or (is_of_side and 0 < len(internal) == len(service.warn)):
+    if all(re.fullmatch(service.target.internal_findings, finding) for finding in findings):
         internal.add(OF_THE_PROBE)
     return internal.issuperset(conditions)
 

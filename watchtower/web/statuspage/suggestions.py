@@ -8,10 +8,12 @@ from typing import Final
 from watchtower.core.formatting import joined, listed
 from watchtower.core.model import Incident, Level
 from watchtower.core.records.statuspage import AFFECTED_MAX, TITLE_MAX, Impact, PostStatus
+from watchtower.core.rules import internal_warnings
 from watchtower.core.status import Snapshot
 from watchtower.core.statuspage.post_text import clean_line
 from watchtower.core.statuspage.rows import Row, affected_rows, by_key
 from watchtower.web.api.statuspage import NEW, PostBody, latest_posts, page_rows
+from watchtower.web.statuspage.publish import is_internal
 
 _IMPACTS: Final = {Level.DOWN: Impact.OUTAGE, Level.PARTIAL: Impact.PARTIAL}
 _WORST_FIRST: Final = tuple(Impact)
@@ -30,9 +32,17 @@ def suggested_posts(snap: Snapshot, incident: Incident) -> dict[str, PostBody]:
     return drafts
 
 
+def _is_public(snap: Snapshot, incident: Incident) -> bool:
+    """False for a warning that status pages leave out."""
+    if incident.is_open:
+        return not is_internal(snap, incident.service)
+    service = snap.settings.service_called(incident.service)
+    return service is None or not internal_warnings.is_by_incident(service, incident)
+
+
 def _impacts(snap: Snapshot, incident: Incident) -> dict[str, Impact]:
     service = snap.settings.service_called(incident.service)
-    if service is None:
+    if service is None or not _is_public(snap, incident):
         return {}
     reached, waiting = set[str](), [service.name]
     while waiting:
@@ -45,6 +55,7 @@ def _impacts(snap: Snapshot, incident: Incident) -> dict[str, Impact]:
         for one in snap.state.incidents.values()
         if one.service in reached
         and one.is_open is incident.is_open
+        and _is_public(snap, one)
         and (
             one.is_open or (one.since_wall <= incident.closed_wall and incident.since_wall <= one.closed_wall)
         )
@@ -64,7 +75,8 @@ def _draft(
     rows = [*affected_rows(before, known), *hit] if before else hit
     status = before.status if before else PostStatus.INVESTIGATING
     text = f"We are working on a problem with {names}. We will post an update as soon as we know more."
-    if not is_open and not any(snap.state.open_incident(name) for row in rows for name in row.services):
+    opened = filter(None, (snap.state.open_incident(name) for row in rows for name in row.services))
+    if not is_open and not any(_is_public(snap, one) for one in opened):
         status, text = (
             PostStatus.RESOLVED,
             f"The problem with {names} is resolved. We are sorry for the trouble.",

@@ -16,10 +16,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, listed
-from watchtower.core.model import CheckRequest, Layout, Opinion, ResultKind, Side
+from watchtower.core.model import OF_THE_PROBE, CheckRequest, Layout, Opinion, ResultKind, Side
 from watchtower.core.probing import route53
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.probing.route53 import (
@@ -32,6 +31,7 @@ from watchtower.core.probing.route53 import (
     SideResult,
 )
 from watchtower.core.probing.sides import CheckView, Flaw, Page, Response, Visit, failing_check
+from watchtower.probes.evaluation import CONDITIONS_MAX
 from watchtower.probes.failures import FAILURES, LocalError
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.route53 import Route53Target
@@ -390,9 +390,11 @@ class _Probe(Struct, kw_only=True):
         where, worst = min(results, key=lambda one: _WORST_FIRST.index(one[1].opinion))
         down = sum(one.opinion is Opinion.DOWN for _, one in results)
         if 0 < down < len(results):
-            text = f"{down} of {len(results)} {phrases.ADDRESSES_DOWN}, {where}{worst.text}"
+            text = f"{down} of {len(results)} addresses down, {where}{worst.text}"
             return replace(self._result(side, Opinion.DEGRADED, worst.kind, text), is_partly_down=True)
-        return self._result(side, worst.opinion, worst.kind, worst.text)
+        warned = (one for _, one in results if one.opinion is Opinion.DEGRADED)
+        conditions = tuple(sorted({name for one in warned for name in one.conditions}))
+        return replace(self._result(side, worst.opinion, worst.kind, worst.text), conditions=conditions)
 
     async def _visit(self, side: Side, address: str) -> Response:
         target, run = self.target, self.run
@@ -558,4 +560,14 @@ def _observation(outcome: _Outcome, ipv6: _Outcome | None = None) -> Observation
     if ipv6:
         kept["ipv6"] = clean(f"{ipv6.found.opinion}: {ipv6.found.text}", 300)
     # Even a success is passed as final, because the conditions were evaluated for each side.
-    return Observation(text=found.text, kept=kept, failure=Failure(found.opinion, kind, found.text))
+    sides = (*outcome.sides, *(ipv6.sides if ipv6 else ()))
+    conditions = _failing_conditions(sides) if found.finding == Finding.SIDE_DEGRADED else ()
+    result = Failure(found.opinion, kind, found.text, conditions=conditions)
+    return Observation(text=found.text, kept=kept, failure=result)
+
+
+def _failing_conditions(sides: Sequence[SideResult]) -> tuple[str, ...]:
+    """The `warn` conditions that fail at any side, and OF_THE_PROBE if one is degraded for another reason."""
+    degraded = (side for side in sides if side.opinion is Opinion.DEGRADED)
+    names = {name for side in degraded for name in side.conditions or (OF_THE_PROBE,)}
+    return tuple(sorted(names))[:CONDITIONS_MAX]

@@ -203,6 +203,7 @@ class _Exchange(Struct):
             is_reached=bool(self.run and self.run.is_reached),
             is_redirected=bool(self.run and self.run.redirect_note),
             page=self._page(),
+            conditions=result.conditions,
         )
         if not response.is_reached and (text := missing_route(address)):
             return replace(response, opinion=Opinion.UNKNOWN, text=text)
