@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: bc12a19dedcf3d39
+# Checksum: b79295eb1a88921a
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
