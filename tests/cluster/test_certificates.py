@@ -42,13 +42,13 @@ class Estate:
         rest = stack.enter_context(HttpSink())
         self.ports, _ = stack.enter_context(nginx(folder, SERVERS.format(folder=folder), 2))
         self.install(0, "*.shop.test", begins_days=-80, ends_days=10)
-        self.install(1, "brief.test", begins_days=-8 / 24, ends_days=4 / 24)
-        wide, brief, ca = *self.ports, self.authority.ca_file
+        self.install(1, "short.test", begins_days=-8 / 24, ends_days=4 / 24)
+        wide, short, ca = *self.ports, self.authority.ca_file
         keys = f"address: 127.0.0.1, ca: {ca}"
         services = [f"{name}: {{url: 'https://{name}.shop.test:{wide}/', {keys}}}" for name in SITES]
         services += [
             f"mail: {{url: 'tls://127.0.0.1:{wide}', server_name: mail.shop.test, ca: {ca}}}",
-            f"brief: {{url: 'tls://127.0.0.1:{brief}', server_name: brief.test, ca: {ca}}}",
+            f"short: {{url: 'tls://127.0.0.1:{short}', server_name: short.test, ca: {ca}}}",
             f"strict: {{url: 'https://a.shop.test:{wide}/', {keys}, warn: cert.expires > 21d, alert: rest}}",
         ]
         self.cluster = Cluster(
@@ -90,27 +90,29 @@ def estate(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Estate]:
         yield Estate(stack, tmp_path, request.param)
 
 
-def test_one_warning_for_the_wildcard_and_none_for_the_brief_certificate(estate: Estate) -> None:
+def test_one_warning_for_the_wildcard_and_none_for_the_short_certificate(estate: Estate) -> None:
     cluster = estate.cluster
     (warning,) = wait_for(estate.posts, 90, "the warning")
     assert "[EXPIRING] certificate *.shop.test expires in 9.9 days (mail, site0 and 38 more)" in warning
     cluster.wait_verdict("strict", "degraded", timeout_s=60)
 
-    brief, wildcard = estate.listed("b")
-    assert (brief["name"], brief["services"], brief["incident"]) == ("brief.test", ["brief"], None)
+    short, wildcard = estate.listed("b")
+    assert (short["name"], short["services"], short["incident"]) == ("short.test", ["short"], None)
     assert (len(wildcard["services"]), wildcard["notifies"]) == (41, ["chat"])
-    assert estate.listed("a") == estate.listed("c") == [brief, wildcard]
-    assert json.loads(estate.command("certificates", "--json").stdout)["certificates"] == [brief, wildcard]
-    assert estate.command("status", "site0", "mail", "brief").returncode == 0
+    assert estate.listed("a") == estate.listed("c") == [short, wildcard]
+    assert json.loads(estate.command("certificates", "--json").stdout)["certificates"] == [short, wildcard]
+    assert estate.command("status", "site0", "mail", "short").returncode == 0
     assert cluster.get("a", "/api/v1/status")["summary"]["degraded"] == 1
 
-    estate.install(1, "brief.test", begins_days=-0.001, ends_days=0.5)
+    estate.install(1, "short.test", begins_days=-0.001, ends_days=0.5)
     cluster.kill(cluster.alerter())
     estate.install(0, "*.shop.test", begins_days=-1, ends_days=89)
     wait_for(lambda: estate.posts()[1:], 200, "the renewal")
     assert "[RENEWED] certificate *.shop.test" in estate.posts()[1]
     peer = cluster.alerter()
-    wait_for(lambda: brief not in estate.listed(peer), 60, "the brief certificate is renewed too", every_s=1)
+    wait_for(
+        lambda: short not in estate.listed(peer), 60, "the short-lived certificate is renewed too", every_s=1
+    )
     assert len(estate.posts()) == 2
     assert estate.pager.received == []
 

@@ -308,7 +308,7 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
     for where, matchers in rules:
         if all(one.label in of_alerts or (one.syntax and of_alerts) for one in matchers):
             continue
-        if matching.names_certificates(matchers) and where.startswith(("routes", "maintenance")):
+        if matching.certificate_patterns(matchers) and where.startswith(("routes", "maintenance")):
             continue  # the file does not say which certificates there are
         if matchers and not any(matching.fits(matchers, facts) for facts in possible):
             yield f"{where} ({matching.shown(matchers)}) matches no service of this file."

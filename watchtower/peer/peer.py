@@ -162,7 +162,9 @@ class Peer:
         with self._tasks.contained("the history"):
             self._parts.history.take(result)
         with self._tasks.contained("the certificates"):
-            self._parts.certificates.take(result)
+            service = self._local.settings.services[result.service]
+            if recheck := self._parts.certificates.take(result, service):
+                self._parts.scheduler.probe_now((recheck.service,), recheck.in_s)
         if self._probe_log:
             self._probe_log.take(result)
 

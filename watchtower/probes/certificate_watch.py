@@ -2,20 +2,21 @@
 
 The invariant: a certificate counts as used by a service until probes have shown that it is not. A failed
 probe, a restart or a dead peer shows nothing. Like votes, a report is the difference to the applied state, so
-a lost one is derived again.
+a lost one is derived again. Services are compared when they change, and all of them now and then.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Iterator, Mapping
+from itertools import chain, islice
 from typing import Final
 
 from msgspec import Struct
 
+from watchtower.core.changes import changed
 from watchtower.core.commands import ReportCertificates
-from watchtower.core.model import Instant, Opinion, Result, State
+from watchtower.core.model import Instant, Opinion, Result, ResultKind, State
 from watchtower.core.records.certificates import (
     CERTIFICATES_MAX,
     CertificateChange,
@@ -25,36 +26,54 @@ from watchtower.core.records.certificates import (
 from watchtower.core.rules import placement
 from watchtower.core.rules.expiries import Sighting, is_watched
 from watchtower.core.settings import Service, Settings
+from watchtower.core.status import Recheck
+from watchtower.core.targets import Target
 from watchtower.core.versions import CERTIFICATES_SINCE
 
-MISSES: Final = 3
-MISSES_WITHIN_S: Final = 300.0
-"""A certificate is gone after so many probes without it, or after fewer if they take this long."""
+MISSES: Final = 5
+RECHECK_S: Final = 5.0
+"""A certificate is gone after so many probes without it, which are at most this far apart."""
 INTERMITTENT_MISSES: Final = 60
-INTERMITTENT_WITHIN_S: Final = 86_400.0
+INTERMITTENT_RECHECK_S: Final = 30.0
 """The same for one that has come and gone. One machine of ten is missed 60 times with a chance of 0.2 %."""
+UNANSWERED_S: Final = 600.0
+"""A peer that has had no answer from a service for this long cannot see a renewal."""
 ABSENT_S: Final = 3_600.0
-"""After this long, another peer may withdraw what only an absent peer has seen."""
+"""After this long, what only such a peer or a dead one has seen is withdrawn by the others."""
 PER_SERVICE_MAX: Final = 64
-COMPARE_EVERY_S: Final = 30.0
-COMPARE_GAP_S: Final = 1.0
+ALL_EVERY_S: Final = 30.0
+REPORT_GAP_S: Final = 1.0
+COMPARED_MAX: Final = 500
 CHANGES_MAX: Final = 20
 SIGHTINGS_MAX: Final = 200
 """With these two limits a report fits into an entry, whatever the names are."""
+_ANSWERED: Final = (ResultKind.OK, ResultKind.CONDITION, ResultKind.STATUS)
 
 
 class _Seen(Struct, gc=False):
-    """A certificate at one service. `server` is None while it is known only from the ledger.
+    """A certificate at one service. `server` and `is_verified` are None until a probe has shown them.
 
     `misses` counts the probes since it was last seen that would have shown it.
     """
 
     validity: Validity
     server: str | None = None
-    is_verified: bool = False
+    is_verified: bool | None = None
     is_intermittent: bool = False
     misses: int = 0
     replaced_until_wall: float = 0.0
+
+    @property
+    def is_gone(self) -> bool:
+        return self.misses >= (INTERMITTENT_MISSES if self.is_intermittent else MISSES)
+
+
+class _Probed(Struct, gc=False):
+    """What the probes of one service have seen, by fingerprint. A result like `steady` changes nothing."""
+
+    target: Target
+    seen: dict[str, _Seen] = {}
+    steady: Result | None = None
 
 
 class _Difference(Struct, frozen=True):
@@ -69,124 +88,131 @@ class CertificateWatch:
     """The certificates of the services that this peer probes."""
 
     def __init__(self) -> None:
-        self._seen: dict[str, dict[str, _Seen]] = {}
-        self._steady: dict[str, Result] = {}
-        """The latest result of each service at which the same result would change nothing."""
-        self._compared: tuple[object, ...] = ()
-        self._compared_boot = -math.inf
-        self._has_news = False
-        self._is_behind = False
+        self._probed: dict[str, _Probed] = {}
+        self._ledger: Mapping[str, ExpiringCertificate] = {}
+        self._listed: dict[str, set[str]] = {}
+        """By service, the subjects that `_ledger` lists it for."""
+        self._changed: dict[str, None] = {}
+        self._rest: dict[str, None] = {}
+        """The services to compare with the ledger, in this order."""
+        self._settings: Settings | None = None
+        self._all_boot = self._due_boot = -math.inf
 
-    def take(self, result: Result) -> None:
-        """Record which certificates a probe has seen, and which it has missed."""
-        name = result.service
-        if not result.certificates and name not in self._seen:
-            return
-        last = self._steady.get(name)
-        if last and (last.certificates, last.is_verified) == (result.certificates, result.is_verified):
-            return
-        known = self._seen.setdefault(name, {})
-        shown = _note_shown(known, result)
-        for fingerprint, seen in list(known.items()):
-            if fingerprint not in shown:
-                _note_miss(seen, result)
-            if seen.misses > 2 * INTERMITTENT_MISSES or len(known) > PER_SERVICE_MAX:
-                del known[fingerprint]
-            self._has_news |= result.at_wall >= seen.validity.warns_wall
-        if known.keys() == shown and result.opinion is not Opinion.DOWN:
-            self._steady[name] = result
-        else:
-            self._steady.pop(name, None)
+    def take(self, result: Result, service: Service) -> Recheck | None:
+        """Record what a probe has seen and missed. A renewal calls for more probes, whatever the interval."""
+        probed = self._probed.get(result.service)
+        if probed is None:
+            if not result.certificates:
+                return None
+            probed = self._probed[result.service] = _Probed(service.target)
+        last = probed.steady
+        if last and last.certificates == result.certificates and last.is_verified is result.is_verified:
+            return None
+        shown = _note_shown(probed, result, service)
+        missed = [seen for fingerprint, seen in probed.seen.items() if fingerprint not in shown]
+        counted = [seen for seen in missed if _note_miss(seen, result, service)]
+        if any(seen.validity.warns_wall <= result.at_wall for seen in probed.seen.values()):
+            self._changed[result.service] = None
+        for seen in missed:
+            if seen.misses > 2 * INTERMITTENT_MISSES or len(probed.seen) > PER_SERVICE_MAX:
+                del probed.seen[seen.validity.fingerprint]
+        probed.steady = None if missed or result.opinion is Opinion.DOWN else result
+        return _recheck(counted, result, service)
 
     def sightings(self, settings: Settings) -> Iterator[Sighting]:
         """The certificates that this peer's services use, also those that are not verified."""
-        for name, known in self._seen.items():
-            if (service := settings.services.get(name)) is None:
-                continue
-            for seen in known.values():
-                # One that was renewed in good time has no warning whose end would have to wait.
-                is_current = not seen.misses or (seen.is_intermittent and not _is_gone(seen, service))
+        for name, probed in self._probed.items():
+            for seen in probed.seen.values() if name in settings.services else ():
+                is_current = not seen.misses or (seen.is_intermittent and not seen.is_gone)
                 if seen.server is not None and is_current:
-                    yield Sighting(name, seen.validity, seen.is_verified)
+                    yield Sighting(name, seen.validity, bool(seen.is_verified))
 
     def report(self, state: State, settings: Settings, now: Instant) -> ReportCertificates | None:
         """The difference between what this peer sees and the ledger, if there is one and it is due."""
-        if state.gate < CERTIFICATES_SINCE or state.config.hash != settings.reported_hash(state.gate):
+        if now.boot < self._due_boot or state.gate < CERTIFICATES_SINCE:
             return None
-        inputs = state.certificates, settings
-        has_changed = any(old is not new for old, new in zip(self._compared, inputs, strict=False))
-        wait_s = COMPARE_GAP_S if self._has_news or has_changed else COMPARE_EVERY_S
-        if now.boot - self._compared_boot < wait_s and not (self._is_behind and has_changed):
+        if state.config.hash != settings.reported_hash(state.gate):
             return None
-        self._compared, self._compared_boot = inputs, now.boot
-        self._forget_others(state, settings)
-        differences = list(islice(self._differences(state, settings, now.wall), SIGHTINGS_MAX))
-        changes = _changes(differences)
-        self._has_news = bool(changes)
-        self._is_behind = len(differences) == SIGHTINGS_MAX or len(changes) > CHANGES_MAX
-        return ReportCertificates(changes=changes[:CHANGES_MAX], at_wall=now.wall) if changes else None
+        self._follow(state, settings, now)
+        differences: list[_Difference] = []
+        fingerprints: set[str] = set()
+        for name in list(islice(chain(self._changed, self._rest), COMPARED_MAX)):
+            self._changed.pop(name, None)
+            self._rest.pop(name, None)
+            found = list(self._compare(name, state, settings, now.wall))
+            differences += found
+            fingerprints.update(one.seen.validity.fingerprint for one in found)
+            if len(differences) >= SIGHTINGS_MAX or len(fingerprints) >= CHANGES_MAX:
+                break
+        is_behind = bool(self._changed or self._rest)
+        self._due_boot = now.boot + (0.0 if is_behind else REPORT_GAP_S)
+        self._changed |= {one.service: None for one in differences}  # the report may get lost
+        changes = _changes(differences[:SIGHTINGS_MAX])[:CHANGES_MAX]
+        return ReportCertificates(changes=changes, at_wall=now.wall) if changes else None
 
-    def _forget_others(self, state: State, settings: Settings) -> None:
-        """Forget the services that this peer probes no more. What it knows of them would grow old."""
-        for name in list(self._seen):
-            service = settings.services.get(name)
-            if service is None or not _probes(settings.me, service, state):
-                del self._seen[name]
-                self._steady.pop(name, None)
+    def _follow(self, state: State, settings: Settings, now: Instant) -> None:
+        """Queue the services that the ledger, the settings or the time may have changed."""
+        before, self._ledger = self._ledger, state.certificates or {}
+        for subject in changed(before, self._ledger):
+            old, new = (one[subject].seen_by if subject in one else {} for one in (before, self._ledger))
+            for name in changed(old, new):
+                self._list(name, subject, is_listed=bool(new.get(name)))
+                self._changed[name] = None
+        if settings is not self._settings:
+            self._settings, self._rest = settings, dict.fromkeys((*self._listed, *self._probed))
+        elif now.boot - self._all_boot >= ALL_EVERY_S and not self._rest:
+            self._all_boot = now.boot
+            seen = ((name, one) for name, probed in self._probed.items() for one in probed.seen.values())
+            due = (name for name, one in seen if one.validity.warns_wall <= now.wall)
+            self._rest = dict.fromkeys((*self._listed, *due))
 
-    def _differences(self, state: State, settings: Settings, now_wall: float) -> Iterator[_Difference]:
-        listed = state.certificates or {}
-        for certificate in listed.values():
-            for name, peers in certificate.seen_by.items():
-                seen = self._track(name, certificate, state, settings) if peers else None
-                for peer in _outdated(peers, seen, name, state, settings, now_wall=now_wall):
-                    yield _Difference(seen or _Seen(certificate.validity), name, peer)
-        room = CERTIFICATES_MAX - sum(
-            one.is_in_use or state.service(subject).open for subject, one in listed.items()
-        )
-        for name, known in self._seen.items():
-            for seen in known.values():
-                if now_wall < seen.validity.warns_wall or not _is_used(seen, settings.services[name]):
-                    continue
-                entry = listed.get(seen.validity.subject)
-                is_listed = entry is not None and settings.me in entry.seen_by.get(name, ())
-                is_news = entry is not None and seen.is_intermittent and not entry.is_intermittent
-                room -= entry is None
-                if (is_news or not is_listed) and (entry is not None or room >= 0):
-                    yield _Difference(seen, name)
+    def _list(self, name: str, subject: str, *, is_listed: bool) -> None:
+        others = self._listed.pop(name, set()) - {subject}
+        if is_listed or others:
+            self._listed[name] = others | {subject} if is_listed else others
 
-    def _track(
-        self, name: str, certificate: ExpiringCertificate, state: State, settings: Settings
-    ) -> _Seen | None:
-        """What this peer knows of a listed certificate at a service; None if it does not probe that."""
-        service, validity = settings.services.get(name), certificate.validity
-        if service is None or not _probes(settings.me, service, state):
-            return None
-        known = self._seen.setdefault(name, {})
-        if validity.fingerprint not in known:
-            known[validity.fingerprint] = _Seen(validity)
-            self._steady.pop(name, None)
-        seen = known[validity.fingerprint]
-        seen.is_intermittent |= certificate.is_intermittent
-        return seen
-
-
-def _probes(peer: str, service: Service, state: State) -> bool:
-    return peer in placement.voters(state, service)
+    def _compare(self, name: str, state: State, settings: Settings, now_wall: float) -> Iterator[_Difference]:
+        """What the ledger has wrong about one service, or about a former name of one."""
+        service = settings.service_called(name)
+        if service is None or service.name not in settings.services or not is_watched(service):
+            for subject in sorted(self._listed.get(name, ())):
+                certificate = self._ledger[subject]
+                yield from (
+                    _Difference(_Seen(certificate.validity), name, one) for one in certificate.seen_by[name]
+                )
+            if name not in settings.services:
+                self._probed.pop(name, None)
+            return
+        if not _probes(settings.me, service, state):
+            self._probed.pop(name, None)  # it would grow old
+            return
+        probed = self._probed.get(service.name) or _Probed(service.target)
+        for subject in sorted(self._listed.get(name, ())):
+            self._probed[service.name] = probed
+            yield from _withdrawals(
+                name, self._ledger[subject], probed, service, state=state, me=settings.me, now_wall=now_wall
+            )
+        if name == service.name and _silent_s(settings.me, service, state, now_wall) < UNANSWERED_S:
+            yield from _additions(probed, service, state, settings.me, now_wall)
 
 
-def _note_shown(known: dict[str, _Seen], result: Result) -> set[str]:
+# What a probe shows
+
+
+def _note_shown(probed: _Probed, result: Result, service: Service) -> set[str]:
     """Record the certificates of a result, and return their fingerprints."""
-    shown = {one.fingerprint for chain in result.certificates.values() for one in chain}
-    for server, chain in result.certificates.items():
-        missing = [one for one in known.values() if one.server == server]
-        missing = [one for one in missing if one.validity.fingerprint not in shown]
-        for validity in chain:
+    known = probed.seen
+    if probed.target != service.target:  # its servers may have other names now
+        probed.target = service.target
+        for seen in known.values():
+            seen.server = None
+    shown = {one.fingerprint for some in result.certificates.values() for one in some}
+    for server, validities in result.certificates.items():
+        missing = [one.validity for key, one in known.items() if one.server == server and key not in shown]
+        for validity in validities:
             seen = known.setdefault(validity.fingerprint, _Seen(validity))
-            is_back = seen.server is not None and seen.misses > 0
-            follows_newer = any(one.validity.expires_wall > validity.expires_wall for one in missing)
-            is_new = seen.server is None
-            seen.is_intermittent |= is_back or (is_new and follows_newer)
+            follows_newer = any(one.expires_wall > validity.expires_wall for one in missing)
+            seen.is_intermittent |= follows_newer if seen.server is None else seen.misses > 0
             seen.server, seen.misses, seen.replaced_until_wall = server, 0, 0.0
             # An expired certificate is rejected, and still is the one that was warned of.
             if result.is_verified or result.opinion is not Opinion.DOWN:
@@ -194,64 +220,105 @@ def _note_shown(known: dict[str, _Seen], result: Result) -> set[str]:
     return shown
 
 
-def _note_miss(seen: _Seen, result: Result) -> None:
-    """Count a probe without the certificate, unless it may have failed before it got that far."""
-    chains = list(result.certificates.values())
-    if seen.server is not None and result.opinion is not Opinion.UP:
-        chains = [result.certificates[seen.server]] if seen.server in result.certificates else []
-    if not chains and result.opinion is not Opinion.UP:
-        return
-    if (
-        result.opinion is Opinion.DOWN
-        and not result.is_verified
-        and seen.validity.warns_wall <= result.at_wall
-    ):
-        return  # one that clients reject is no renewal
-    seen.misses += 1
-    successors = result.certificates.get(seen.server or "") or [one for chain in chains for one in chain]
-    seen.replaced_until_wall = min((one.expires_wall for one in successors), default=0.0)
-
-
-def _is_gone(seen: _Seen, service: Service) -> bool:
-    most, within_s = (
-        (INTERMITTENT_MISSES, INTERMITTENT_WITHIN_S) if seen.is_intermittent else (MISSES, MISSES_WITHIN_S)
+def _note_miss(seen: _Seen, result: Result, service: Service) -> bool:
+    """Count a probe without the certificate. False if it may have failed before it got that far."""
+    # A degraded `route53:` service may have a side that is down.
+    is_whole = result.opinion is Opinion.UP or (
+        result.opinion is Opinion.DEGRADED and service.kind != "route53"
     )
-    return seen.misses >= min(most, math.ceil(within_s / service.interval_s))
+    same_server = result.certificates.get(seen.server or "")
+    is_rejected = result.opinion is Opinion.DOWN and not result.is_verified
+    if not (is_whole or same_server) or (is_rejected and seen.validity.warns_wall <= result.at_wall):
+        return False
+    seen.misses += 1
+    successors = same_server or [one for some in result.certificates.values() for one in some]
+    is_worse = any(
+        one.expires_wall <= seen.validity.expires_wall and one.warns_wall <= result.at_wall
+        for one in successors
+    )
+    seen.replaced_until_wall = 0.0 if is_worse else min((one.expires_wall for one in successors), default=0.0)
+    return True
 
 
-def _is_used(seen: _Seen, service: Service) -> bool:
-    """True if this peer's own latest probe has seen it, and the service gets warnings."""
-    return seen.is_verified and not seen.misses and is_watched(service)
+def _recheck(missed: list[_Seen], result: Result, service: Service) -> Recheck | None:
+    awaited = [one for one in missed if not one.is_gone and one.validity.warns_wall <= result.at_wall]
+    waits_s = (INTERMITTENT_RECHECK_S if one.is_intermittent else RECHECK_S for one in awaited)
+    in_s = min(waits_s, default=math.inf)
+    return (
+        Recheck(service=service.name, in_s=in_s)
+        if in_s < service.interval_s and is_watched(service)
+        else None
+    )
 
 
-def _outdated(
-    peers: tuple[str, ...],
-    seen: _Seen | None,
+# What the ledger should say
+
+
+def _additions(
+    probed: _Probed, service: Service, state: State, me: str, now_wall: float
+) -> Iterator[_Difference]:
+    listed = state.certificates or {}
+    for seen in probed.seen.values():
+        if now_wall < seen.validity.warns_wall or seen.misses or not seen.is_verified:
+            continue
+        entry = listed.get(seen.validity.subject)
+        if entry is None:
+            is_missing = len(listed) + CHANGES_MAX <= CERTIFICATES_MAX or _has_unused(state)
+        else:
+            is_news = seen.is_intermittent and not entry.is_intermittent
+            is_missing = is_news or me not in entry.seen_by.get(service.name, ())
+        if is_missing:
+            yield _Difference(seen, service.name)
+
+
+def _has_unused(state: State) -> bool:
+    """True if the next report would make room in the ledger."""
+    listed = (state.certificates or {}).items()
+    return sum(not (one.is_in_use or state.service(subject).open) for subject, one in listed) >= CHANGES_MAX
+
+
+def _withdrawals(
     name: str,
-    state: State,
-    settings: Settings,
+    certificate: ExpiringCertificate,
+    probed: _Probed,
+    service: Service,
     *,
+    state: State,
+    me: str,
     now_wall: float,
-) -> list[str]:
-    """Those of the `peers` that are listed for a service, and no longer count as seeing the certificate."""
-    service = settings.services.get(name)
-    if service is None or not is_watched(service):
-        return list(peers)
-    is_unverified = seen is not None and seen.server is not None and not seen.is_verified
-    if seen is None or not (
-        _is_gone(seen, service) or (is_unverified and now_wall < seen.validity.expires_wall)
-    ):
-        return []
-    # An absent peer may have been served by another machine, unless this peer has seen the same as it.
-    saw_the_same = settings.me in peers or seen.server is not None
+) -> Iterator[_Difference]:
+    """The peers that are listed for `name`, and no longer count as seeing the certificate."""
+    fingerprint, peers = certificate.validity.fingerprint, certificate.seen_by[name]
+    if fingerprint not in probed.seen:
+        probed.seen[fingerprint], probed.steady = _Seen(certificate.validity), None
+    seen = probed.seen[fingerprint]
+    seen.is_intermittent |= certificate.is_intermittent
+    is_renamed = name != service.name
+    is_taken_over = is_renamed and bool(certificate.seen_by.get(service.name))
+    if not (seen.is_gone or seen.is_verified is False or is_taken_over):
+        return
+    # A silent peer may have been served by another machine, unless this peer has seen the same as it.
+    saw_the_same = me in peers or seen.server is not None
+    for peer in peers:
+        silent_s = _silent_s(peer, service, state, now_wall)
+        is_absent = not state.row(peer).boot_id or silent_s >= UNANSWERED_S
+        is_replaced = is_absent and (saw_the_same or silent_s > ABSENT_S)
+        if peer == me or is_renamed or is_replaced or not _probes(peer, service, state):
+            yield _Difference(seen, name, peer)
 
-    def is_outdated(peer: str) -> bool:
-        if peer == settings.me or not _probes(peer, service, state):
-            return True
-        row = state.row(peer)
-        return not row.boot_id and (saw_the_same or now_wall - row.reported_wall > ABSENT_S)
 
-    return list(filter(is_outdated, peers))
+def _probes(peer: str, service: Service, state: State) -> bool:
+    return peer in placement.voters(state, service)
+
+
+def _silent_s(peer: str, service: Service, state: State, now_wall: float) -> float:
+    """For how long a peer has had no answer from the service, as far as the ledger shows."""
+    row, vote = state.row(peer), placement.vote(state, peer, service)
+    if not row.boot_id:
+        return now_wall - row.reported_wall
+    is_answered = vote.opinion is not Opinion.UNKNOWN and vote.kind in _ANSWERED
+    is_answered |= vote.opinion in (Opinion.UP, Opinion.DEGRADED)
+    return 0.0 if is_answered else now_wall - max(vote.since_wall, row.joined_wall)
 
 
 def _changes(differences: list[_Difference]) -> tuple[CertificateChange, ...]:
@@ -264,7 +331,9 @@ def _changes(differences: list[_Difference]) -> tuple[CertificateChange, ...]:
             added=tuple(one.service for one in some if not one.former),
             withdrawn=tuple((one.service, one.former) for one in some if one.former),
             is_intermittent=any(one.seen.is_intermittent for one in some if not one.former),
-            replaced_until_wall=max(one.seen.replaced_until_wall for one in some),
+            replaced_until_wall=min(
+                (one.seen.replaced_until_wall for one in some if one.former), default=0.0
+            ),
         )
         for some in by_certificate.values()
     )

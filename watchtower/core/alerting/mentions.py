@@ -24,6 +24,8 @@ from watchtower.core.settings import Settings
 
 MENTIONS_MAX: Final = 40
 """The limit for one message: the longest list of a channel plus that of a route."""
+CERTIFICATE_SERVICES_MAX: Final = 200
+"""The routes of this many services decide whom the warning of their certificate mentions."""
 EVERYBODY: Final = ("channel", "here")
 _Copies = dict[tuple[int, NoticeKind, float, str], str]
 """The original channel of each fallback copy, by incident, kind, time and channel."""
@@ -143,8 +145,13 @@ def _of_alert(item: Notification, state: State, settings: Settings, copies: _Cop
         return ()
     notice, incident = item.notice, state.incidents.get(item.incident)
     alert = (incident.alert if incident else None) or (state.alerts or {}).get(item.service)
-    found = matching.facts(item.service, notice.level, notice.severity, settings, alert)
-    return of_facts(found, [item.channel, *_failed(item, copies)], settings, notice.at_wall, state.swaps)
+    all_facts = [matching.facts(item.service, notice.level, notice.severity, settings, alert)]
+    if certificate := (state.certificates or {}).get(item.service):  # as for the warnings of its services
+        services = filter(None, map(settings.service_called, certificate.users[:CERTIFICATE_SERVICES_MAX]))
+        all_facts = [matching.certificate_facts(item.service, service) for service in services]
+    channels = [item.channel, *_failed(item, copies)]
+    named = (of_facts(found, channels, settings, notice.at_wall, state.swaps) for found in all_facts)
+    return _merged(who for some in named for who in some)
 
 
 def _failed(item: Notification, copies: _Copies) -> list[str]:

@@ -144,18 +144,24 @@ def of_certificate(
 def _certificate_rules(
     subject: str, services: Iterable[str], settings: Settings, at_wall: float
 ) -> Iterator[tuple[Audience, bool]]:
-    """Each distinct audience among the services, and whether its routes name certificates."""
-    index = settings.cached(_index_of_routes)
-    rules: dict[tuple[tuple[str, ...] | None, tuple[int, ...]], str] = {}
-    for service in filter(None, map(settings.services.get, services)):
-        places = index.fitting(matching.certificate_facts(subject, service)) if settings.routes else ()
-        rules.setdefault((service.alert, tuple(places)), service.name)
-    for (_, fitting_places), first_service in rules.items():
-        yield by_subject(first_service, settings) or among(fitting_places, settings, at_wall), False
-        for place in fitting_places:
-            route = settings.routes[place]
-            if matching.names_certificates(route.match) and _is_active(route, at_wall):
-                yield among((place,), settings, at_wall), True
+    """Each distinct audience among the services, and whether its route names the certificate."""
+    index, routes = settings.cached(_index_of_routes), settings.routes
+    usual: dict[tuple[tuple[str, ...] | None, tuple[int, ...]], str] = {}
+    naming: set[int] = set()
+    for service in filter(None, map(settings.service_called, services)):
+        places = index.fitting(matching.certificate_facts(subject, service)) if routes else []
+        if named := {place for place in places if matching.names_certificate(routes[place].match, subject)}:
+            naming |= named
+            own = matching.facts(service.name, Level.DEGRADED, service.severity.milder, settings)
+            places = [
+                place for place in places if place not in named or matching.fits(routes[place].match, own)
+            ]
+        usual.setdefault((service.alert, tuple(places)), service.name)
+    for (_, usual_places), first_service in usual.items():
+        yield by_subject(first_service, settings) or among(usual_places, settings, at_wall), False
+    for place in sorted(naming):
+        if _is_active(routes[place], at_wall):
+            yield among((place,), settings, at_wall), True
 
 
 def resolved(named: Audience, settings: Settings, swaps: Swaps, at_wall: float) -> Audience:

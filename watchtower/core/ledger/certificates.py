@@ -55,9 +55,10 @@ def _changed(
         before,
         seen_by=seen_by,
         is_intermittent=before.is_intermittent or change.is_intermittent or is_back,
-        replaced_until_wall=change.replaced_until_wall or (0.0 if is_back else before.replaced_until_wall),
+        replaced_until_wall=change.replaced_until_wall if change.withdrawn else before.replaced_until_wall,
     )
-    if after.services == before.services:
+    named = (*change.added, *(service for service, _ in change.withdrawn))
+    if all(bool(seen_by.get(name)) is bool(before.seen_by.get(name)) for name in named):
         return after
     is_changing = abs(at_wall - before.changed_wall) < SETTLED_AFTER_S
     since_wall = before.changing_since_wall if is_changing else at_wall

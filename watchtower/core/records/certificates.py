@@ -48,7 +48,7 @@ class ExpiringCertificate(Struct, frozen=True, kw_only=True, omit_defaults=True)
     """A certificate that expires soon. `seen_by` has the peers that see it at each service, or saw it: ().
 
     `is_intermittent`: a service has shown it and another in turn, as behind a load balancer.
-    `replaced_until_wall`: the expiry of a certificate that has taken its place, or 0.
+    `replaced_until_wall`: the expiry of what has taken its place at the latest withdrawal; 0 if nothing has.
     `changing_since_wall`, `changed_wall`: the first and the last of the latest changes to its `services`.
     """
 

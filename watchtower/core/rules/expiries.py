@@ -11,6 +11,7 @@ from msgspec import Struct
 from watchtower.core.model import Result, State
 from watchtower.core.records.certificates import Validity
 from watchtower.core.settings import Service, Settings
+from watchtower.core.targets import HeartbeatTarget
 
 DOMAIN_WARN_AHEAD_S: Final = 30 * 86_400.0
 
@@ -62,7 +63,8 @@ class Expiries(Struct, frozen=True, kw_only=True):
 def is_watched(service: Service) -> bool:
     """False if the file turns the warning off, or has a condition that takes its place."""
     clauses = (clause for condition in service.expect + service.warn for clause in condition.clauses)
-    return service.certificate_warning and all(clause.field != "cert.expires" for clause in clauses)
+    is_wanted = service.certificate_warning and not isinstance(service.target, HeartbeatTarget)
+    return is_wanted and all(clause.field != "cert.expires" for clause in clauses)
 
 
 def has_tls(service: Service) -> bool:

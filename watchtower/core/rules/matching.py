@@ -79,10 +79,15 @@ def certificate_facts(subject: str, service: Service) -> dict[str, str]:
     return {**labels_of(service), **own, _OF_CERTIFICATE: subject}
 
 
-def names_certificates(matchers: Iterable[Matcher]) -> bool:
-    """True if the matchers ask for the warnings of certificates by name."""
+def certificate_patterns(matchers: Iterable[Matcher]) -> list[str]:
+    """The patterns by which the matchers ask for the warnings of certificates."""
     wanted = (one for one in matchers if one.label == "service" and not (one.is_not or one.syntax))
-    return any(is_certificate(pattern) for one in wanted for pattern in one.patterns)
+    return [pattern for one in wanted for pattern in one.patterns if is_certificate(pattern)]
+
+
+def names_certificate(matchers: Iterable[Matcher], subject: str) -> bool:
+    """True if one of the `certificate_patterns` matches this certificate."""
+    return any(pattern == subject or _is_like(subject, pattern) for pattern in certificate_patterns(matchers))
 
 
 def labels_of(service: Service) -> dict[str, str]:

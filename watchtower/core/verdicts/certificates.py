@@ -38,10 +38,13 @@ def verdict(state: State, subject: str, now_wall: float) -> Verdict | None:
     if not certificate.is_in_use:
         if not (incident and certificate.replaced_until_wall):
             return None
-        reason = f"replaced by a certificate that is valid until {date(certificate.replaced_until_wall)}"
+        reason = (
+            f"its services now have a certificate that is valid until {date(certificate.replaced_until_wall)}"
+        )
         return Verdict(level=Level.UP, reason=reason)
     is_changing = now_wall < _settles_wall(certificate, now_wall)
-    if incident is None and (is_changing or now_wall < certificate.validity.warns_wall):
+    early_s = certificate.validity.warns_wall - now_wall  # an incident may be from a clock that was ahead
+    if early_s > CLOCKS_DIFFER_S or (incident is None and (is_changing or early_s > 0)):
         return None
     reason = incident.reason if incident and is_changing else _reason(state, subject, certificate, now_wall)
     return Verdict(level=Level.DEGRADED, reason=reason)

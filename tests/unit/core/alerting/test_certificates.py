@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 from msgspec.structs import replace
 from support.core.builders import PEERS, WALL
@@ -18,8 +20,10 @@ from watchtower.core.model import (
     ResultKind,
     Silence,
     SilenceKind,
+    Vote,
 )
 from watchtower.core.records.certificates import Validity
+from watchtower.core.settings import Service
 from watchtower.core.versions import CERTIFICATES_SINCE
 from watchtower.probes.certificate_watch import CertificateWatch
 
@@ -36,6 +40,7 @@ services:
   api: {url: "https://api.test", labels: {team: data}}
 """
 FILE = NOTIFY + SERVICES
+SHOP = NOTIFY + "services: {shop: {url: 'https://shop.test'}}\n"
 
 
 def issued(left_s: float, lasts_s: float = 90 * DAY_S, name: str = "*.test") -> Validity:
@@ -50,7 +55,7 @@ OLD, NEW = issued(10 * DAY_S), issued(89 * DAY_S)
 
 
 class Sites(Day):
-    """Each peer probes every 30 s. `shown` has the certificates that a service presents in turn."""
+    """Each peer probes as its scheduler would. `shown` has what each service presents in turn."""
 
     def __init__(self, text: str = FILE, *shown: Validity) -> None:
         super().__init__(text)
@@ -58,6 +63,8 @@ class Sites(Day):
         self.shown = {service.name: list(shown or (OLD,)) for service in self.settings.watched}
         self.shown_to: dict[str, Validity] = {}
         """By peer, what all services present to it instead."""
+        self._due_s: dict[tuple[str, str], float] = {}
+        self._turns: Counter[tuple[str, str]] = Counter()
         self.result = {"opinion": Opinion.UP, "kind": ResultKind.OK, "is_verified": True}
 
     def run(self, for_s: float) -> list[str]:
@@ -66,15 +73,22 @@ class Sites(Day):
         while self.now_s < end_s:
             now = Instant(wall=WALL + self.now_s, boot=self.now_s)
             for peer, watch in self.watches.items():
-                for name, shown in self.shown.items() if self.now_s % 30 == 0 else ():
-                    in_turn = shown[int(self.now_s // 30) % len(shown)] if shown else None
-                    chain = (self.shown_to.get(peer) or in_turn,)
-                    seen = {"certificates": {"": chain} if shown else {}, **self.result}
-                    watch.take(Result(service=name, text="", at_wall=now.wall, duration_ms=1, **seen))
+                for name in self.shown.keys() & self.settings.services.keys():
+                    if self._due_s.get((peer, name), 0) <= self.now_s:
+                        self._probe(peer, self.settings.services[name])
                 if report := watch.report(self.book.state, replace(self.settings, me=peer), now):
                     self.book.must(peer, report)
             self.until(self.now_s + 1)
         return [f"{channel}: {one.subject.removesuffix(' - test')}" for _, channel, one in self.got[before:]]
+
+    def _probe(self, peer: str, service: Service) -> None:
+        key, shown = (peer, service.name), self.shown[service.name]
+        in_turn = shown[self._turns[key] % len(shown)] if shown else None
+        self._turns[key] += 1
+        seen = {"certificates": {"": (self.shown_to.get(peer) or in_turn,)} if shown else {}, **self.result}
+        result = Result(service=service.name, text="", at_wall=WALL + self.now_s, duration_ms=1, **seen)
+        recheck = self.watches[peer].take(result, service)
+        self._due_s[key] = self.now_s + (recheck.in_s if recheck else service.interval_s)
 
     def show(self, *shown: Validity, at: str = "") -> None:
         self.shown |= {name: list(shown) for name in self.shown if at in ("", name)}
@@ -94,6 +108,7 @@ class Sites(Day):
 WARNING = "chat: [EXPIRING] certificate *.test expires in 9.9 days (api, shop)"
 PAGED = "{match: {service: 'certificate/*', team: web}, notify: pager}"
 ROTATION = "{people: [pager], every: day 09:00, start: 2020-01-06}"
+JOBS = "services: {shop: {heartbeat: 30d}}\nhttp: {ping_key: 7f3c91e05ab2d846c1f09e7f3c91e05a}"
 RENEWED = "chat: [RENEWED] certificate *.test"
 
 
@@ -145,7 +160,8 @@ def test_it_is_repeated_at_each_stage_even_if_acknowledged_and_never_in_between(
         ("routes: [{match: {team: web}, notify: chat}, {match: {team: data}, notify: other}]", "chat other"),
         ("routes: [{match: {severity: critical}, notify: other}, {notify: chat}]", "chat"),
         ("routes: [{match: {severity: warning}, notify: [pager, other]}]", "other"),
-        ("routes: [{match: {service: 'certificate/*'}, notify: pager}]", "pager"),
+        ("routes: [{match: {service: 'certificate/*'}, notify: pager}]", "chat pager"),
+        ("routes: [{match: {service: ['certificate/x*', api]}, notify: [pager, other]}]", "chat other"),
         (f"routes: [{{match: {{team: '*'}}, notify: chat}}, {PAGED}]", "chat pager"),
         ("routes: [{match: {service: 'certificate/x*'}, notify: pager}]", "chat"),
         ("routes: [{match: {service: '!certificate/*'}, notify: other}]", "chat"),
@@ -262,7 +278,8 @@ def test_a_dead_peer_does_not_keep_it_open(dies_after_s: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "services", ["services: {db: 'tcp://db.test:1'}", SERVICES + "defaults: {certificate_warning: false}"]
+    "services",
+    ["services: {db: 'tcp://db.test:1'}", JOBS, SERVICES + "defaults: {certificate_warning: false}"],
 )
 def test_what_is_no_longer_watched_has_not_been_renewed(services: str) -> None:
     sites = Sites()
@@ -270,6 +287,83 @@ def test_what_is_no_longer_watched_has_not_been_renewed(services: str) -> None:
     sites.load(NOTIFY + services)
     assert sites.run(40) == ["chat: [CLOSED] certificate *.test"]
     assert "no longer monitored" in sites.last().summary
+
+
+def test_a_renewal_at_one_service_is_none_for_another_that_is_no_longer_watched() -> None:
+    sites = Sites()
+    sites.run(40)
+    sites.show(NEW, at="shop")
+    sites.run(150)
+    sites.load(FILE.replace("labels: {team: data}", "certificate_warning: false"))
+    assert sites.run(60) == ["chat: [CLOSED] certificate *.test"]
+
+
+def test_a_certificate_that_expires_sooner_is_no_renewal() -> None:
+    sites = Sites()
+    sites.run(40)
+    sites.show(issued(2 * DAY_S))
+    assert sorted(line.split()[1] for line in sites.run(150)) == ["[CLOSED]", "[EXPIRING]"]
+
+
+def test_a_restarted_peer_that_does_not_get_as_far_as_a_redirect_ends_nothing() -> None:
+    sites = Sites(SHOP)
+    sites.result["certificates"] = {"shop.test": (NEW,), "login.test": (OLD,)}
+    assert sites.channels() == ["chat"]
+    sites.watches = {peer: CertificateWatch() for peer in PEERS}
+    sites.result |= {"certificates": {"shop.test": (NEW,)}, "opinion": Opinion.DOWN}
+    assert sites.run(300) == []
+
+
+def test_a_degraded_service_that_moves_to_another_host_is_renewed() -> None:
+    sites = Sites(SHOP)
+    sites.result |= {"certificates": {"shop.test": (OLD,)}, "opinion": Opinion.DEGRADED}
+    sites.run(40)
+    sites.load(SHOP.replace("shop.test", "new.test"))
+    sites.result["certificates"] = {"new.test": (NEW,)}
+    assert sites.run(150) == [RENEWED]
+
+
+def test_a_peer_that_cannot_reach_the_service_does_not_keep_it_open() -> None:
+    sites = Sites(SHOP)
+    sites.run(40)
+    del sites.watches["c"]
+    sites.votes_of["c"] = {"shop": Vote(opinion=Opinion.UNKNOWN, since_wall=WALL + 40)}
+    sites.show(NEW)
+    assert sites.run(500) == []
+    assert RENEWED in sites.run(200)
+
+
+def test_a_renamed_service_keeps_its_warning() -> None:
+    sites = Sites(SHOP)
+    sites.run(40)
+    sites.load(SHOP.replace("shop: {", "store: {formerly: [shop], "))
+    sites.shown = {"store": [OLD]}
+    assert sites.run(90) == []
+    assert sites.incident("*.test").reason.endswith("used by store")
+
+
+def test_an_expired_certificate_that_is_no_longer_verified_has_no_warning() -> None:
+    sites = Sites(SHOP, issued(60))
+    sites.run(100)
+    sites.result["is_verified"] = False
+    assert sites.run(60) == ["chat: [CLOSED] certificate *.test"]
+
+
+@pytest.mark.parametrize(("shown", "messages"), [((NEW,), [RENEWED]), ((NEW, NEW, NEW, OLD), [])])
+def test_a_long_interval_neither_delays_a_renewal_nor_hides_a_forgotten_machine(
+    shown: tuple, messages: list
+) -> None:
+    sites = Sites(SHOP.replace("url:", "interval: 10m, url:"))
+    sites.run(40)
+    sites.show(*shown)
+    assert sites.run(660) == messages
+
+
+def test_it_mentions_whom_the_warnings_of_its_services_mention() -> None:
+    route = "routes: [{match: {team: web}, notify: chat, mention: {warning: U0123ABCDEF}}]"
+    sites = Sites(FILE.replace("json://chat.test", "'slack://xoxb-1-2-x/#ops'") + route)
+    sites.run(40)
+    assert sites.last().mentions == ("U0123ABCDEF",)
 
 
 def test_dozens_of_certificates_are_one_alert_and_one_digest() -> None:
