@@ -297,6 +297,23 @@ def test_legacy_tls_allows_old_protocols_and_weak_keys(authority: Authority, pro
     assert spoken_to.kind is not ResultKind.TLS, spoken_to.text
 
 
+@pytest.mark.parametrize("protocol", ["https", "tls", "rediss", "postgres", "mysql"])
+def test_legacy_tls_needs_a_certificate_unless_none_is_verified(protocol: str) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers("aNULL:@SECLEVEL=0")
+
+    def seen(*, verify: bool) -> Result:
+        with tls_server(protocol, context) as port:
+            target = replace(PROTOCOLS[protocol][1](port, ""), legacy_tls=True, verify=verify)
+            return asyncio.run(probe_once(target, timeout_s=5.0))
+
+    refused = seen(verify=True)
+    assert (refused.opinion, refused.kind) == (Opinion.DOWN, ResultKind.TLS), refused.text
+    if protocol == "tls":
+        assert seen(verify=False).opinion is Opinion.UP
+
+
 @pytest.mark.parametrize(
     ("protocol", "says", "text"),
     [

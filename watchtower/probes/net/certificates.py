@@ -175,7 +175,9 @@ def trust(*, verify: bool, pems: Pems = NO_PEMS) -> Trust:
     Raises OSError when one of `pems` cannot be used.
     """
     context = Trust(ssl.PROTOCOL_TLS_CLIENT)
-    context.set_ciphers(LEGACY_CIPHERS if pems.is_legacy else CIPHERS)
+    # With an anonymous cipher the server sends no certificate, and OpenSSL then verifies nothing.
+    legacy = f"!aNULL:{LEGACY_CIPHERS}" if verify else LEGACY_CIPHERS
+    context.set_ciphers(legacy if pems.is_legacy else CIPHERS)
     if pems.is_legacy:
         context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
         context.options |= _LEGACY_SERVER_CONNECT
