@@ -13,14 +13,13 @@ import os
 import select
 import selectors
 import socket
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
 import pycurl
 from msgspec import Struct
 
 from watchtower.core.probing.conditions import Condition
-from watchtower.probes.attempts import ip_of
 from watchtower.probes.net.body import BODY_BYTES_MAX, Body, BodyReader
 from watchtower.probes.net.certificates import CHAIN_MAX, Certificate, ders_in, read_chain
 
@@ -53,24 +52,24 @@ class Easy(pycurl.Curl):
     response: ResponseBuffer
     uses: int
     done: asyncio.Future[tuple[int, str]] | None
-    sockets: list[int]
+    sockets: list[tuple[int, int]]
+    """The descriptor and the inode of each socket that the transfer has opened."""
     was_connected: bool
     """TCP was connected when the transfer was cancelled. libcurl only reports this for its own timeouts."""
 
     def note_socket(self, fd: int, _purpose: int) -> int:
         """The sockopt callback of libcurl: records a new socket."""
-        self.sockets.append(fd)
+        self.sockets.append((fd, os.fstat(fd).st_ino))
         return pycurl.SOCKOPT_OK
 
-    def is_connected(self, to: Collection[str] = ()) -> bool:
-        """Whether TCP is connected on one of the sockets, before libcurl closes them.
-
-        The descriptor of a failed attempt may belong to another probe by now. `to` limits the addresses.
-        """
-        for fd in self.sockets:
-            with contextlib.suppress(OSError), socket.socket(fileno=os.dup(fd)) as same:
-                ip = ip_of(same.getpeername())
-                if not to or ip in to:
+    def is_connected(self) -> bool:
+        """Whether TCP is connected on one of the sockets, before libcurl closes them."""
+        for fd, inode in self.sockets:
+            with contextlib.suppress(OSError):
+                if os.fstat(fd).st_ino != inode:  # the attempt failed, and its descriptor is in use again
+                    continue
+                with socket.socket(fileno=os.dup(fd)) as same:
+                    same.getpeername()
                     return same.type == socket.SOCK_STREAM
         return False
 

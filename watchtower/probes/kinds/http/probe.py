@@ -442,7 +442,7 @@ class _Poller(Struct):
             self.timer = asyncio.get_running_loop().call_later(pause_s, self.check)
 
     def _survey_unless_connected(self) -> None:
-        if self.easy.sockets and not self.easy.is_connected(self.run.resolved):
+        if self.easy.sockets and not self.easy.is_connected():
             self.late_survey = asyncio.create_task(self.survey(_SURVEY_S))
 
     async def survey(self, within_s: float) -> None:
