@@ -66,7 +66,7 @@ def tried(attempts: Attempts) -> Attempts:
     return {ip: number for ip, number in attempts.items() if number == errno.ECONNREFUSED or _has_route(ip)}
 
 
-def untried_note(resolved: Sequence[str], attempts: Attempts, sent: Attempts) -> str:
+def untried_note(resolved: Sequence[str], unresolved: str, attempts: Attempts, sent: Attempts) -> str:
     """The addresses that are not in `sent`, as in `not tried: 2001:db8::5 (no route)`; or ""."""
     by_reason = defaultdict[str, list[str]](list)
     for ip in dict.fromkeys((*resolved, *attempts)):
@@ -78,6 +78,8 @@ def untried_note(resolved: Sequence[str], attempts: Attempts, sent: Attempts) ->
             by_reason["no time left"].append(ip)
         else:
             by_reason[f"over the limit of {ADDRESSES_MAX}"].append(ip)
+    if unresolved:
+        by_reason["its DNS query failed"].append(unresolved)
     groups = ", ".join(f"{listed(ips, 1)} ({reason})" for reason, ips in by_reason.items())
     return f"not tried: {groups}" if groups else ""
 

@@ -137,7 +137,7 @@ def failure(error: BaseException, run: ProbeRun) -> Failure:
 def _not_connected(error: OSError, run: ProbeRun) -> Failure:
     """The failure of all attempts to connect. An address that was not tried is never blamed."""
     sent = tried(run.attempts)
-    untried = untried_note(run.resolved, run.attempts, sent)
+    untried = untried_note(run.resolved, run.unresolved, run.attempts, sent)
     has_one_address = len({*run.resolved, *run.attempts}) == 1
     if not sent:
         reason = _without_route(error, run)
@@ -146,7 +146,7 @@ def _not_connected(error: OSError, run: ProbeRun) -> Failure:
         reason = replace(reason, is_unanswered=_is_unanswered(reason))
     else:
         reason = _of_addresses(sent, error, run)
-    if untried and not has_one_address:
+    if untried and (run.unresolved or not has_one_address):
         reason = replace(reason, text=clean(f"{reason.text}; {untried}"))
     return replace(reason, untried=untried)
 

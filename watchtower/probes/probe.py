@@ -138,6 +138,8 @@ class ProbeRun:
         self.is_lookup_unanswered = False
         self.resolved: Sequence[str] = ()
         """All addresses of the name that is being connected to, best first."""
+        self.unresolved = ""
+        """`IPv4` or `IPv6` if the query for those addresses has failed, and the other has not."""
         self.attempts: Attempts = {}
         """The attempts to connect to them. It is empty once one has succeeded."""
         self.is_reached = False
@@ -200,7 +202,7 @@ class ProbeRun:
     def new_connection(self) -> None:
         """Forget the details of the previous connection."""
         self.address, self.by_proxy, self.ssl_object, self._sockets = "", False, None, []
-        self.resolved, self.attempts = (), {}
+        self.resolved, self.unresolved, self.attempts = (), "", {}
 
     def note_address(self, host: str, port: int) -> None:
         """Record the address being probed."""

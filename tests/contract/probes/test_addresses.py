@@ -12,6 +12,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import dns.message
+import dns.rcode
 import pytest
 from support.ports import free_port
 from support.probes.probing import probe_once, probe_url
@@ -39,6 +41,7 @@ NO_V6 = f"not tried: {V6} (no route)"
         "no_time_for_every_address",
         "one_of_several_hosts",
         "more_addresses_than_are_tried",
+        "a_failed_query_for_one_family",
         "a_rejected_certificate",
         "ping",
     ],
@@ -178,6 +181,29 @@ def more_addresses_than_are_tried() -> None:
     for result in (probe_url("tcp://db.test:99", expect=CLOSED), asyncio.run(by_own_resolver())):
         assert result.opinion == "unknown", result
         assert "(over the limit of 8); connection refused by " in result.text, result
+
+
+def a_failed_query_for_one_family() -> None:
+    async def run(kind: str, rcode: dns.rcode.Rcode, **keys: Any) -> Result:
+        class Failing(DnsServer):
+            def _answer(self, wire: bytes, transport: str) -> dns.message.Message | None:
+                answer = super()._answer(wire, transport)
+                if answer is not None and answer.question[0].rdtype.name == kind:
+                    answer.answer.clear()
+                    answer.set_rcode(rcode)
+                return answer
+
+        async with Failing({"db.test": ["A 127.0.0.1", "AAAA ::1"]}) as server:
+            return await probed("http://db.test:99", resolver=server.address, **keys)
+
+    for kind, family, address in (("AAAA", "IPv6", "127.0.0.1"), ("A", "IPv4", "[::1]")):
+        note, refused = f"not tried: {family} (its DNS query failed)", f"connection refused by {address}:99"
+        result = asyncio.run(run(kind, dns.rcode.SERVFAIL, expect=CLOSED))
+        check(result, "unknown", f"{UNKNOWN}: {note}; {refused}")
+        check(asyncio.run(run(kind, dns.rcode.SERVFAIL)), "down", f"{refused}; {note}")
+    assert asyncio.run(run("AAAA", dns.rcode.SERVFAIL, expect=CLOSED, ip="4")).opinion == "up"
+    # Some servers report a missing type as a missing name (RFC 4074, 4.2).
+    assert asyncio.run(run("AAAA", dns.rcode.NXDOMAIN, expect=CLOSED)).opinion == "up"
 
 
 def a_rejected_certificate() -> None:

@@ -35,7 +35,7 @@ from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean
 from watchtower.outbound.uplinks import RESOLV_CONF, nameservers_in
 from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
-from watchtower.probes.net.connection import AddressInfo, Resolver, readable
+from watchtower.probes.net.connection import NO_ANSWER, AddressInfo, Resolver, readable
 
 PAYLOAD_BYTES: Final = 1_232
 """The EDNS buffer size that avoids fragmentation on all networks (DNS flag day 2020)."""
@@ -53,6 +53,7 @@ _CACHE_SIZE: Final = 1_024
 _CACHED_BYTES_MAX: Final = 4_096
 
 _TYPES: Final = {"": ("AAAA", "A"), "4": ("A",), "6": ("AAAA",)}
+_FAMILIES: Final = {"A": "IPv4", "AAAA": "IPv6"}
 
 Mode = Literal["recursive", "unchecked", "direct", "signed"]
 """How a query is sent. The first two modes go to a resolver, with and without its DNSSEC validation. The
@@ -298,8 +299,11 @@ def _format_record(rdata: dns.rdata.Rdata) -> str:
 # ---- Addresses for HTTP probes
 
 
-async def resolve_at(host: str, system: Resolver, *, ip: str, server: str) -> list[str]:
-    """Addresses of `host` in the family `ip`, from `server`. Raises socket.gaierror or UnicodeError."""
+async def resolve_at(host: str, system: Resolver, *, ip: str, server: str) -> tuple[list[str], str]:
+    """Addresses of `host` in the family `ip` from `server`, and the other family if its query has failed.
+
+    Raises socket.gaierror or UnicodeError.
+    """
     at, port = host_and_port(server)
     resolver = dns.asyncresolver.Resolver(configure=False)
     resolver.port = port
@@ -308,7 +312,8 @@ async def resolve_at(host: str, system: Resolver, *, ip: str, server: str) -> li
     replies = await asyncio.gather(*(_reply(resolver, host, kind) for kind in _TYPES[ip]))
     found = [address for reply in replies if isinstance(reply, list) for address in reply]
     if found:
-        return found
+        failed = (kind for kind, reply in zip(_TYPES[ip], replies, strict=True) if reply in NO_ANSWER)
+        return found, next((_FAMILIES[kind] for kind in failed), "")
     # A missing record type is normal; any other error takes precedence.
     number = next((reply for reply in replies if reply != socket.EAI_NODATA), socket.EAI_NODATA)
     raise socket.gaierror(number, f"asked {server}")

@@ -409,7 +409,7 @@ async def _addresses(
 
         run.overhead_s += run.elapsed_s() - began_s
         run.enter("resolve")
-        found = await resolve_at(host, resolver, ip=ip, server=server)
+        found, run.unresolved = await resolve_at(host, resolver, ip=ip, server=server)
         run.enter("")
         run.resolved = found
         return found[:ADDRESSES_MAX]
