@@ -216,6 +216,26 @@ def answer(handler: Handler, *, timeout_s: float = PATIENCE_S, **fields: Any) ->
     return probe_server(handler, lambda port: target(port, **fields), timeout_s=timeout_s)
 
 
+@pytest.mark.parametrize("product", [b"MySQL Community Server - GPL", b"(ProxySQL)"])
+def test_the_wait_for_a_lock_is_limited_unless_proxysql_answers(product: bytes) -> None:
+    """After a SET that it does not know, ProxySQL refuses a query that its rules send to a replica."""
+    received: list[bytes] = []
+    comment = RESULT.replace(packet(4, b"\x017"), packet(4, bytes([len(product)]) + product))
+
+    async def handler(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(greeting())
+        await reader.read(4096)
+        writer.write(packet(2, OK))
+        while query := (await reader.read(4096))[5:]:
+            received.append(query)
+            replies = {b"select @@version_comment limit 1": comment, b"select id from orders": RESULT}
+            writer.write(replies.get(query, packet(1, OK)))
+
+    result = answer(handler, query="select id from orders")
+    assert result.opinion is Opinion.UP, result.text
+    assert any(query.startswith(b"set ") for query in received) is (b"ProxySQL" not in product)
+
+
 def test_the_fast_login_of_mysql_8() -> None:
     """The proof is SHA256(password) xor SHA256(SHA256(SHA256(password)) + scramble)."""
     received: list[bytes] = []

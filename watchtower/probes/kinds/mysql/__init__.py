@@ -158,7 +158,7 @@ async def probe(target: MysqlTarget, tools: Tools, run: ProbeRun) -> Observation
     async def dialogue(session: Session) -> DialogueResult:
         connection = session.connection
         if target.query != _DEFAULT_QUERY and session.server.startswith("MySQL"):
-            await _limit_lock_wait(connection)
+            await _limit_lock_wait(connection, run)
         connection.begin("query")
         with connection.long_result():
             rows = await run_query(connection, target.query.reveal())
@@ -175,11 +175,16 @@ async def probe(target: MysqlTarget, tools: Tools, run: ProbeRun) -> Observation
     return await run_dialogue(target, tools, run, _login(target), dialogue)
 
 
-async def _limit_lock_wait(connection: Connection) -> None:
+async def _limit_lock_wait(connection: Connection, run: ProbeRun) -> None:
     """MySQL waits a year for a locked table, even if the client is gone. Each probe would leave a session."""
     limit = f"least(@@lock_wait_timeout, {math.ceil(connection.left_s()) + 1})"
+    began_s = run.elapsed_s()
     with contextlib.suppress(RefusalError):  # other servers speak this protocol too
-        await run_query(connection, f"set session lock_wait_timeout = cast({limit} as unsigned)")
+        # ProxySQL answers this exact text itself. After the SET it would refuse queries for a replica.
+        product = await run_query(connection, "select @@version_comment limit 1")
+        if "ProxySQL" not in str(product.value):
+            await run_query(connection, f"set session lock_wait_timeout = cast({limit} as unsigned)")
+    run.overhead_s += run.elapsed_s() - began_s
 
 
 def _login(target: MysqlTarget) -> Login:
