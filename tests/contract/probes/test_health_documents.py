@@ -500,6 +500,8 @@ def test_reasons(status, body, keys, text):
         ("not body contains Fatal", "unknown"),
         ("not body ~ Fatal", "unknown"),
         ("body != Fatal", "unknown"),
+        ("body contains Welcome", "down"),
+        ("body ~ Welcome", "down"),
         ("not json.error exists", "down"),
         ("health != down", "down"),
     ],

@@ -716,7 +716,12 @@ def _body_facts(answer: HttpResponse, run: ProbeRun, *, has_json: bool) -> dict[
         # What must not be in the body would always be absent.
         clauses = (one for line in run.conditions for one in line.clauses)
         unproven = dict.fromkeys(filter(is_negative, clauses), NO_BODY)
-        return {"body": "", "body.searched": unproven, "json.error": NO_BODY}
+        return {
+            "body": "",
+            "body.shown": f"empty: {NO_BODY}",
+            "body.searched": unproven,
+            "json.error": NO_BODY,
+        }
     body = answer.body
     decoder = Decoder(body.raw, answer.headers.get("content-type"))
     if not has_json and not body.cut:
