@@ -46,6 +46,7 @@ def http(name: str, value: str) -> HttpTarget:
         (http("Referer", "s3cret-word"), "from s3cret-word", "from ***"),
         (http("Referer", "https://shop.example.com/?key=s3cret-word"), "no s3cret-word", "no ***"),
         (http("Forwarded", "host=shop.test;secret=hunter22"), "shop.test hunter22", "shop.test ***"),
+        (http("Forwarded", "host=shop.test;by=_hunter22"), "shop.test _hunter22", "shop.test ***"),
         (http("Sec-WebSocket-Protocol", "s3cret-word"), "no s3cret-word", "no ***"),
         (
             TcpTarget(host="h", port=1, send=Secret("AUTH s3cret-word\r\n")),

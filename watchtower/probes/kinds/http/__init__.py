@@ -57,7 +57,7 @@ _PUBLIC_HEADERS: Final = frozenset(
 )  # fmt: skip
 """Their values are not masked in results, where the same names, addresses and words occur."""
 _PUBLIC_PARTS: Final = {
-    "forwarded": re.compile(r"\b(?:by|for|host|proto)=[^;,]*", re.IGNORECASE),
+    "forwarded": re.compile(r"\b(?:for|host|proto)=[^;,]*", re.IGNORECASE),
     "referer": re.compile(r"^https?://[^?#@]*$", re.IGNORECASE),
 }
 """Other values of these headers can be passwords: S3 accepts one in Referer, and Sanic in Forwarded."""
