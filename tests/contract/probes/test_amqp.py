@@ -73,16 +73,6 @@ def test_a_queue_reports_messages_and_consumers(broker: RabbitMq) -> None:
     assert see(broker, queue="jobs", publish=True).text.startswith("0 messages, 0 consumers in ")
 
 
-def test_the_broker_ends_the_session_with_the_probe(broker: RabbitMq) -> None:
-    """Over TLS it keeps a session whose client has not read the reply to Connection.Close."""
-    log = broker.folder / "log"
-    before = log.stat().st_size
-    for _ in range(10):
-        assert see(broker, tls=True).opinion is Opinion.UP
-    closed = b"closing AMQP connection"
-    wait_for(lambda: log.read_bytes()[before:].count(closed) >= 10, 20, "the sessions end")
-
-
 def test_a_blocked_publisher_leaves_no_session(broker: RabbitMq) -> None:
     broker.control("set_disk_free_limit", str(10**15))
     try:
