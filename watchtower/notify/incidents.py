@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
-from watchtower.core.formatting import lifetime, listed, plural, rounded_duration, utc_and_local
+from watchtower.core.formatting import listed, plural, rounded_duration, span, utc_and_local
 from watchtower.core.history.downtime import downtime
 from watchtower.core.model import DRILL_PREFIX, Evidence, Level, Notice, NoticeKind, Opinion, finding_of
 from watchtower.core.probing import route53
@@ -631,11 +631,13 @@ def _as_certificate(context: _Context, message: Message) -> Message:
         predicate = predicate if kind.is_end else context.phrase()
         tag = "RENEWED" if message.state == "RECOVERED" else message.state
         title, remark = f"[{tag}] {context.name}", ""
-        facts = filled((WHY, context.reason), used_by)
+        is_unused = context.notice.reason == phrases.GONE
+        why = "no service with this warning uses it any more" if is_unused else context.reason
+        facts = filled((WHY, why), used_by)
     else:
         validity = certificate.validity
         left_s = validity.expires_wall - context.notice.at_wall
-        predicate = f"expires in {lifetime(left_s)}" if left_s > 0 else "has expired"
+        predicate = f"expires in {span(left_s)}" if left_s > 0 else "has expired"
         title = f"[{context.level}] {context.name} {predicate} ({clean(listed(services, 2), NAME_MAX)})"
         remark = _unacknowledged_remark(context.facts) if kind.is_follow_up else ""
         facts = filled(

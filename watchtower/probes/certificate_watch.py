@@ -8,7 +8,7 @@ a lost one is derived again. Services are compared when they change, and all of 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Final
 
@@ -37,9 +37,11 @@ INTERMITTENT_MISSES: Final = 60
 INTERMITTENT_RECHECK_S: Final = 30.0
 """The same for one that has come and gone. One machine of ten is missed 60 times with a chance of 0.2 %."""
 UNANSWERED_S: Final = 600.0
-"""A peer that has had no answer from a service for this long cannot see a renewal."""
+"""A peer that is dead, or has had no answer from a service, for this long is not waited for."""
 ABSENT_S: Final = 3_600.0
-"""After this long, what only such a peer or a dead one has seen is withdrawn by the others."""
+"""After this long, what only such a peer has seen is withdrawn by the others."""
+LATE_S: Final = 60.0
+"""What a probe has shown is reported until the next is overdue by this much."""
 PER_SERVICE_MAX: Final = 64
 ALL_EVERY_S: Final = 30.0
 REPORT_GAP_S: Final = 1.0
@@ -74,6 +76,10 @@ class _Probed(Struct, gc=False):
     target: Target
     seen: dict[str, _Seen] = {}
     steady: Result | None = None
+    shown_wall: float = 0.0
+    """When a probe has last shown any certificate."""
+    unanswered_since_wall: dict[str, float] = {}
+    """By peer, when its vote was first found to be without an answer. Not every vote has a time."""
 
 
 class _Difference(Struct, frozen=True):
@@ -105,6 +111,8 @@ class CertificateWatch:
             if not result.certificates:
                 return None
             probed = self._probed[result.service] = _Probed(service.target)
+        if result.certificates:
+            probed.shown_wall = result.at_wall
         last = probed.steady
         if last and last.certificates == result.certificates and last.is_verified is result.is_verified:
             return None
@@ -192,7 +200,9 @@ class CertificateWatch:
             yield from _withdrawals(
                 name, self._ledger[subject], probed, service, state=state, me=settings.me, now_wall=now_wall
             )
-        if name == service.name and _silent_s(settings.me, service, state, now_wall) < UNANSWERED_S:
+        is_recent = now_wall - probed.shown_wall <= service.interval_s + LATE_S
+        silent_s = _silent_s(settings.me, probed, service, state, now_wall)
+        if name == service.name and is_recent and silent_s < UNANSWERED_S:  # or the others would withdraw it
             yield from _additions(probed, service, state, settings.me, now_wall)
 
 
@@ -231,7 +241,7 @@ def _note_miss(seen: _Seen, result: Result, service: Service) -> bool:
     if not (is_whole or same_server) or (is_rejected and seen.validity.warns_wall <= result.at_wall):
         return False
     seen.misses += 1
-    successors = same_server or [one for some in result.certificates.values() for one in some]
+    successors = same_server or _successors_elsewhere(seen, result)
     is_worse = any(
         one.expires_wall <= seen.validity.expires_wall and one.warns_wall <= result.at_wall
         for one in successors
@@ -240,15 +250,26 @@ def _note_miss(seen: _Seen, result: Result, service: Service) -> bool:
     return True
 
 
+def _successors_elsewhere(seen: _Seen, result: Result) -> Sequence[Validity]:
+    """What has replaced a certificate whose server was not visited, or is not known."""
+    if seen.server is not None:
+        return ()
+    shown = [one for some in result.certificates.values() for one in some]
+    if len(result.certificates) == 1:
+        return shown
+    return [one for one in shown if one.name == seen.validity.name]
+
+
 def _recheck(missed: list[_Seen], result: Result, service: Service) -> Recheck | None:
-    awaited = [one for one in missed if not one.is_gone and one.validity.warns_wall <= result.at_wall]
-    waits_s = (INTERMITTENT_RECHECK_S if one.is_intermittent else RECHECK_S for one in awaited)
-    in_s = min(waits_s, default=math.inf)
-    return (
-        Recheck(service=service.name, in_s=in_s)
-        if in_s < service.interval_s and is_watched(service)
-        else None
-    )
+    """Rechecks end with the certificate or at its return, and never hurry a change of the status."""
+    shown = (one for some in result.certificates.values() for one in some)
+    if any(one.warns_wall <= result.at_wall for one in shown) or not is_watched(service):
+        return None
+    awaited = (one for one in missed if one.is_verified is not False and not one.is_gone)
+    expiring = (one for one in awaited if one.validity.warns_wall <= result.at_wall)
+    waits_s = (INTERMITTENT_RECHECK_S if one.is_intermittent else RECHECK_S for one in expiring)
+    in_s = max(min(waits_s, default=math.inf), service.confirm.recheck_s, service.recover.recheck_s)
+    return Recheck(service=service.name, in_s=in_s) if in_s < service.interval_s else None
 
 
 # What the ledger should say
@@ -293,16 +314,17 @@ def _withdrawals(
         probed.seen[fingerprint], probed.steady = _Seen(certificate.validity), None
     seen = probed.seen[fingerprint]
     seen.is_intermittent |= certificate.is_intermittent
+    silences_s = {peer: _silent_s(peer, probed, service, state, now_wall) for peer in peers}
     is_renamed = name != service.name
     is_taken_over = is_renamed and bool(certificate.seen_by.get(service.name))
     if not (seen.is_gone or seen.is_verified is False or is_taken_over):
         return
     # A silent peer may have been served by another machine, unless this peer has seen the same as it.
     saw_the_same = me in peers or seen.server is not None
-    for peer in peers:
-        silent_s = _silent_s(peer, service, state, now_wall)
-        is_absent = not state.row(peer).boot_id or silent_s >= UNANSWERED_S
-        is_replaced = is_absent and (saw_the_same or silent_s > ABSENT_S)
+    has_expired = certificate.validity.expires_wall <= now_wall
+    for peer, silent_s in silences_s.items():
+        may_reject_it = has_expired and placement.vote(state, peer, service).kind is ResultKind.TLS
+        is_replaced = silent_s >= (UNANSWERED_S if saw_the_same else ABSENT_S) and not may_reject_it
         if peer == me or is_renamed or is_replaced or not _probes(peer, service, state):
             yield _Difference(seen, name, peer)
 
@@ -311,14 +333,17 @@ def _probes(peer: str, service: Service, state: State) -> bool:
     return peer in placement.voters(state, service)
 
 
-def _silent_s(peer: str, service: Service, state: State, now_wall: float) -> float:
-    """For how long a peer has had no answer from the service, as far as the ledger shows."""
+def _silent_s(peer: str, probed: _Probed, service: Service, state: State, now_wall: float) -> float:
+    """For how long a peer has been dead, or without an answer from the service."""
     row, vote = state.row(peer), placement.vote(state, peer, service)
     if not row.boot_id:
         return now_wall - row.reported_wall
-    is_answered = vote.opinion is not Opinion.UNKNOWN and vote.kind in _ANSWERED
-    is_answered |= vote.opinion in (Opinion.UP, Opinion.DEGRADED)
-    return 0.0 if is_answered else now_wall - max(vote.since_wall, row.joined_wall)
+    is_working = vote.opinion in (Opinion.UP, Opinion.DEGRADED)
+    if is_working or (vote.opinion is Opinion.DOWN and vote.kind in _ANSWERED):
+        probed.unanswered_since_wall.pop(peer, None)
+        return 0.0
+    noticed_wall = probed.unanswered_since_wall.setdefault(peer, now_wall)
+    return now_wall - max(vote.since_wall or noticed_wall, row.joined_wall)
 
 
 def _changes(differences: list[_Difference]) -> tuple[CertificateChange, ...]:

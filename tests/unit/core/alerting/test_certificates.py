@@ -64,7 +64,7 @@ class Sites(Day):
         self.shown_to: dict[str, Validity] = {}
         """By peer, what all services present to it instead."""
         self._due_s: dict[tuple[str, str], float] = {}
-        self._turns: Counter[tuple[str, str]] = Counter()
+        self.turns: Counter[tuple[str, str]] = Counter()
         self.result = {"opinion": Opinion.UP, "kind": ResultKind.OK, "is_verified": True}
 
     def run(self, for_s: float) -> list[str]:
@@ -83,8 +83,8 @@ class Sites(Day):
 
     def _probe(self, peer: str, service: Service) -> None:
         key, shown = (peer, service.name), self.shown[service.name]
-        in_turn = shown[self._turns[key] % len(shown)] if shown else None
-        self._turns[key] += 1
+        in_turn = shown[self.turns[key] % len(shown)] if shown else None
+        self.turns[key] += 1
         seen = {"certificates": {"": (self.shown_to.get(peer) or in_turn,)} if shown else {}, **self.result}
         result = Result(service=service.name, text="", at_wall=WALL + self.now_s, duration_ms=1, **seen)
         recheck = self.watches[peer].take(result, service)
@@ -274,7 +274,62 @@ def test_a_dead_peer_does_not_keep_it_open(dies_after_s: int) -> None:
     sites.show(NEW)
     sites.run(dies_after_s)
     sites.peers = ("a", "b")
-    assert RENEWED in sites.run(150)
+    assert RENEWED not in sites.run(400)
+    assert RENEWED in sites.run(260)
+
+
+def test_a_peer_that_has_no_vote_for_a_moment_is_waited_for() -> None:
+    sites = Sites(SHOP)
+    sites.run(40)
+    sites.show(NEW)
+    sites.shown_to["b"] = OLD
+    sites.run(600)
+    sites.votes_of["b"] = {"shop": Vote(opinion=Opinion.UNKNOWN)}
+    assert sites.run(90) == []
+
+
+def test_a_peer_that_rejects_the_expired_certificate_keeps_it_open() -> None:
+    sites = Sites(SHOP, issued(60))
+    sites.run(40)
+    del sites.watches["b"]
+    sites.show(NEW)
+    sites.votes_of["b"] = {"shop": Vote(opinion=Opinion.DOWN, kind=ResultKind.TLS, since_wall=WALL + 60)}
+    assert RENEWED not in sites.run(700)
+
+
+def test_a_peer_does_not_report_what_it_saw_before_it_was_cut_off() -> None:
+    sites = Sites(SHOP)
+    sites.run(40)
+    cut_off = sites.watches.pop("c")
+    later = Instant(wall=WALL + 1_000, boot=1_000)
+    without = replace(sites.book.state, certificates=None)
+    assert cut_off.report(without, replace(sites.settings, me="c"), later) is None
+
+
+@pytest.mark.parametrize(
+    ("keys", "shown", "probes"),
+    [
+        ("", (NEW,), 5),
+        ("confirm: {recheck: 1m}, ", (NEW,), 2),
+        ("", (issued(11 * DAY_S), OLD), 1),
+    ],
+)
+def test_rechecks_are_few_and_do_not_hurry_a_confirmation(keys: str, shown: tuple, probes: int) -> None:
+    sites = Sites(SHOP.replace("url:", f"interval: 5m, {keys}url:"))
+    sites.run(290)
+    sites.show(*shown)
+    sites.turns.clear()
+    sites.run(100)
+    assert sites.turns["a", "shop"] == probes
+
+
+def test_a_host_that_is_no_longer_visited_has_not_been_renewed() -> None:
+    sites = Sites(SHOP)
+    sites.result["certificates"] = {"shop.test": (NEW,), "login.test": (OLD,)}
+    sites.run(40)
+    sites.result["certificates"] = {"shop.test": (NEW,)}
+    assert sites.run(90) == ["chat: [CLOSED] certificate *.test"]
+    assert dict(sites.last().facts)["Why"] == "no service with this warning uses it any more"
 
 
 @pytest.mark.parametrize(
