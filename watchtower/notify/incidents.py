@@ -631,7 +631,7 @@ def _as_certificate(context: _Context, message: Message) -> Message:
         predicate = predicate if kind.is_end else context.phrase()
         tag = "RENEWED" if message.state == "RECOVERED" else message.state
         title, remark = f"[{tag}] {context.name}", ""
-        is_unused = context.notice.reason == phrases.GONE
+        is_unused = phrases.close_cause(context.notice.reason) is phrases.CloseCause.REMOVED
         why = "no service with this warning uses it any more" if is_unused else context.reason
         facts = filled((WHY, why), used_by)
     else:
