@@ -153,7 +153,7 @@ def test_sshd_refuses_more_than_one_probe_a_second(survey: Survey) -> None:
 def test_smtp(survey: Survey, server: str) -> None:
     survey.start(getattr(stock, server))
     lines = each(": connect from", ": disconnect from") if server == "postfix" else NOTHING
-    survey.leaves(lines, "smtp://localhost")
+    survey.leaves(lines and lines | {"daemon started": 0}, "smtp://localhost")
     survey.leaves(lines, "smtp://localhost", starttls="true")
     survey.leaves(lines, "smtps://localhost")
     survey.leaves(lines, "tls://localhost:25", starttls="smtp")
