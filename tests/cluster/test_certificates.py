@@ -105,8 +105,9 @@ def test_one_warning_for_the_wildcard_and_none_for_the_short_certificate(estate:
     assert cluster.get("a", "/api/v1/status")["summary"]["degraded"] == 1
 
     estate.install(1, "short.test", begins_days=-0.001, ends_days=0.5)
-    cluster.kill(cluster.alerter())
+    cluster.kill(restarted := cluster.alerter())
     estate.install(0, "*.shop.test", begins_days=-1, ends_days=89)
+    cluster.start(restarted)
     wait_for(lambda: estate.posts()[1:], 200, "the renewal")
     assert "[RENEWED] certificate *.shop.test" in estate.posts()[1]
     peer = cluster.alerter()

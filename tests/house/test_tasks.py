@@ -19,6 +19,7 @@ UNSUPERVISED = (
     ("chaos/runner.py", "awaited by the guard of the experiment"),
     ("cluster/net/links.py", "the writer of a link ends with its connection, which ends the reader"),
     ("history/shared.py", "awaited by every request for these latencies"),
+    ("history/shared.py", "awaited by every request for the list of certificates"),
     ("audit/map_check.py", "awaited by every request for the inferences"),
     ("probes/health.py", "awaited by the check"),
     ("probes/kinds/http/probe.py", "the transfer takes its result, or cancels it"),

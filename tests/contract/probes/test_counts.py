@@ -150,4 +150,4 @@ def test_a_tls_probe(authority: Authority, counts: Counter[str]) -> None:
     with served(socket.SOCK_STREAM, shake(authority.context("127.0.0.1"))) as port:
         each = look_often(TlsTarget(host="127.0.0.1", port=port), counts)
     assert each.pop("waits") <= 3, "the server may send its part in two pieces"
-    assert each == {"sockets": 1, "timers": 1}
+    assert each == {"sockets": 1, "timers": 2}, "one limits the wait for the server to close"
