@@ -145,10 +145,11 @@ def _of_alert(item: Notification, state: State, settings: Settings, copies: _Cop
         return ()
     notice, incident = item.notice, state.incidents.get(item.incident)
     alert = (incident.alert if incident else None) or (state.alerts or {}).get(item.service)
-    all_facts = [matching.facts(item.service, notice.level, notice.severity, settings, alert)]
     if certificate := (state.certificates or {}).get(item.service):  # as for the warnings of its services
-        services = filter(None, map(settings.service_called, certificate.users[:CERTIFICATE_SERVICES_MAX]))
-        all_facts = [matching.certificate_facts(item.service, service) for service in services]
+        services = certificate.users[:CERTIFICATE_SERVICES_MAX]
+        all_facts = list(matching.facts_by_service(item.service, services, settings))
+    else:
+        all_facts = [matching.facts(item.service, notice.level, notice.severity, settings, alert)]
     channels = [item.channel, *_failed(item, copies)]
     named = (of_facts(found, channels, settings, notice.at_wall, state.swaps) for found in all_facts)
     return _merged(who for some in named for who in some)

@@ -100,8 +100,8 @@ class Silences:
     def _of_all(self, subject: str, names: Iterable[str]) -> Muted | None:
         """What mutes a certificate: the warnings of all its services must be muted."""
         reasons = []
-        for service in filter(None, map(self._settings.service_called, names)):
-            why = self.of_facts(matching.certificate_facts(subject, service))
+        for facts in matching.facts_by_service(subject, names, self._settings):
+            why = self.of_facts(facts)
             if why is None:
                 return None
             reasons.append(why)
@@ -267,8 +267,8 @@ def preview(state: State, settings: Settings, matchers: Iterable[Matcher]) -> Pr
 def _all_facts(incident: Incident, state: State, settings: Settings) -> list[dict[str, str]]:
     """What a silence has to match: for a certificate, the facts of each of its services."""
     certificate = (state.certificates or {}).get(incident.service)
-    services = filter(None, map(settings.service_called, certificate.users if certificate else ()))
-    of_services = [matching.certificate_facts(incident.service, one) for one in services]
+    services = certificate.users if certificate else ()
+    of_services = list(matching.facts_by_service(incident.service, services, settings))
     return of_services or [matching.incident_facts(incident, settings)]
 
 

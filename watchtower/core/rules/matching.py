@@ -79,6 +79,11 @@ def certificate_facts(subject: str, service: Service) -> dict[str, str]:
     return {**labels_of(service), **own, _OF_CERTIFICATE: subject}
 
 
+def facts_by_service(subject: str, services: Iterable[str], settings: Settings) -> Iterator[dict[str, str]]:
+    """The `certificate_facts` of each of these services that is still configured."""
+    return (certificate_facts(subject, one) for one in filter(None, map(settings.service_called, services)))
+
+
 def certificate_patterns(matchers: Iterable[Matcher]) -> list[str]:
     """The patterns by which the matchers ask for the warnings of certificates."""
     wanted = (one for one in matchers if one.label == "service" and not (one.is_not or one.syntax))
