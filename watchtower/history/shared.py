@@ -414,15 +414,15 @@ class SharedHistory(LatencyReader):
     async def addresses(self) -> dict[str, dict[str, str]]:
         """For each peer that answers, the address that its latest probe of each service used."""
         snap = self._snapshot()
-        peers = _linked(snap)
-        replies = await asyncio.gather(
-            *(self._ask(peer, Question(_nonce(), wants_addresses=True)) for peer in peers)
-        )
-        found = {snap.settings.me: _addresses(snap)}
-        for peer, reply in zip(peers, replies, strict=True):
-            if reply and reply.addresses is not None:
-                found[peer.name] = reply.addresses
-        return found
+        replies = await self._ask_linked(lambda: Question(_nonce(), wants_addresses=True))
+        found = {name: reply.addresses for name, reply in replies.items() if reply.addresses is not None}
+        return {snap.settings.me: _addresses(snap), **found}
+
+    async def _ask_linked(self, question: Callable[[], Question]) -> dict[str, Reply]:
+        """The replies of the linked peers that answer, by name. Each is asked with a nonce of its own."""
+        peers = _linked(self._snapshot())
+        replies = await asyncio.gather(*(self._ask(peer, question()) for peer in peers))
+        return {peer.name: reply for peer, reply in zip(peers, replies, strict=True) if reply}
 
     # Certificates and domains
 
@@ -434,16 +434,10 @@ class SharedHistory(LatencyReader):
         return await asyncio.shield(self._expiries)
 
     async def _collect_expiries(self) -> Expiries:
-        peers = _linked(self._snapshot())
-        replies = await asyncio.gather(
-            *(self._ask(peer, Question(_nonce(), wants_sightings=True)) for peer in peers)
-        )
+        replies = await self._ask_linked(lambda: Question(_nonce(), wants_sightings=True))
+        seen = {name: reply.sightings for name, reply in replies.items() if reply.sightings is not None}
         snap = self._snapshot()
-        seen = {snap.settings.me: _sightings(snap)}
-        for peer, reply in zip(peers, replies, strict=True):
-            if reply and reply.sightings is not None:
-                seen[peer.name] = reply.sightings
-        return expiries.merged(seen, snap.state, snap.settings)
+        return expiries.merged({snap.settings.me: _sightings(snap), **seen}, snap.state, snap.settings)
 
     # Latencies
 
