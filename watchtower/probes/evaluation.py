@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, OF_THE_PROBE, Basis, Opinion, ResultKind
+from watchtower.core.probing.clauses import AGE_OPS, EXPIRY_FIELDS
 from watchtower.core.probing.conditions import Clause, Condition, Unmet, condition_name
 from watchtower.core.probing.health import is_implied
 from watchtower.core.rules.response_status import fails_on_server_error
@@ -24,7 +25,6 @@ from watchtower.probes.probe import (
     unmet,
 )
 
-_DATES: Final = ("cert.expires", "domain.expires", "signatures.expires")
 UNMET_MAX: Final = 2_000
 CONDITIONS_MAX: Final = 16
 """The limit of failing conditions that a vote names."""
@@ -97,7 +97,7 @@ def _basis(
 def _basis_of(clause: Clause) -> Basis:
     if clause.field.partition(".")[0] in ("time", "lost"):
         return Basis.TRANSPORT
-    return Basis.DATE if clause.op in ("newer", "older") or clause.field in _DATES else Basis.CONTENT
+    return Basis.DATE if clause.op in AGE_OPS or clause.field in EXPIRY_FIELDS else Basis.CONTENT
 
 
 def _condition_failure(failed: Sequence[Unmet], opinion: Opinion, basis: Basis) -> Failure:

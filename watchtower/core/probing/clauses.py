@@ -13,6 +13,7 @@ Value = str | int | float | bool | tuple[str | int | float | bool, ...]
 PATTERN_MAX: Final = 200
 """The maximum length of a regular expression."""
 SEARCH_OPS: Final = ("contains", "~")
+EXPIRY_FIELDS: Final = ("cert.expires", "domain.expires", "signatures.expires")
 AGE_OPS: Final = ("newer", "older")
 
 

@@ -12,12 +12,13 @@ from typing import Final
 
 from watchtower.core.model import DOWN_FOR_SOME, OF_THE_PROBE, Evidence, Incident, Level, Opinion, Vote
 from watchtower.core.probing import redundancy
+from watchtower.core.probing.clauses import EXPIRY_FIELDS
 from watchtower.core.probing.conditions import Condition, condition_name
 from watchtower.core.settings import Service
 
 FIELDS: Final = frozenset(
     (
-        *("cert.expires", "domain.expires", "signatures.expires"),
+        *EXPIRY_FIELDS,
         *redundancy.FIELDS,
         *("nameservers", "zones", "multi_az", "cross_zone", "backup.age", "backup.retention"),
     )
