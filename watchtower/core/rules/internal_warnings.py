@@ -7,7 +7,7 @@ internal. Whatever else fails at the same time is published.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from watchtower.core.model import DOWN_FOR_SOME, OF_THE_PROBE, Evidence, Incident, Level, Opinion, Vote
@@ -28,7 +28,7 @@ _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 
 
 def is_by_votes(
-    service: Service, level: Level | None, votes: Sequence[Vote], voter_count: int, incident: Incident | None
+    service: Service, level: Level | None, votes: Iterable[Vote], voter_count: int, incident: Incident | None
 ) -> bool:
     """True if the service would be up without its internal warnings."""
     if level not in _MILD or DOWN_FOR_SOME in _failing_conditions(incident):

@@ -242,7 +242,7 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     counted = _eligible_votes(service, voters, voting, state, view)
     verdict = _by_votes(service, counted, voters, voting, state=state, view=view, now=now)
     incident = state.open_incident(service.name)
-    if internal_warnings.is_by_votes(service, verdict.level, list(counted.values()), len(voters), incident):
+    if internal_warnings.is_by_votes(service, verdict.level, counted.values(), len(voters), incident):
         verdict = replace(verdict, is_internal=True)
     if verdict.level is Level.UP and service.kind == "dns":
         return _with_answers(verdict, counted)
