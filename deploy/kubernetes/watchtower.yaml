@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: b79295eb1a88921a
+# Checksum: 303c78ab78c02e23
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
