@@ -46,7 +46,14 @@ def test_what_is_pulled_survives_the_loss_of_the_data_folder(tmp_path: Path) -> 
             run("apply other.yaml --yes")
             assert "secrets of notify.hook, services.intranet," in run("cluster backup before")
             file.write_text(old := file.read_text() + "# Only here\n")
+            (copy := tmp_path / "copy").mkdir()
+            archive = subprocess.check_output([*COMMAND, "config", "pull", "--output", "-"], cwd=tmp_path)
+            subprocess.run(["tar", "x"], input=archive, cwd=copy, check=True)
+            assert "out/secrets/pulled/notify.hook" in run("config pull --output out")
+            assert file.read_text() == old
             assert "Wrote revision 2" in run("config pull")
+            for name in (file.name, "secrets/pulled/notify.hook"):
+                assert len({(tmp_path / one / name).read_text() for one in ("", "copy", "out")}) == 1
             assert "hunter" not in file.read_text()
             assert lines < set(file.read_text().splitlines())
             assert "Nothing to change" in run("apply watchtower.yaml")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -50,8 +51,9 @@ from watchtower.config.document import Scalar, Table, find
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
-from watchtower.config.sources import INCLUDE, REVISION
+from watchtower.config.sources import INCLUDE, REVISION, Source
 from watchtower.core.formatting import clean, listed
+from watchtower.core.revisions.editing import FileComparison
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 from watchtower.revisions.flatten import PULLED, flatten, read_files
@@ -237,13 +239,23 @@ def rollback(*, client: Client, number: int | None, **options: Any) -> None:
 @config.command
 @click.option("--dry-run", is_flag=True, help="Show the changes, but write nothing.")
 @click.option("--discard-edits", is_flag=True, help="Overwrite edits of the file that are not in force.")
+@click.option(
+    "--output",
+    type=click.Path(path_type=Path, file_okay=False, allow_dash=True),
+    metavar="FOLDER",
+    help="Leave the file alone, and write it with its includes and pulled secrets into FOLDER. "
+    "`-` prints them as a tar archive.",
+)
 @client_options
-def pull(*, client: Client, dry_run: bool, discard_edits: bool, as_json: bool) -> None:
+def pull(*, client: Client, dry_run: bool, discard_edits: bool, output: Path | None, as_json: bool) -> None:
     """Write the configuration in force into the local file.
 
     Comments, local keys, references and includes are kept. If a secret or an edit that is not in force would
     be lost, nothing is written. Needs an admin token.
     """
+    is_archive = output == Path("-")
+    if is_archive and (as_json or (sys.stdout.isatty() and not dry_run)):
+        raise click.UsageError("--output - needs the standard output for the archive: pipe it into `tar x`")
     file = client.file or Path(DEFAULT_CONFIG)
     files = read_files(file, os.environ)
     tree = parsed(files[0].text, parse_short_sections)
@@ -255,8 +267,11 @@ def pull(*, client: Client, dry_run: bool, discard_edits: bool, as_json: bool) -
         since = max(revisions_origin.recall(peers, file, one) for one in ("pulled", "applied"))
         found = revisions_pull.compare(peers, files, TIMEOUT_S, since)
         revision = peers.get(f"{REVISIONS}/{found.revision}") if found.revision else None
-    written = revisions_pull.update(files, found, discard_edits=discard_edits, dry_run=dry_run)
-    if revision and not dry_run:
+    if output:
+        written = _pull_copies(files, found, output, discard_edits=discard_edits, dry_run=dry_run)
+    else:
+        written = revisions_pull.update(files, found, discard_edits=discard_edits, dry_run=dry_run)
+    if revision and not (dry_run or output):
         try:
             revisions_origin.remember(file, "pulled", revision)
         except OSError as error:
@@ -266,12 +281,26 @@ def pull(*, client: Client, dry_run: bool, discard_edits: bool, as_json: bool) -
     if as_json:
         print_json({"revision": found.revision, "changes": found.changes, "files": names})
     elif written:
-        print_changes(list(found.changes))
-        click.echo(safe_line(f"{'Would write' if dry_run else 'Wrote'} {what} to {listed(names, 10)}."))
+        print_changes(list(found.changes), err=is_archive)
+        line = f"{'Would write' if dry_run else 'Wrote'} {what} to {listed(names, 10)}."
+        click.echo(safe_line(line), err=is_archive)
     else:
         click.echo(safe_line(f"Nothing to change: {file} agrees with {what}."))
     if any(PULLED in name for name in names):
         note(f"back up {PULLED}, and keep it out of version control")
+
+
+def _pull_copies(
+    files: list[Source], found: FileComparison, output: Path, *, discard_edits: bool, dry_run: bool
+) -> list[Path]:
+    copies = revisions_pull.copies(files, found, discard_edits=discard_edits)
+    if output == Path("-"):
+        if not dry_run:
+            click.echo(revisions_pull.as_tar(copies), nl=False)
+        return [one.path for one in copies]
+    if not dry_run:
+        revisions_pull.write_copies(copies, output)
+    return [output / one.path for one in copies]
 
 
 def _undo_request(client: Client) -> dict[str, Any]:

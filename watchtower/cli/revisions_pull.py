@@ -3,27 +3,36 @@
 from __future__ import annotations
 
 import codecs
+import errno
+import io
 import os
 import stat
-from contextlib import ExitStack, suppress
+import tarfile
+import time
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
+from watchtower import installed
 from watchtower.cli.client import BACKUP_TIMEOUT_S, NoAnswerError, Peers, RefusedError
 from watchtower.cli.files import NewFile, in_place_of, write_files
-from watchtower.cli.revisions_stored import data_owner, stored_text
+from watchtower.cli.revisions_stored import data_owner, has_readable_data, stored_text
 from watchtower.config.document import path_text
 from watchtower.config.placeholders import placeholders_in
 from watchtower.config.sources import Source, normalized
 from watchtower.core.formatting import clean, listed
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.errors import ConfigError
-from watchtower.revisions.flatten import read_files
-from watchtower.revisions.pull import Pulled, as_applied, pulled
+from watchtower.install.host import Host
+from watchtower.revisions.flatten import PULLED, read_files
+from watchtower.revisions.pull import LackingSecretsError, Pulled, as_applied, pulled
 
 _NAMES_MAX: Final = 10
+_READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EBUSY)
 
 
 def compare(peers: Peers, files: list[Source], timeout_s: float, since: int = 0) -> FileComparison:
@@ -59,6 +68,64 @@ def secrets_in_no_file(peers: Peers, file: Path | None, masked: str) -> tuple[li
 def update(files: list[Source], found: FileComparison, *, discard_edits: bool, dry_run: bool) -> list[Path]:
     """Write what is in force, and return the files that change. Raises ConfigError and OSError."""
     path = Path(files[0].name)
+    new, texts = _new_files(files, found, discard_edits=discard_edits)
+    try:
+        if not dry_run:
+            with _as_installed(new.texts):
+                _write(path, new, texts)
+    except OSError as error:
+        if error.errno not in _READ_ONLY:
+            raise
+        hint = "To write the files elsewhere, add --output FOLDER."
+        raise OSError(error.errno, f"{error.strerror}. {hint}", error.filename) from None
+    return [*(path.parent / one.relative_to(path.parent.resolve()) for one in new.secrets), *new.texts]
+
+
+def copies(files: list[Source], found: FileComparison, *, discard_edits: bool) -> list[NewFile]:
+    """All files as `update` would leave them, by their paths from the first. Raises ConfigError, OSError."""
+    folder = Path(files[0].name).parent
+    new, texts = _new_files(files, found, discard_edits=discard_edits)
+    changed = dict(zip(new.texts, texts, strict=True))
+    main = []
+    for path in (Path(one.name) for one in files):
+        name = Path(os.path.relpath(path, folder))
+        if ".." not in name.parts:
+            main.append(replace(changed.get(path) or in_place_of(path, path.read_bytes()), path=name))
+        elif path in changed:
+            raise ConfigError(f"{path} would change, and is outside {folder}. Nothing was written.")
+    # Whoever gets the copies may lack the secrets of an earlier pull here.
+    secrets = {one.name: one.read_bytes() for one in sorted((folder / PULLED).glob("[!.]*")) if one.is_file()}
+    secrets |= {one.name: f"{secret}\n".encode() for one, secret in new.secrets.items()}
+    used = (name for name in secrets if any(f"{PULLED}/{name}}}".encode() in one.content for one in main))
+    return [*(NewFile(Path(PULLED, name), secrets[name], 0o600) for name in used), *main]
+
+
+def write_copies(files: list[NewFile], folder: Path) -> None:
+    """Write `files` below `folder`. What root writes gets the owner of the folder. Raises OSError."""
+    status = next(one for one in (folder, *folder.parents) if one.exists()).stat()
+    owner = None if os.geteuid() else (status.st_uid, status.st_gid)
+    placed = [replace(one, path=folder / one.path, owner=owner) for one in files]
+    for parent in sorted({one for file in placed for one in file.path.parents if not one.exists()}):
+        parent.mkdir(0o700)
+        os.chown(parent, *(owner or (-1, -1)))
+    write_files(placed)
+
+
+def as_tar(files: list[NewFile]) -> bytes:
+    """An archive of `files`. It is not compressed, which `tar x` would not detect in a pipe."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for file in files:
+            member = tarfile.TarInfo(str(file.path))
+            member.size, member.mode, member.mtime = len(file.content), file.mode or 0o600, int(time.time())
+            archive.addfile(member, io.BytesIO(file.content))
+    return packed.getvalue()
+
+
+def _new_files(
+    files: list[Source], found: FileComparison, *, discard_edits: bool
+) -> tuple[Pulled, list[NewFile]]:
+    path = Path(files[0].name)
     if found.edits and not discard_edits:
         raise ConfigError(
             f"{path} has edits that are not in force: {clean(listed(found.edits, _NAMES_MAX), 1000)}.\n"
@@ -70,11 +137,32 @@ def update(files: list[Source], found: FileComparison, *, discard_edits: bool, d
     try:
         new = pulled(files, found, stored_text(path, found.peer, found.revision))
         texts = [_replacement(one, new.texts[Path(one.name)]) for one in files if Path(one.name) in new.texts]
+    except LackingSecretsError as error:
+        raise ConfigError(
+            f"{error}\n{_way_to_secrets(path, found.revision)}\nOr copy these entries from "
+            "`watchtower config show`, and fill in their secrets.\nNothing was written."
+        ) from None
     except ConfigError as error:
         raise ConfigError(f"{error}\nNothing was written.") from None
-    if not dry_run:
-        _write(path, new, texts)
-    return [*(path.parent / one.relative_to(path.parent.resolve()) for one in new.secrets), *new.texts]
+    return new, texts
+
+
+def _way_to_secrets(path: Path, revision: int) -> str:
+    """What this user can do here, which is never the command that has just failed."""
+    if has_readable_data(path):
+        lacked = f"revision {revision}" if revision else "them, as they are in another peer's file"
+        return f"The data folder on this host lacks {lacked}. See `watchtower doctor`, or use another host."
+    if os.geteuid() and installed.DATA.exists():
+        return f"They are in {installed.DATA}, which only root can read: add sudo."
+    return (
+        "They are in the peers' data folders, and none is here. To get the files from a peer's host:\n"
+        "  ssh HOST sudo watchtower config pull --output - | tar x"
+    )
+
+
+def _as_installed(paths: Iterable[Path]) -> AbstractContextManager[None]:
+    """What is pulled is in force, so a later bundle may replace it as it would the file before."""
+    return Host(Path("/")).rewriting(paths) if os.access(installed.CHECKSUMS, os.W_OK) else nullcontext()
 
 
 def _replacement(file: Source, text: str) -> NewFile:

@@ -6,12 +6,13 @@ It is read from the data folder, so no token is needed. If that cannot be read, 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from watchtower import installed
 from watchtower.cli.options import read_settings
 from watchtower.cli.output import note
 from watchtower.cluster.storage.folder import located
@@ -84,15 +85,32 @@ def stored_number(path: Path, local: Settings) -> int:
 
 def stored_text(path: Path, peer: str, number: int) -> str:
     """The text of revision `number` with its secrets, if `peer` or another one runs it on this host."""
-    with suppress(ConfigError):
-        local = load_access(path, os.environ, "")
+    for file, local in _files_of_cluster(path):
         # An emptied file names no peers.
         for name in filter(NAME.fullmatch, (*local.cluster.peer_names, peer)):
-            store = TextStore(located(replace(local, me=name), path))
+            store = TextStore(located(replace(local, me=name), file))
             latest, text_hash = store.current().latest
             if latest == number and (text := store.read(text_hash)):
                 return text.decode()
     return ""
+
+
+def has_readable_data(path: Path) -> bool:
+    """Whether this user can read a data folder of the cluster that the file describes."""
+    return any(peers_on_host(file, local) for file, local in _files_of_cluster(path))
+
+
+def _files_of_cluster(path: Path) -> Iterator[tuple[Path, Settings]]:
+    """The files that may lead to a data folder, with their local keys: `path`, then the installed one."""
+    cluster = ""
+    with suppress(ConfigError):
+        local = load_access(path, os.environ, "")
+        cluster = local.cluster.name if local.cluster.peers else ""
+        yield path, local
+    with suppress(ConfigError, OSError):
+        local = load_access(installed.CONFIG, installed.read_variables(installed.VARIABLES), "")
+        if cluster in ("", local.cluster.name):
+            yield installed.CONFIG, local
 
 
 def peers_on_host(path: Path, local: Settings) -> list[Settings]:

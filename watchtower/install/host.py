@@ -13,8 +13,8 @@ import pwd
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Literal
 
@@ -95,6 +95,16 @@ class Host:
     def _is_as_installed(self, path: Path) -> bool:
         file, known = self.at(path), (self._checksums.get(str(path)), *_UNITS_COPIED_BY_HAND)
         return file.is_file() and not file.is_symlink() and _checksum(file.read_bytes()) in known
+
+    @contextmanager
+    def rewriting(self, files: Iterable[Path]) -> Iterator[None]:
+        """Those of `files` that are as installed before the block do not count as edited after it."""
+        paths = [one for one in map(Path.absolute, files) if str(one) in self._checksums]
+        unedited = list(filter(self._is_as_installed, paths))
+        yield
+        if unedited:
+            self._checksums |= {str(one): _checksum(self.at(one).read_bytes()) for one in unedited}
+            self._write(installed.CHECKSUMS, msgspec.json.encode(self._checksums), self._id("group"))
 
     def undo_steps(self, steps: list[Step]) -> list[Step]:
         """The steps that lead back to the present files after `steps`."""

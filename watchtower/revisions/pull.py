@@ -43,6 +43,10 @@ _FILE_NAME_MAX: Final = 150
 _BY_HAND: Final = "Copy the changes from `watchtower config show` by hand."
 
 
+class LackingSecretsError(ConfigError):
+    """A secret in force is neither in the files nor in the stored text."""
+
+
 class Pulled(Struct, frozen=True):
     """The new text of each file that changes, and the content of each new secret file."""
 
@@ -113,10 +117,8 @@ def _with_secrets(found: FileComparison, local: str, stored: str, parse: Parse) 
         known = _values(parsed(stored, parse)) | known
     values = {one: known[path] for path, one in masked if path in known}
     if lost := [path_text(path) for path, one in masked if one not in values]:
-        raise ConfigError(
-            f"The file would lack the secrets of {listed(lost, _NAMES_MAX)}, which no peer reveals.\n"
-            "Run `sudo watchtower config pull` on a peer's host, where it reads them from the data folder. "
-            "Or copy these entries from `watchtower config show`, fill in their secrets, and pull again."
+        raise LackingSecretsError(
+            f"The file would lack the secrets of {listed(lost, _NAMES_MAX)}, which no peer reveals."
         )
     if lost := [path_text(path) for path, one in masked if PLACEHOLDER.search(values[one])]:
         raise ConfigError(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import subprocess
 from collections.abc import AsyncGenerator
 from pathlib import Path
 from unittest.mock import DEFAULT, Mock
@@ -12,6 +13,7 @@ from unittest.mock import DEFAULT, Mock
 import msgspec
 import pytest
 
+from watchtower import installed
 from watchtower.cli import revisions_pull
 from watchtower.config.folding import FoldingParser
 from watchtower.config.loader import load
@@ -44,7 +46,13 @@ class Host:
 
     def pull(self, *history: str, discard_edits: bool = False) -> list[Path]:
         """Pull the last text of `history`."""
+        return revisions_pull.update(*self._compared(history), discard_edits=discard_edits, dry_run=False)
 
+    def copies(self, *history: str):
+        """What `--output` writes."""
+        return revisions_pull.copies(*self._compared(history), discard_edits=False)
+
+    def _compared(self, history):
         async def earlier() -> AsyncGenerator[str]:
             for text in reversed(history):
                 yield text
@@ -53,8 +61,7 @@ class Host:
             compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parser=FoldingParser())
         )
         assert b"hunter" not in msgspec.json.encode(found)
-        files = read_files(self.file, {})
-        return revisions_pull.update(files, found, discard_edits=discard_edits, dry_run=False)
+        return read_files(self.file, {}), found
 
     def contents(self) -> dict[Path, bytes | bool]:
         """Everything in the folder."""
@@ -178,6 +185,60 @@ def test_included_files_keep_their_entries(host: Host) -> None:
     assert is_same(flatten(host.file, {}), host.stored)
 
 
+@pytest.mark.parametrize("as_tar", [False, True])
+def test_the_copies_are_complete_and_the_files_stay(host, tmp_path_factory, as_tar):
+    host.file.write_text(FIRST + "include: [teams/a.yaml, teams/b.yaml]\n")
+    (teams := host.folder / "teams").mkdir()
+    (teams / "a.yaml").write_text("services:\n" + BLOG)
+    (teams / "b.yaml").write_text("services:\n" + WEB)
+    first = flatten(host.file, {})
+    host.stored = second = first + LOGIN
+    host.pull(first, second)
+    (host.folder / "secrets/pulled/unused").write_text("hunter9")
+    host.stored = second + LOGIN.replace("intranet", "wiki")
+
+    before, output = host.contents(), tmp_path_factory.mktemp("output")
+    copies = host.copies(first, second, host.stored)
+    if as_tar:
+        subprocess.run(["tar", "x"], input=revisions_pull.as_tar(copies), cwd=output, check=True)
+    else:
+        os.chown(output, os.getuid() or 1234, -1)
+        revisions_pull.write_copies(copies, output)
+        assert {one.stat().st_uid for one in output.rglob("*")} == {output.stat().st_uid}
+    assert host.contents() == before
+    assert is_same(flatten(output / host.file.name, {}), host.stored)
+    modes = {one.name: one.stat().st_mode & 0o777 for one in (output / "secrets/pulled").iterdir()}
+    assert modes == {"services.intranet": 0o600, "services.wiki": 0o600}
+
+
+def test_a_changed_include_outside_the_folder_is_not_left_out_in_silence(host, tmp_path_factory):
+    (other := tmp_path_factory.mktemp("other") / "more.yaml").write_text("services:\n" + BLOG)
+    host.file.write_text(FIRST + f"include: {other}\n")
+    old = flatten(host.file, {})
+    assert [str(one.path) for one in host.copies(old, old.replace("db.test", "pg.test"))] == [host.file.name]
+    with pytest.raises(ConfigError, match=r"more\.yaml would change"):
+        host.copies(old, old.replace("blog.test", "news.test"))
+
+
+@pytest.mark.parametrize(
+    ("has_data", "user", "is_installed", "advice"),
+    [
+        (True, 0, True, "The data folder on this host lacks"),
+        (False, 1000, True, "add sudo"),
+        (False, 0, True, "ssh HOST"),
+        (False, 1000, False, "ssh HOST"),
+    ],
+)
+def test_the_advice_for_a_lacking_secret_is_not_what_has_just_failed(
+    host, monkeypatch, *, has_data, user, is_installed, advice
+):
+    monkeypatch.setattr(revisions_pull, "has_readable_data", lambda _: has_data)
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(installed, "DATA", host.folder if is_installed else host.folder / "none")
+    with pytest.raises(ConfigError, match=advice):
+        host.pull(FIRST, FIRST + LOGIN)
+
+
 def test_an_emptied_file_gets_the_local_keys_of_the_peer(host: Host) -> None:
     host.file.write_text("")
     host.stored = FIRST.replace("9001", "9002")
@@ -193,8 +254,9 @@ def test_a_full_disk_or_a_mounted_file_leaves_everything_as_it_was(
     failure = OSError(code, os.strerror(code))
     monkeypatch.setattr(os, call, Mock(wraps=getattr(os, call), side_effect=[DEFAULT, failure]))
     host.stored, before = FIRST + LOGIN, host.contents()
-    with pytest.raises(OSError, match=r"watchtower\.yaml"):
+    with pytest.raises(OSError, match=r"watchtower\.yaml") as raised:
         host.pull(FIRST, host.stored)
+    assert ("--output" in str(raised.value)) == (code == errno.EBUSY)
     assert host.contents() == before
 
 
