@@ -13,8 +13,15 @@ from ruamel.yaml.error import MarkedYAMLError, StreamMark, YAMLError
 from ruamel.yaml.parser import ParserError
 from ruamel.yaml.scanner import Scanner
 
-from watchtower.config.syntax.events import SPACE_EXPECTED, UNICODE_SPACE, ForbiddenCharacter, InvalidYaml
+from watchtower.config.syntax.events import (
+    SPACE_EXPECTED,
+    UNICODE_SPACE,
+    BeyondLimit,
+    ForbiddenCharacter,
+    InvalidYaml,
+)
 
+NESTING_MAX: Final = 100
 _LINE_ENDS: Final = "\0\r\n\x85\u2028\u2029"
 
 Hint = tuple[str, str]
@@ -59,8 +66,7 @@ _CLOSED: Final = re.compile(r"""'(?:[^']|'')*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
 def events(text: str, anchors: frozenset[str] = frozenset()) -> Iterator[Any]:
     """The events of `text`, in which `anchors` count as defined. Raises InvalidYaml."""
     parser = YAML(typ="safe", pure=True)
-    if "\t" in text:
-        parser.Scanner = _TabScanner
+    parser.Scanner = _TabScanner if "\t" in text else _LimitedScanner
     defined, line = set(anchors), 1
     try:
         for event in map(_converted, parser.parse(text)):
@@ -99,7 +105,18 @@ def _first_forbidden(text: str) -> tuple[int, int]:
     return 1, 1
 
 
-class _TabScanner(Scanner):
+class _LimitedScanner(Scanner):
+    """Refuses deep nesting. It scans ahead of the events, and each open bracket slows every token."""
+
+    def fetch_more_tokens(self) -> Any:
+        """Scan the next token."""
+        if len(self.flow_context) + len(self.indents) > NESTING_MAX:
+            what = f"nested too deeply: more than {NESTING_MAX} levels"
+            raise BeyondLimit(what, "flatten it", self.reader.line + 1, self.reader.column + 1)
+        return super().fetch_more_tokens()
+
+
+class _TabScanner(_LimitedScanner):
     """Accepts tabs where YAML 1.2 allows them and ruamel does not. Tabs that indent remain an error."""
 
     def scan_to_next_token(self) -> Any:
