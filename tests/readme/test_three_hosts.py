@@ -1,86 +1,88 @@
-"""Type the commands of docs/install.md and docs/operations/replace-a-host.md on hosts with a real systemd.
+"""Type the commands that install, upgrade, repair and replace a host, on hosts with a real systemd.
 
 `pytest -s` shows the transcript.
 """
 
 from __future__ import annotations
 
-import contextlib
 import re
-import subprocess
-import sys
 import time
 
 import pytest
-from support.children import started
-from support.cluster.machines import machines
-from support.cluster.networks import Networks
-from support.cluster.processes import PEERS, Target, wait_for
-from support.ports import free_port
-from support.repo.source import ROOT
+from support.cluster.manual import OWN, installed, lines, recipe, section, steps
+from support.cluster.processes import PEERS, wait_for
 
 PROCESS = "systemctl show --property=MainPID watchtower"
 INSTALL = "sudo watchtower install prod.bundle"
-RUNBOOK = ROOT / "docs/operations/replace-a-host.md"
-
-
-def documented_commands():
-    """The lines of the recipe."""
-    recipe = (ROOT / "docs/install.md").read_text().partition("## Three hosts")[2].partition("\n##")[0]
-    return _lines(recipe, "sh")
-
-
-def _lines(markdown, language):
-    blocks = re.findall(rf"```{language}\n(.*?) *```", markdown, re.DOTALL)
-    return [line.strip() for line in "".join(blocks).splitlines()]
+INSTALLER = "watchtower/deploy/install.sh watchtower_ha-*.whl"
+RUNBOOK = "operations/replace-a-host.md"
+RESTARTS = "operations/restarts.md"
 
 
 def test_the_recipe_is_short():
-    """At most eleven commands, and none hides another."""
-    assert 0 < len(documented_commands()) <= 11
-    assert not re.search("[;&|]", "".join(documented_commands()))
-
-
-@contextlib.contextmanager
-def _installed(tmp_path, spare=()):
-    """Follow the recipe. Yield the hosts, the monitored shop, the file of alerts and the start time."""
-    subprocess.run(["git", "clone", "--quiet", ROOT, tmp_path / "watchtower"], check=True)
-    port, alerts = free_port(), tmp_path / "alerts"
-    with contextlib.ExitStack() as stack:
-        networks = stack.enter_context(Networks((*PEERS, *spare)))
-        hosts = stack.enter_context(machines(tmp_path, networks))
-        shop = stack.enter_context(contextlib.closing(Target(networks.gateway)))
-        with alerts.open("w") as file:
-            stack.enter_context(started([sys.executable, ROOT / "deploy/sink.py", str(port)], stdout=file))
-        answers = f"\nhost-a host-b host-c\n{shop.url}\njson://{networks.gateway}:{networks.forward(port)}\n"
-
-        began, (first, *others) = time.monotonic(), documented_commands()
-        subprocess.run(["scp", "-F", hosts.ssh_config, *first.split()[1:]], cwd=tmp_path, check=True)
-        printed = "".join(hosts.output("a", line, answers * line.endswith("init")) for line in others)
-        for words in (
-            "a is running and waiting for b and c.",
-            "b is running and waiting for c.",
-            "ok    3 of 3 peers",
-        ):
-            assert words in printed
-        yield hosts, shop, alerts, began
+    """At most five commands, and none hides another."""
+    assert 0 < len(recipe()) <= 5
+    assert not re.search("[;&|]", "".join(recipe()))
 
 
 @pytest.mark.full
 def test_from_nothing_to_an_alert(tmp_path, measured):
     """The upgrades, the good and bad bundles and the reboot that follow must not alert."""
-    with _installed(tmp_path) as (hosts, shop, alerts, began):
-        shop.status = 503
+    with installed(tmp_path) as site:
+        hosts, alerts = site.hosts, site.alerts
+        site.shop.status = 503
         wait_for(lambda: "[DOWN]" in alerts.read_text(), 60, "the alert")
-        measured(f"{len(documented_commands())} commands, and {time.monotonic() - began:.0f} s to the alert")
+        measured(f"{len(recipe())} commands, and {time.monotonic() - site.began:.0f} s to the alert")
+        assert "ok    3 of 3 peers" in hosts.output(OWN, "venv/bin/watchtower doctor")
+        for name in PEERS:
+            assert not hosts.output(
+                name, "sudo find ~ /tmp -name '*bundle' -o -name '*watchtower*.*' -type f"
+            )
 
-        _operate(hosts)
-        shop.status = 200
+        _upgrade(hosts)
+        _change_python(hosts)
+        _use_a_checkout(hosts)
+        _install_bundles(hosts)
+        site.shop.status = 200
         wait_for(lambda: "[RECOVERED]" in alerts.read_text(), 90, "the recovery")
         assert re.findall(r"(?m)^\[(\w+)\]", alerts.read_text()) == ["DOWN", "RECOVERED"]
 
 
-def _operate(hosts):
+def _upgrade(hosts):
+    upgrades = steps(section(RESTARTS, "Upgrades"))
+    hosts.output(OWN, "touch watchtower/watchtower/newer.py")
+    for line in lines(upgrades[3] + upgrades[4]):
+        printed = hosts.output(OWN, line)
+    assert "has joined" in printed
+    hosts.output("b", "/opt/watchtower/bin/python -Ic 'import watchtower.newer'")
+
+    # A bundle that the new program refuses leaves the old program, and the next host is not touched.
+    hosts.output(OWN, f"rm watchtower/watchtower/newer.py; {'; '.join(lines(upgrades[3])[:3])}")
+    process = hosts.output("c", PROCESS)
+    printed = hosts.output(OWN, f"echo no > bad.bundle; ! {INSTALLER} bad.bundle --hosts host-b host-c")
+    assert re.search(
+        "not a bundle.*previous program is back.*Nothing was done on: host-c", printed, re.DOTALL
+    )
+    hosts.output("b", "/opt/watchtower/bin/python -Ic 'import watchtower.newer'")
+    assert hosts.output("c", PROCESS) == process
+    assert "has joined" in hosts.output(OWN, f"{INSTALLER} --hosts host-b")
+    hosts.output("b", "! /opt/watchtower/bin/python -Ic 'import watchtower.newer'")
+
+
+def _change_python(hosts):
+    """To the environment, another minor version is one that looks for its packages in another folder."""
+    hosts.output("c", "sudo watchtower drain --for 5m")
+    hosts.output("c", "sudo systemctl stop watchtower; sudo mv /opt/watchtower/lib/python3.{11,10}")
+    hosts.output("c", "sudo systemctl start watchtower")
+    runbook = section(RESTARTS, "After Python has changed")
+    assert hosts.output("c", "! watchtower --version").splitlines()[-1] in runbook
+    assert "has joined" in hosts.output("c", *lines(runbook))
+    assert hosts.output("c", "ls /opt/watchtower/lib").split() == ["python3.11"]
+
+
+def _use_a_checkout(hosts):
+    """As earlier releases have documented it."""
+    hosts.output(OWN, "scp -r watchtower watchtower.* secrets prod.bundle host-b:")
     for doctor in ("sudo watchtower doctor", "watchtower doctor"):
         assert "3 of 3 peers" in hosts.output("b", doctor)
     process = hosts.output("b", PROCESS)
@@ -101,12 +103,16 @@ def _operate(hosts):
     assert hosts.run("b", broken).returncode == 9
     assert "has joined" in hosts.output("b", "sudo watchtower install")
 
+
+def _install_bundles(hosts):
+    hosts.output(OWN, "scp -r watchtower.* secrets host-a:")
     # Round two of a rotation, without round one.
     rotate = (
         """sed -i.old -E '/^  secret:/s/: (.*)/: ["${file:watchtower.ping-key}x", "\\1"]/' watchtower.yaml"""
     )
     hosts.output("a", f"{rotate}; watchtower bundle")
     assert "Do not go on" in hosts.output("a", f"! {INSTALL}")
+    assert "Do not go on" in hosts.output(OWN, f"! {INSTALLER} --hosts host-a host-b")
     hosts.output("a", f"mv watchtower.yaml.old watchtower.yaml; watchtower bundle; {INSTALL}")
 
     # A file for other peers is not applied to the installed ones; a copy without its secrets is.
@@ -128,41 +134,47 @@ def _operate(hosts):
     hosts.shut_down("c")
     hosts.boot("c")
     wait_for(
-        lambda: "3 of 3 peers active" in hosts.run("c", "watchtower status").stdout, 30, "c after its boot"
+        lambda: "3 of 3 peers active" in hosts.run("c", "sudo watchtower status").stdout,
+        30,
+        "c after its boot",
     )
 
 
 @pytest.mark.full
 def test_a_dead_host_is_replaced(tmp_path):
     """Peer c moves to d, which takes over its DNS name, and then to e, which has another address."""
-    with _installed(tmp_path, spare=("d", "e")) as (hosts, shop, alerts, _):
-        hosts.output("a", f"sed -i '/^services:/a\\  added: {shop.url}' watchtower.yaml")
-        hosts.output("a", "watchtower apply --yes watchtower.yaml")
-        hosts.output("a", "watchtower silence add added --reason outlasts-the-host")
-        for name in PEERS:
-            hosts.output(name, "rm prod.bundle")
+    with installed(tmp_path, spare=("d", "e")) as site:
+        hosts, alerts = site.hosts, site.alerts
+        hosts.output(
+            OWN, f"venv/bin/watchtower service add added {site.shop.url.replace('//', '//bob:hunter2@')}"
+        )
+        hosts.output(OWN, "venv/bin/watchtower silence add added --reason outlasts-the-host")
+        # What is pulled does not count as an edit, which would keep a later bundle out.
+        hosts.output("b", "sudo watchtower config pull")
 
         for name in "abd":
             hosts.output(name, "sudo sed -i '/host-c/d; s/host-d/& host-c/' /etc/hosts")
         _replace(hosts, alerts, dead="c", new="d", address="host-c")
+        hosts.output("a", "scp prod.bundle host-b:")
+        assert "Kept" not in hosts.output("b", INSTALL)
         _replace(hosts, alerts, dead="d", new="e", address="host-e")
 
-        for line in _lines(RUNBOOK.read_text().partition("## Clean up")[2], "sh"):
+        for line in lines(section(RUNBOOK, "Clean up")):
             hosts.output("a", line)
         assert "3 of 3 peers" in hosts.output("e", "sudo watchtower doctor")
         # The files that were edited by hand can be updated again.
-        hosts.output("a", "sed -i 's/host-c/host-e/g; $a# newer' watchtower.yaml; watchtower bundle")
-        hosts.output("a", f"{INSTALL} && sudo grep newer /etc/watchtower/watchtower.yaml")
+        hosts.output(OWN, "sed -i 's/host-c/host-e/g; $a# newer' watchtower.yaml; venv/bin/watchtower bundle")
+        hosts.output(OWN, f"{INSTALLER} prod.bundle --hosts host-a")
+        hosts.output("a", "sudo grep newer /etc/watchtower/watchtower.yaml")
 
 
 def _replace(hosts, alerts, *, dead, new, address):
-    page, seen = RUNBOOK.read_text(), len(alerts.read_text())
-    steps = re.split(r"(?m)^\d\. ", page.partition("## Steps")[2].partition("\n##")[0])
+    runbook, seen = steps(section(RUNBOOK, "Steps")), len(alerts.read_text())
 
     def follow(step, host):
         editor = f"export SUDO_EDITOR='sed -i s/host-c/{address}/g'"
-        lines = _lines(steps[step].replace("host-c", address), "sh")
-        return "".join(hosts.output(host, f"{editor}; {line}") for line in lines)
+        commands = lines(runbook[step].replace("host-c", address))
+        return "".join(hosts.output(host, f"{editor}; {line}") for line in commands)
 
     processes = [hosts.output(name, PROCESS) for name in "ab"]
     hosts.output(dead, "sudo systemctl kill --signal=KILL watchtower")
@@ -174,7 +186,7 @@ def _replace(hosts, alerts, *, dead, new, address):
         follow(4, "a")
         follow(4, "b")
     follow(5, "a")
-    assert follow(6, new).rstrip().endswith(re.search("ends with `(.*?)`", steps[6])[1])
+    assert follow(6, "a").rstrip().endswith(re.search("ends with `(.*?)`", runbook[6])[1])
     assert "ok    3 of 3 peers" in follow(7, new)
     wait_for(lambda: "[RECOVERED]" in alerts.read_text()[seen:], 90, "the recovery of c")
 
@@ -183,4 +195,4 @@ def _replace(hosts, alerts, *, dead, new, address):
     assert "outlasts-the-host" in hosts.output(new, f"sudo watchtower silence {own}")
     hosts.output(new, f"sudo watchtower status added {own}")
     log = hosts.output(new, "sudo journalctl --unit watchtower")
-    assert _lines(page, "text")[-1] in log
+    assert lines(section(RUNBOOK, "If the peer does not join"), "text")[-1] in log

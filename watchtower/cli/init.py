@@ -27,7 +27,6 @@ from watchtower.config.loader import service_from_url
 from watchtower.config.urls import as_provider, parse_channel_url
 from watchtower.core.addresses import parse_endpoint
 from watchtower.core.diagnostics.doctor import Tried
-from watchtower.core.formatting import joined
 from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.values import read_name, similar_name
@@ -382,8 +381,9 @@ def _next_steps(written: Written, option: str) -> list[str]:
         start = f"Start the peer: watchtower run{option}"
     else:
         start = (
-            f"Copy {written.bundle} to {joined(hosts)}, and run there:\n"
-            f"       sudo watchtower install {written.bundle.name}"
+            "Install the peers, with the installer from the checkout and a wheel built from that:\n"
+            f"       deploy/install.sh watchtower_ha-*.whl {written.bundle} --hosts {' '.join(hosts)}\n"
+            f"     Where the program is installed already: sudo watchtower install {written.bundle.name}"
         )
     return [
         start,

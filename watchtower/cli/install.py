@@ -83,9 +83,21 @@ def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
 @click.option(
     "--new-secret", is_flag=True, help="Accept a bundle whose cluster secret differs from this host's."
 )
+@click.option(
+    "--require-ready",
+    is_flag=True,
+    help="Exit with 1 unless the peer is ready, or is new and waits for others.",
+)
 @json_option
 def install(
-    bundle_path: Path | None, *, peer: str | None, dry_run: bool, root: Path, new_secret: bool, as_json: bool
+    bundle_path: Path | None,
+    *,
+    peer: str | None,
+    dry_run: bool,
+    root: Path,
+    new_secret: bool,
+    require_ready: bool,
+    as_json: bool,
 ) -> None:
     """Install and start the peer of this host, under systemd.
 
@@ -116,6 +128,8 @@ def install(
         click.echo("\n".join(lines))
     if must_return and not _is_ready(plan.settings):
         fail("The peer was ready before. Do not go on to the next host until it is ready again.")
+    if require_ready and not dry_run and not (_is_ready(plan.settings) or _is_waiting(plan.settings)):
+        fail("The peer is not ready. Do not go on to the next host until it is.")
 
 
 def _os_error_text(error: OSError) -> str:
@@ -241,6 +255,10 @@ def _wait(settings: Settings) -> str:
 
 def _is_ready(settings: Settings) -> bool:
     return _readiness(settings).get("status") in ("pass", "warn")
+
+
+def _is_waiting(settings: Settings) -> bool:
+    return "joining" in _readiness(settings)
 
 
 def _readiness(settings: Settings) -> dict[str, Any]:

@@ -32,6 +32,7 @@ class Machines:
 
     def _prepare(self, root: Path) -> None:
         subprocess.run(["cp", "-aH", downloads() / "debian", root], check=True)
+        (root / "etc/systemd/system/multi-user.target.wants/nginx.service").unlink()
         (keys := root / "home/ops/.ssh").mkdir(parents=True)
         shutil.copy(self.folder / "key", keys / "id_ed25519")
         shutil.copy(self.folder / "key.pub", keys / "authorized_keys")
@@ -86,14 +87,30 @@ class Machines:
                 for folder, _, _ in os.walk(group, topdown=False):
                     Path(folder).rmdir()
 
-    def run(self, name: str, line: str, typed: str = "") -> subprocess.CompletedProcess[str]:
+    def lose_disk(self, name: str) -> None:
+        """Replace a machine with a new one at the same address."""
+        self.shut_down(name)
+        shutil.rmtree(self.folder / name)
+        self._prepare(self.folder / name)
+        self.boot(name)
+
+    def run(
+        self, name: str, line: str, typed: str = "", *, terminal: bool = False
+    ) -> subprocess.CompletedProcess[str]:
         """Run a line in the user's shell. Its errors are part of `stdout`."""
-        command = ["ssh", "-F", self.ssh_config, f"host-{name}", f"exec 2>&1; {line}"]
+        command = [
+            "ssh",
+            "-tt" if terminal else "-T",
+            "-F",
+            self.ssh_config,
+            f"host-{name}",
+            f"exec 2>&1; {line}",
+        ]
         return subprocess.run(command, input=typed, capture_output=True, text=True, check=False)
 
-    def output(self, name: str, line: str, typed: str = "") -> str:
+    def output(self, name: str, line: str, typed: str = "", *, terminal: bool = False) -> str:
         """The output of a line that must succeed."""
-        done = self.run(name, line, typed)
+        done = self.run(name, line, typed, terminal=terminal)
         print(f"host-{name}$ {line}\n{done.stdout}", flush=True)  # noqa: T201 - the transcript, for `pytest -s`
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
