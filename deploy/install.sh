@@ -160,6 +160,7 @@ export PIP_CONSTRAINT="$wheels/requirements.txt" PIP_BUILD_CONSTRAINT="$wheels/r
 # What needs the network is done while a peer still runs.
 # Without --use-pep517, Debian 12's pip builds pysyncobj with a setuptools that cannot make wheels.
 pip wheel --use-pep517 --wheel-dir "$wheels" "${checkout:-$wheel}[all]"
+mkdir "$wheels/own" && mv "$wheels"/watchtower_ha-*.whl "$wheels/own"
 # If the rest fails, these come back. pip replaces files, so links to the old ones keep their content.
 rm -rf "$home/previous" && mkdir "$home/previous"
 cp -al "$home/bin" "$home/lib" "$home/previous"
@@ -170,9 +171,9 @@ if systemctl is-active --quiet watchtower 2>/dev/null; then
   stopped=yes
   systemctl stop watchtower
 fi
-pip install --no-index "$wheels"/*.whl
-# A checkout with local changes has the version that is installed, and then pip has kept the old code.
-pip install --no-index --no-deps --force-reinstall "$wheels"/watchtower_ha-*.whl
+pip install --no-index --no-deps "$wheels"/*.whl
+# A checkout with local changes has the version that is installed, and then pip would keep the old code.
+pip install --no-index --no-deps --force-reinstall "$wheels"/own/*.whl
 "$home/bin/watchtower" --version
 # Once the new program has run, the cluster may have data that the old one cannot read.
 [ -z "$stopped" ] || [ -z "$has_peer" ] || install_peer --dry-run >/dev/null
@@ -188,7 +189,7 @@ esac
 # With these two, the host can repair itself after a change of Python, and install another host.
 install -m 755 "$0" "$home/install.sh.new" && mv "$home/install.sh.new" "$home/install.sh"
 rm -f "$home"/watchtower_ha-*.whl
-install -m 644 "$wheels"/watchtower_ha-*.whl "$home"
+install -m 644 "$wheels"/own/*.whl "$home"
 packages=$("$home/bin/python" -Ic 'import sysconfig; print(sysconfig.get_path("purelib"))')
 for one in "$home"/lib/python3.*; do
   [ "$one" = "${packages%/*}" ] || rm -rf "$one"
