@@ -84,7 +84,8 @@ def update(files: list[Source], found: FileComparison, *, discard_edits: bool, d
 def copies(files: list[Source], found: FileComparison, *, discard_edits: bool) -> list[NewFile]:
     """All files as `update` would leave them, by their paths from the first. Raises ConfigError, OSError."""
     folder = Path(files[0].name).parent
-    new, texts = _new_files(files, found, discard_edits=discard_edits)
+    # An installed file is a copy from a bundle, and in time gets older than the history.
+    new, texts = _new_files(files, found, discard_edits=discard_edits or _are_from_bundle(files))
     changed = dict(zip(new.texts, texts, strict=True))
     main = []
     for path in (Path(one.name) for one in files):
@@ -156,8 +157,14 @@ def _way_to_secrets(path: Path, revision: int) -> str:
         return f"They are in {installed.DATA}, which only root can read: add sudo."
     return (
         "They are in the peers' data folders, and none is here. To get the files from a peer's host:\n"
-        "  ssh HOST sudo watchtower config pull --output - | tar x"
+        "  ssh -t HOST sudo watchtower config pull --output pulled\n"
+        "  ssh HOST 'cd pulled && tar c * && rm -r ../pulled' | tar x"
     )
+
+
+def _are_from_bundle(files: list[Source]) -> bool:
+    paths = (Path(one.name).absolute() for one in files)
+    return os.access(installed.CHECKSUMS, os.R_OK) and all(map(Host(Path("/")).is_as_installed, paths))
 
 
 def _as_installed(paths: Iterable[Path]) -> AbstractContextManager[None]:

@@ -78,7 +78,7 @@ class Host:
             steps += (
                 Step(path, "remove")
                 for path in map(Path, self._checksums)
-                if path not in wanted and _may_be_included(path) and self._is_as_installed(path)
+                if path not in wanted and _may_be_included(path) and self.is_as_installed(path)
             )
         return steps
 
@@ -90,9 +90,10 @@ class Host:
             return "create"
         if file.read_bytes() == content:
             return "unchanged"
-        return "replace" if self._is_as_installed(path) else "keep"
+        return "replace" if self.is_as_installed(path) else "keep"
 
-    def _is_as_installed(self, path: Path) -> bool:
+    def is_as_installed(self, path: Path) -> bool:
+        """Whether `install` has written this file, and nobody has edited it."""
         file, known = self.at(path), (self._checksums.get(str(path)), *_UNITS_COPIED_BY_HAND)
         return file.is_file() and not file.is_symlink() and _checksum(file.read_bytes()) in known
 
@@ -100,7 +101,7 @@ class Host:
     def rewriting(self, files: Iterable[Path]) -> Iterator[None]:
         """Those of `files` that are as installed before the block do not count as edited after it."""
         paths = [one for one in map(Path.absolute, files) if str(one) in self._checksums]
-        unedited = list(filter(self._is_as_installed, paths))
+        unedited = list(filter(self.is_as_installed, paths))
         yield
         if unedited:
             self._checksums |= {str(one): _checksum(self.at(one).read_bytes()) for one in unedited}
@@ -147,7 +148,7 @@ class Host:
         status = file.stat()
         is_owner, is_member = status.st_uid == self._id("passwd"), status.st_gid == self._id("group")
         is_readable = status.st_mode & (0o400 if is_owner else 0o040 if is_member else 0o004)
-        return not is_readable and not self._is_as_installed("/" / file.relative_to(self.root))
+        return not is_readable and not self.is_as_installed("/" / file.relative_to(self.root))
 
     def apply(self, steps: list[Step]) -> None:
         """Create user and folders, do the steps, and enable the unit. It can be repeated after a failure."""
@@ -177,7 +178,7 @@ class Host:
     def _share_with(self, group: int) -> None:
         """Let the peer read the installed files, including those that predate its user."""
         # systemd reads the variables as root, so their file may have been closed on purpose.
-        unedited = filter(self._is_as_installed, {*map(Path, self._checksums)} - {installed.VARIABLES})
+        unedited = filter(self.is_as_installed, {*map(Path, self._checksums)} - {installed.VARIABLES})
         files = [*unedited, installed.FOLDER / SECRETS]
         paths = {one for file in files for one in (file, *file.parents)}
         for found in (self.at(path) for path in paths if path.is_relative_to(installed.FOLDER)):
