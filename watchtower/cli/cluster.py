@@ -155,15 +155,21 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
 @cluster.command
 @click.argument("file", type=FILE)
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
+@click.option(
+    "--strict", is_flag=True, help="Write nothing and exit with 1 if a restore would lack anything."
+)
+@click.option("--secrets-key", type=FILE, help="Include the secrets, encrypted with the key in this file.")
 @client_options
-def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
+def backup(
+    *, file: Path, force: bool, strict: bool, secrets_key: Path | None, client: Client, as_json: bool
+) -> None:
     """Back up the state of the cluster to FILE.
 
-    The backup holds everything except secrets: the revision in force, uptime, incidents with notes,
-    notifications, posts, silences, swaps and members. Only you can read the file (mode 0600). Needs a token
-    of scope admin.
+    The backup holds the revision in force, uptime, incidents with notes, notifications, posts, silences,
+    swaps and members. It holds secrets only with --secrets-key, which needs a peer's host. Only you can read
+    the file (mode 0600). Needs a token of scope admin.
     """
-    from watchtower.cli.revisions_pull import secrets_in_no_file  # noqa: PLC0415 - as below
+    from watchtower.cli.backup_secrets import with_secrets  # noqa: PLC0415 - as below
     from watchtower.cluster.storage import snapshot  # noqa: PLC0415 - slow, and only needed here
 
     if file.exists() and not force:
@@ -176,15 +182,20 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     except NoAnswerError as error:
         fail(f"backup failed: {error}")
     state, gap = snapshot.decode_backup(raw), snapshot.history_in_backup(raw).gap
+    revision = in_force(state.revisions)
+    raw, missing, warning = with_secrets(raw, revision, secrets_key, client, peer)
+    lacks = [f"Warning: {warning}"] if missing else []
+    if revision and not snapshot.revision_in_backup(raw):
+        lacks.append(f"Warning: the backup is missing revision {revision.number}: no peer has its text.")
+    if not source["quorum"]:
+        lacks.append("The cluster has no majority: the backup may be missing the latest entries.")
+    if gap and (client.settings is None or client.settings.history.is_on):
+        lacks.append(f"The history from peer {source['peer']} may be incomplete: {clean(gap)}.")
+    for line in lacks:
+        click.echo(line, err=True)
+    if strict and lacks:
+        fail("backup failed: it would be incomplete, so nothing was written (--strict)")
     write_private(file, raw)
-    if (revision := in_force(state.revisions)) and not snapshot.revision_in_backup(raw):
-        click.echo(
-            f"Warning: the backup is missing revision {revision.number}: no peer has its text.", err=True
-        )
-    own = client.file if client.settings else None  # with --url, the file may be of another cluster
-    missing, warning = secrets_in_no_file(peer, own, snapshot.revision_in_backup(raw))
-    if missing:
-        click.echo(f"Warning: {warning}", err=True)
     facts = {
         "file": str(file),
         "bytes": len(raw),
@@ -196,10 +207,6 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
         print_json({**facts, "members": state.members, "quorum": source["quorum"], "history_gap": gap})
         return
     click.echo(f"Wrote {file}: {len(raw)} bytes, {state.entries} log entries, from peer {source['peer']}.")
-    if not source["quorum"]:
-        click.echo("The cluster has no majority: the backup may be missing the latest entries.", err=True)
-    if gap:
-        click.echo(f"The history from peer {source['peer']} may be incomplete: {clean(gap)}.", err=True)
 
 
 @click.command

@@ -1,4 +1,4 @@
-"""`watchtower heartbeat`: the addresses that jobs must ping.
+"""`watchtower heartbeat`: the addresses that jobs must ping, and a ping without curl.
 
 The ping key comes from the configuration file, because the API does not reveal it.
 """
@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 from typing import Final
+from urllib.parse import quote
 
 import click
 
-from watchtower.cli.client import Client, file_or_client_options
+from watchtower.cli.client import Client, NoAnswerError, client_options, file_or_client_options
 from watchtower.cli.command_groups import Group
 from watchtower.cli.in_force import InForce
-from watchtower.cli.output import note, print_json
+from watchtower.cli.output import fail, note, print_json
 from watchtower.cli.revisions_stored import note_only_file, running_access, running_settings, stored_number
 from watchtower.core.formatting import duration_text, one_line
 from watchtower.core.rules.heartbeat import curl_line, schedule_text, urls_at
@@ -25,7 +26,7 @@ _NO_KEY: Final = "PING_KEY"
 
 @click.group(cls=Group, default="list")
 def heartbeat() -> None:
-    """Show the ping addresses of heartbeat services."""
+    """Show the ping addresses of heartbeat services, or send a ping."""
 
 
 @heartbeat.command("list")
@@ -48,6 +49,35 @@ def list_heartbeats(*, client: Client, as_json: bool) -> None:
         click.echo(one_line(f"# {one.service}: {schedule_text(one)}, down when a ping is {late} late"))
         click.echo(curl_line(urls[one.service]))
     click.echo("# To detect failed and slow runs, ping ADDRESS/start before the job and ADDRESS/$? after it.")
+
+
+@heartbeat.command
+@click.argument("name")
+@click.argument("status", type=click.IntRange(0, 255), default=0)
+@client_options
+def ping(*, name: str, status: int, client: Client, as_json: bool) -> None:
+    """Report the end of a job to heartbeat service NAME.
+
+    STATUS is the job's exit status; any but 0 alerts at once. Tries the peers in turn. The ping key comes
+    from the configuration on this machine.
+    """
+    key = running_access(client.file).http.ping_key if client.file else None
+    if key is None:
+        fail("no ping was sent: no configuration on this machine has `http.ping_key`")
+    path = f"/ping/{quote(key.reveal(), safe='')}/{quote(name, safe='')}/{status}"
+    peers, reasons = client.peers().without_token(), []
+    for url in peers.urls:
+        peer = peers.only(url)
+        try:
+            peer.find_quorum()  # so the key goes only to a peer, and a frozen one is skipped in seconds
+            peer.get_bytes(path)
+        except NoAnswerError as error:
+            reasons.append(str(error))
+            continue
+        if as_json:
+            print_json({"service": name, "status": status, "url": url})
+        return
+    fail(f"no peer has recorded the ping: {'; '.join(dict.fromkeys(reasons))}")
 
 
 def _outline_and_key(client: Client) -> tuple[Outline, str]:

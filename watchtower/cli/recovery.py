@@ -33,6 +33,8 @@ from watchtower.core.records.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.history import backup as history_backup
+from watchtower.revisions import backup_secrets
+from watchtower.revisions.backup_secrets import Secrets
 from watchtower.revisions.host_file import HostFile, Start
 
 _BOOTSTRAP: Final = """\
@@ -99,8 +101,11 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
 
 @click.command
 @click.argument("file", type=FILE)
+@click.option("--secrets-key", type=FILE, help="Decrypt the secrets in the backup with the key in this file.")
 @_options
-def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> None:
+def restore(
+    *, file: Path, secrets_key: Path | None, yes: bool, config_path: Path, peer: str | None, as_json: bool
+) -> None:
     """Restore the cluster from a backup FILE.
 
     This stopped peer becomes the only member. Its data folder must be empty. Afterwards start it, start the
@@ -118,7 +123,9 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     state = snapshot.decode_backup(raw)
     spans, archive = history_backup.unpack(snapshot.history_in_backup(raw).pages)
     revision = in_force(state.revisions)
-    text = _with_secrets(revision, snapshot.revision_in_backup(raw), host) if revision else None
+    decrypted = _decrypted(raw, secrets_key)
+    masked = snapshot.revision_in_backup(raw)
+    draft, text = _with_secrets(revision, masked, decrypted, host) if revision and masked else (b"", None)
     current = Current()
     if revision:
         current = Current(
@@ -141,7 +148,7 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     )
     if revision:
         try:
-            note = _restore_revision(revision, text, start)
+            note = _restore_revision(revision, text, draft, start)
         except OSError as error:
             fail(f"revision {revision.number} cannot be written to {result.folder}: {error.strerror}")
         result = replace(result, findings=(*result.findings, note))
@@ -187,16 +194,43 @@ def _describe_start(start: Start) -> Iterator[str]:
     yield from (f"Warning: {one}" for one in (start.trouble, *settings.cautions) if one)
 
 
-def _with_secrets(revision: Revision, masked: str, host: HostFile) -> bytes | None:
-    """The text in a backup with the secrets that the local file has; None if there is no text."""
-    with suppress(ConfigError):  # the start reports a file that cannot be read
-        masked = masked and restored(
-            masked, revision.id, host.text(), lambda text: hash_of_text(text.encode()) == revision.text_hash
+def _decrypted(raw: bytes, key_file: Path | None) -> Secrets:
+    """The secrets in a backup; none without its key. Exits with 1 if the key is wrong."""
+    encrypted = snapshot.secrets_in_backup(raw)
+    if key_file is None:
+        if encrypted:
+            click.echo(
+                "Warning: the backup has encrypted secrets. To restore them, add --secrets-key.", err=True
+            )
+        return Secrets()
+    key = backup_secrets.read_key(key_file)
+    if not encrypted:
+        click.echo("Warning: the backup was taken without --secrets-key, so it has no secrets.", err=True)
+        return Secrets()
+    if (decrypted := backup_secrets.decrypted(encrypted, key)) is None:
+        fail(
+            f"{key_file} is not the key of this backup, so nothing was restored. "
+            "Without --secrets-key, everything but the secrets is restored."
         )
-    return masked.encode() or None
+    return decrypted
 
 
-def _restore_revision(revision: Revision, text: bytes | None, start: Start) -> str:
+def _with_secrets(revision: Revision, masked: str, decrypted: Secrets, host: HostFile) -> tuple[bytes, bytes]:
+    """The text in a backup with all secrets at hand: as a draft for the operator, and as the peers run it."""
+
+    def is_original(text: str) -> bool:
+        return hash_of_text(text.encode()) == revision.text_hash
+
+    draft = text = decrypted.text or masked
+    with suppress(ConfigError):  # the start reports a file that cannot be read
+        draft = text = decrypted.text or restored(masked, revision.id, host.text(), is_original)
+        # Otherwise it is this shell that lacks the peer's variables or permissions.
+        host.validate(None, is_in_force=True)
+        draft, text = backup_secrets.with_values(text, decrypted.values, host.path, os.environ)
+    return draft.encode(), text.encode()
+
+
+def _restore_revision(revision: Revision, text: bytes | None, draft: bytes, start: Start) -> str:
     """Store what the peer starts with, and return a note."""
     store, number = TextStore(start.settings), revision.number
     store.set_current(start.current)
@@ -205,15 +239,15 @@ def _restore_revision(revision: Revision, text: bytes | None, start: Start) -> s
         return f"The backup does not contain the text of revision {number}. {until}"
     is_original = store.keep(text) == revision.text_hash
     if start.trouble or start.settings.errors:
-        how = f"Correct that in {store.keep_draft(text)} and apply it."
+        how = f"Correct that in {store.keep_draft(draft)} and apply it."
         if start.trouble:
             return f"Revision {number} cannot run here, see the warning. {how} {until}"
         return f"Revision {number} is restored, with errors: {listed(start.settings.errors, 3)}. {how}"
     if is_original:
         return f"Revision {number} of the configuration is restored."
     return (
-        f"Revision {number} of the configuration is restored with the secrets of the local file, of which at "
-        "least one has changed. Test the channels with `watchtower check --send`."
+        f"Revision {number} of the configuration is restored with secrets from the local file or the backup, "
+        "which may have changed. Test the channels with `watchtower check --send`."
     )
 
 

@@ -2,8 +2,8 @@
 
 The first line is magic, format, CRC-32 and length; JSON follows. A snapshot holds the cluster name, the last
 two log entries (pysyncobj needs both) and the State. An invalid one is never installed or treated as empty. A
-backup holds the State, the masked text of the revision in force and the history, so no secrets. A restored
-peer starts a new log.
+backup holds the State, the masked text of the revision in force and the history, and on request the encrypted
+secrets. A restored peer starts a new log.
 """
 
 from __future__ import annotations
@@ -199,6 +199,17 @@ class AttachedHistory(Struct, frozen=True):
     gap: str = field(name="history_gap", default="it runs an earlier release")
 
 
+class _AttachedSecrets(Struct, frozen=True):
+    """A further key beside the State: what revisions/backup_secrets.py has encrypted."""
+
+    encrypted_secrets: bytes = b""
+
+
+def secrets_in_backup(raw: bytes) -> bytes:
+    """The encrypted secrets in a backup that `decode_backup` accepts, if it has any. Raises ClusterError."""
+    return _decoded(raw.partition(b"\n")[2], _AttachedSecrets).encrypted_secrets
+
+
 def revision_in_backup(raw: bytes) -> str:
     """The masked text of the revision in a backup that `decode_backup` accepts, or ""."""
     return _decoded(raw.partition(b"\n")[2], _Attached).revision_text
@@ -217,6 +228,11 @@ def encode_backup(state: State, revision_text: str = "") -> bytes:
 def with_history(raw: bytes, history: AttachedHistory) -> bytes:
     """Add the history to the result of `encode_backup`."""
     return _backup(raw.partition(b"\n")[2], history)
+
+
+def with_secrets(raw: bytes, encrypted: bytes) -> bytes:
+    """Add encrypted secrets to a backup."""
+    return _backup(raw.partition(b"\n")[2], _AttachedSecrets(encrypted))
 
 
 def _backup(body: bytes, attached: Struct) -> bytes:
