@@ -451,7 +451,10 @@ def test_a_new_member_and_a_restored_peer_run_the_revision(own: Revised) -> None
     own.file("b").write_text(own.file("b").read_text().replace("  hook:", "  other:"))
     assert str(own.texts("b") / "restored.yaml") in own.must(*restore, peer="b", name=True)
     own.start("b")
-    wait_for(lambda: f"cannot run revision {number}" in own.log("b"), 60, "the channel is missed")
+    own.wait_running(number)
+    wait_for(
+        lambda: "channel hook" in str([one.body for one in own.sink.received]), 60, "the channel is missed"
+    )
     own.alerter()
     draft = own.texts("b") / "restored.yaml"
     draft.write_text(PLACEHOLDER.sub(f"127.0.0.1:{own.sink.port}/", draft.read_text()))

@@ -9,7 +9,6 @@ import os
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,15 +26,14 @@ from watchtower.cluster.storage.host_token import HostTokenFile
 from watchtower.cluster.storage.revisions import Current, TextStore, hash_of_text
 from watchtower.config.access import load_location
 from watchtower.config.loader import PEER_VARIABLE
-from watchtower.config.placeholders import restored
 from watchtower.core.formatting import listed, to_datetime
 from watchtower.core.records.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
-from watchtower.errors import ConfigError
 from watchtower.history import backup as history_backup
 from watchtower.revisions import backup_secrets
 from watchtower.revisions.backup_secrets import Secrets
 from watchtower.revisions.host_file import HostFile, Start
+from watchtower.revisions.restored import restored_text
 
 _BOOTSTRAP: Final = """\
 Peer {me} will vote although its data folder is empty and some peers in the file are missing.
@@ -124,8 +122,7 @@ def restore(
     spans, archive = history_backup.unpack(snapshot.history_in_backup(raw).pages)
     revision = in_force(state.revisions)
     decrypted = _decrypted(raw, secrets_key)
-    masked = snapshot.revision_in_backup(raw)
-    draft, text = _with_secrets(revision, masked, decrypted, host) if revision and masked else (b"", None)
+    text, draft = _with_secrets(revision, raw, decrypted, host) if revision else (None, b"")
     current = Current()
     if revision:
         current = Current(
@@ -191,6 +188,8 @@ def _describe_start(start: Start) -> Iterator[str]:
         yield f"It will accept these tokens, even if they were revoked later: {tokens}."
     if start.current.text_hash and all(one.scope != "admin" for one in settings.http.tokens):
         yield "Warning: no admin token will work. `watchtower cluster token` prints a temporary one."
+    if settings.alert_channels and all(one.lacks_secret for one in settings.alert_channels.values()):
+        yield "Warning: no channel has its secret. NOBODY IS ALERTED until you enter one."
     yield from (f"Warning: {one}" for one in (start.trouble, *settings.cautions) if one)
 
 
@@ -215,19 +214,18 @@ def _decrypted(raw: bytes, key_file: Path | None) -> Secrets:
     return decrypted
 
 
-def _with_secrets(revision: Revision, masked: str, decrypted: Secrets, host: HostFile) -> tuple[bytes, bytes]:
-    """The text in a backup with all secrets at hand: as a draft for the operator, and as the peers run it."""
-
-    def is_original(text: str) -> bool:
-        return hash_of_text(text.encode()) == revision.text_hash
-
-    draft = text = decrypted.text or masked
-    with suppress(ConfigError):  # the start reports a file that cannot be read
-        draft = text = decrypted.text or restored(masked, revision.id, host.text(), is_original)
-        # Otherwise it is this shell that lacks the peer's variables or permissions.
-        host.validate(None, is_in_force=True)
-        draft, text = backup_secrets.with_values(text, decrypted.values, host.path, os.environ)
-    return draft.encode(), text.encode()
+def _with_secrets(
+    revision: Revision, raw: bytes, decrypted: Secrets, host: HostFile
+) -> tuple[bytes | None, bytes]:
+    """The text that the peer runs, or None if the backup has none; and the draft for the operator."""
+    if not (masked := snapshot.revision_in_backup(raw)):
+        return None, b""
+    found = restored_text(revision, masked, decrypted, host, os.environ)
+    if found.added:
+        click.echo(
+            f"Warning: no channel has its secret, so {found.added} is added from {host.path}.", err=True
+        )
+    return found.text.encode(), found.draft.encode()
 
 
 def _restore_revision(revision: Revision, text: bytes | None, draft: bytes, start: Start) -> str:
@@ -242,6 +240,7 @@ def _restore_revision(revision: Revision, text: bytes | None, draft: bytes, star
         how = f"Correct that in {store.keep_draft(draft)} and apply it."
         if start.trouble:
             return f"Revision {number} cannot run here, see the warning. {how} {until}"
+        how += " Secrets can also be entered in the browser."
         return f"Revision {number} is restored, with errors: {listed(start.settings.errors, 3)}. {how}"
     if is_original:
         return f"Revision {number} of the configuration is restored."

@@ -138,14 +138,18 @@ class Loader:
         *,
         is_in_force: bool = False,
         running: Mapping[str, str] | None = None,
+        keeps_placeholders: bool = False,
     ) -> tuple[Settings, tuple[Source, ...]]:
         """Like the function `load`; also returns the texts that were read, without their large trees.
 
-        `running` has the values that stand in for empty or unreadable secret files.
+        `running` has the values that stand in for empty or unreadable secret files. With
+        `keeps_placeholders`, a new text may lack secrets as one in force may.
         """
-        valid, sources = self._unchanged(revision, running) or self._read(
-            revision, running, is_in_force=is_in_force
-        )
+
+        def is_excused(problem: Problem) -> bool:
+            return is_in_force or (keeps_placeholders and problem.what == tolerated.IS_PLACEHOLDER)
+
+        valid, sources = self._unchanged(revision, running) or self._read(revision, running, is_excused)
         files = tuple(replace(one, tree=None) for one in sources.files)
         return _with_logos(valid.settings, sources, self._path.parent), files
 
@@ -169,7 +173,7 @@ class Loader:
         return None if allowance and allowance.faults(valid.uses, self._uses_of) else (valid, sources)
 
     def _read(
-        self, revision: str | None, running: Mapping[str, str] | None, *, is_in_force: bool
+        self, revision: str | None, running: Mapping[str, str] | None, is_excused: Callable[[Problem], bool]
     ) -> tuple[_Valid, Sources]:
         # A folded service has no positions, so the text is read again if one of them has to be pointed at.
         unfolded = self._unfolded
@@ -180,13 +184,13 @@ class Loader:
             is_same = last and last.inputs == inputs and not (sources.problems or expansion.problems)
             if last and is_same and not self._forbidden(last.uses, allowance):
                 return last, sources
-            checked = self._validate(sources, tree, expansion, allowance, is_in_force=is_in_force)
+            checked = self._validate(sources, tree, expansion, allowance, is_excused)
             named = frozenset(str(at[1]) for at in checked.paths if at[1:] and at[0] == "services")
             if self._parser is None or named <= unfolded:
                 break
             unfolded |= named
         if checked.settings is None:
-            raise InvalidConfig(sources.files, checked.problems)
+            raise InvalidConfig(sources.files, tolerated.to_report(checked.problems, is_excused))
         paths = [*(at for at, _ in expansion.values), *(use.at for use in checked.uses)]
         valid = _Valid(inputs, checked.settings, checked.uses, _outlines(sources.files, paths))
         self._last, self._unfolded = None if checked.settings.errors else valid, named
@@ -206,12 +210,11 @@ class Loader:
         tree: Table,
         expansion: Expansion,
         allowance: Allowance | None,
-        *,
-        is_in_force: bool,
+        is_excused: Callable[[Problem], bool],
     ) -> _Checked:
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
-        tolerated.check_placeholders(sources, tree, content, faults)
+        needed = tolerated.check_placeholders(sources, tree, content, faults)
         read = self._services.read(content, invalid_max=self._invalid_max)
         if len(read.get("services", ())) < len(content.get("services", ())):
             what = f"{self._invalid_max} services are invalid, so the later ones were not checked"
@@ -238,11 +241,12 @@ class Loader:
         if values is None or forbidden or not is_runnable():
             return _Checked(None, used, problems(), [*faults.paths, *expansion.failed])
         settings = _settings(values, me, sources, tree, expansion, faults=faults, builder=self._builder)
+        settings = tolerated.with_missing_secrets(settings, needed)
         lacking = {at[:2] for at in faults.paths}  # a URL with a placeholder cannot be validated
         for fault in (*capacity_faults(settings), *self._inspect(settings)):
             if fault.path not in lacking:
                 faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
-        if problems() and not (is_in_force and is_runnable()):
+        if not (is_runnable() and all(map(is_excused, problems()))):
             return _Checked(None, used, problems(), faults.paths)
         warnings = _warnings(content, settings, expansion)
         settings = _with_errors(replace(settings, cautions=_cautions(sources, warnings)), sources, problems())

@@ -7,23 +7,26 @@ without its secrets. Monitoring nothing, or what an old file says, would be wors
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.document import Problem, Table, as_keys, canonical, find
+from watchtower.config.document import Problem, Table, as_keys, canonical, find, path_text
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
 from watchtower.config.schema import FILE, file_content
+from watchtower.config.services import ServiceType, forms
 from watchtower.config.sources import LOCAL_KEYS, Expansion, Faults, Sources, is_local
 from watchtower.core.keys import Fault, InvalidValue, KeyPath
-from watchtower.core.settings import HttpSettings
+from watchtower.core.rules.channels import with_disabled
+from watchtower.core.settings import PLACEHOLDER_SCHEMA, HttpSettings, Settings
 
 IS_PLACEHOLDER: Final = "this is a placeholder, not the secret"
-_FOR_ALERTS: Final = ("notify", "watchdog", "cluster")
-"""If a secret in these sections is missing, alerts would be lost or false, so the local file is better."""
+_NOWHERE: Final = "missing-secret.invalid:1"
+_WITHOUT_URL: Final = ("fallback", "rate", "format", "receiver", "dead_mans_switch", "resolved", "slack_id")
+"""The keys that a channel keeps while it is disabled. The others are valid only with certain URLs."""
 _DESCRIPTIVE: Final = frozenset(
     (
         "title",
@@ -43,35 +46,90 @@ _DESCRIPTIVE: Final = frozenset(
 _LOCAL_SECTIONS: Final = frozenset(key[0] for key in LOCAL_KEYS)
 
 
-def check_placeholders(sources: Sources, tree: Table, content: dict[str, Any], faults: Faults) -> None:
-    """Report the placeholders. In a revision, pause the services that cannot work without their secret."""
+def check_placeholders(
+    sources: Sources, tree: Table, content: dict[str, Any], faults: Faults
+) -> list[KeyPath]:
+    """Report the placeholders. In a revision, disable what needs their secrets, and return those paths."""
     if not any(PLACEHOLDER.search(file.text) for file in sources.files):
-        return
+        return []
+    needed = []
     for path, scalar in scalars(tree):
         if not PLACEHOLDER.search(scalar.written or ""):
             continue
-        is_needed = sources.has_revision and not _DESCRIPTIVE.intersection(path[2:3])
         fix = "write the secret itself, or ${VAR}"
-        if is_needed and _leave_out(path, content):
-            fix += "; until then, whatever needs it is paused"
-        is_tolerated = not (is_needed and path[0] in _FOR_ALERTS)
-        faults.at(path, InvalidValue(IS_PLACEHOLDER, fix), is_tolerated=is_tolerated)
+        if sources.has_revision and not _DESCRIPTIVE.intersection(path[2:3]):
+            needed.append(path)
+            fix += "; until then, whatever needs it is paused" if _leave_out(path, content) else ""
+        faults.at(path, InvalidValue(IS_PLACEHOLDER, fix), is_tolerated=True)
         faults.drop(path)
+    return needed
 
 
 def _leave_out(path: KeyPath, content: dict[str, Any]) -> bool:
-    if path[0] == "chaos" and isinstance(content["chaos"], dict):
-        content["chaos"].pop(path[1], None)
-        return True
-    services = content.get("services")
+    section = content.get(str(path[0]))
+    if not isinstance(section, dict):
+        return False
+    if _disables_channel(path):
+        kept = {key: one for key, one in as_keys(section[path[1]]).items() if key in _WITHOUT_URL}
+        section[path[1]] = kept | {"url": f"{PLACEHOLDER_SCHEMA}://secret"}
+    elif path[0] == "notify" or (path[:2] == ("watchdog", "peers") and isinstance(section["peers"], dict)):
+        section[path[1]].pop(path[2], None)
+    elif path[0] in ("chaos", "watchdog") or path[:2] == ("cluster", "reference"):
+        # The other references alone may all fail, and this peer would then count as unhealthy.
+        section.pop(path[1], None)
+    else:
+        return _pause_services(path, content.get("services"))
+    return True
+
+
+def _disables_channel(path: KeyPath) -> bool:
+    """Without its `app_token`, a channel only lacks its buttons."""
+    return path[0] == "notify" and path[2:3] != ("app_token",)
+
+
+def _pause_services(path: KeyPath, services: object) -> bool:
     if not isinstance(services, dict):
         return False
     names = [path[1]] if path[0] == "services" else []
     if path == ("http", "ping_key"):
         names = [name for name, one in services.items() if isinstance(one, dict) and "heartbeat" in one]
     for name in names:
-        services[name] = as_keys(services[name]) | {"enabled": "false"}
+        services[name] = _valid_service(as_keys(services[name])) | {"enabled": "false"}
     return bool(names)
+
+
+def _valid_service(keys: dict[str, Any]) -> dict[str, Any]:
+    """The keys of a paused service; with another target if a placeholder makes its own invalid or forbidden.
+
+    The kind is kept where possible, because it selects the form in which the secret is entered.
+    """
+    common = {key: one for key, one in keys.items() if all(key in form.keys for form in forms())}
+    scheme = str(keys.get("url")).partition(":")[0]
+    for candidate in (keys, common | {"url": f"{scheme}://{_NOWHERE}"}):
+        if (values := ServiceType().read(candidate, (), [])) and not values["target"].invocation()[0]:
+            return candidate
+    return common | {"url": f"tcp://{_NOWHERE}"}
+
+
+def with_missing_secrets(settings: Settings, needed: Collection[KeyPath]) -> Settings:
+    """The settings that name what `check_placeholders` has disabled, so that it is alerted."""
+    if not needed:
+        return settings
+    channels = {str(path[1]) for path in needed if _disables_channel(path)}
+    others = (path for path in needed if not _disables_channel(path))
+    entries = (path[:2] if path[0] in ("services", "chaos", "cluster") else path[:3] for path in others)
+    missing = tuple(dict.fromkeys(map(path_text, entries)))
+    return with_disabled(replace(settings, missing_secrets=missing), channels)
+
+
+def to_report(problems: list[Problem], is_excused: Callable[[Problem], bool]) -> list[Problem]:
+    """The problems of a refused text, without placeholders that may stay: they would hide the cause."""
+    return [one for one in problems if one.what != IS_PLACEHOLDER or not is_excused(one)] or problems
+
+
+def has_placeholders(settings: Settings) -> bool:
+    """Whether the text of these settings lacks a secret."""
+    return any(error.endswith(IS_PLACEHOLDER) for error in settings.errors)
 
 
 def without_placeholders(http: HttpSettings) -> HttpSettings:

@@ -92,6 +92,8 @@ def _decision(context: Context, revision: Revision, waited_s: float) -> Iterator
             reason = f"{', '.join(awaited or missing)} did not check it within {within}"
     elif not awaited and len(state.members) - len(missing) >= peers.majority(state):
         named = {channel for one in revision.answers.values() for channel in one.notify}
+        # The notice would only delay the revision that enters the secret.
+        named -= {name for name, one in context.settings.channels.items() if one.lacks_secret}
         yield AcceptRevision(
             epoch=state.lease.epoch,
             number=revision.number,

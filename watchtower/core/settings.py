@@ -423,6 +423,8 @@ class Channel(Struct, frozen=True, kw_only=True):
             unset="true for a webhook that only Watchdog is routed to",
         ),
     ] = None
+    lacks_secret: bool = False
+    """It is disabled, because a restore could not find its secret. Its messages wait."""
 
     @property
     def is_alertmanager(self) -> bool:
@@ -896,6 +898,8 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     """Warnings about likely mistakes in the file, each with its location."""
     errors: tuple[str, ...] = ()
     """Errors that are tolerated because the text is in force. `cautions` has them with their locations."""
+    missing_secrets: tuple[str, ...] = ()
+    """The entries that are disabled because a restore could not find their secret, apart from channels."""
     alerting: Alerting = Alerting()
     routes: tuple[Route, ...] = ()
     inhibitions: tuple[Inhibition, ...] = ()

@@ -19,6 +19,7 @@ from watchtower.core.formatting import clean, endpoint_text, listed
 from watchtower.core.model import COMMAND_VERSION
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts.selfcheck import channel_error
 from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.doctor.trials import TEST_S, Trials, free_bytes, in_thread, needs_resolver
 from watchtower.doctor.visits import Question, Reply, Visitor, Wanted, seal_of
@@ -149,7 +150,7 @@ class PeerExaminer:
             in_thread(self._changed_pulled, tuple[str, ...]()),
         )
         snap = self._snapshot()
-        cluster, rows = snap.cluster, snap.state.channels
+        cluster = snap.cluster
         # The ledger records only lasting problems, not a momentary lag.
         is_lasting = snap.state.row(settings.me).unhealthy_reason or snap.is_only_resolver_at_fault
         return PeerReport(
@@ -177,7 +178,7 @@ class PeerExaminer:
             sync_s=cluster.sync_s,
             free_bytes=free,
             rejections={
-                one: rows[one].trouble for one in settings.channels if one in rows and rows[one].trouble
+                one: error for one in settings.channels if (error := channel_error(one, snap.state, settings))
             },
             tests=tests,
             listens=self._listens,

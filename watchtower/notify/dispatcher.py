@@ -303,6 +303,8 @@ class Dispatcher:
         self, budget_s: float, channel: Channel, message: Render, recorder: Recorder
     ) -> Ending:
         """Send once. Never raises, because the claim must be settled with a reason in every case."""
+        if channel.lacks_secret:  # a permanent error or an open breaker would outlast the repair
+            return Ending(outcome=Outcome.REJECTED, detail=phrases.NO_SECRET)
         more_s = max(0.0, hold_s(channel) - HOLD_S)
         trip = self.paths.begin(channel.name, self._clock.now(), more_s)
         ending = None  # after an exception it stays None, which the breaker does not count

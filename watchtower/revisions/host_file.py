@@ -24,6 +24,7 @@ from watchtower.config.access import load_rules
 from watchtower.config.folding import FoldingParser
 from watchtower.config.loader import Loader
 from watchtower.config.sources import Source
+from watchtower.config.tolerated import has_placeholders
 from watchtower.core.formatting import clean
 from watchtower.core.keys import Fault, InvalidValue
 from watchtower.core.records.revisions import LACKS_MAX
@@ -99,12 +100,16 @@ class HostFile:
         """The settings of a revision's text on this host, or with None those of the local file.
 
         In a text that is in force, the errors that can be tolerated become `Settings.errors`. An empty or
-        unreadable secret file keeps the value that it has in `running`.
+        unreadable secret file keeps the value that it has in `running`. While that lacks secrets, so may a
+        new revision: the forms fill in one at a time.
         """
         kept = running.secret_files() if running else None
+        is_incomplete = text is not None and running is not None and has_placeholders(running)
         try:
             with self._loading:
-                loaded, files = self._loader.load(text, is_in_force=is_in_force, running=kept)
+                loaded, files = self._loader.load(
+                    text, is_in_force=is_in_force, running=kept, keeps_placeholders=is_incomplete
+                )
         except ConfigError:
             raise
         except Exception as error:  # noqa: BLE001 - a text that trips a bug is refused like any other

@@ -441,17 +441,23 @@ def channel_state(
     if turns and all(peer in closed and not phrases.allows_trial(closed[peer]) for peer in turns):
         why = f"the circuit breakers of all peers are {closed[turns[0]]}"
         gates.append(Delay(now_wall + BLOCKED_RECHECK_S, why))
+    repair = _repair_gate(row, has_fallback=channel is not None and bool(channel.fallback))
+    trouble = row.trouble
+    if channel is not None and channel.lacks_secret:
+        # Nothing is attempted, so the ledger has no error that would outlast the repair.
+        trouble = phrases.NO_SECRET
+        repair = Delay(now_wall + BLOCKED_RECHECK_S, trouble)
     return ChannelState(
         name=name,
         turns=turns,
         closed=closed,
         gate=max(gates, key=lambda gate: gate.at_wall),
-        repair=_repair_gate(row, has_fallback=channel is not None and bool(channel.fallback)),
+        repair=repair,
         ceiling=Delay(next_hour_wall, used_up) if used_up and rate.is_hard else Delay(0.0, ""),
         slowed="" if rate.is_hard or is_program else used_up,
         is_near_limit=not is_program and _is_near_limit(row, rate, now_wall),
         latest_wall=max(row.recent, default=0.0),
-        trouble=row.trouble,
+        trouble=trouble,
         is_pager=channel is not None and channel.is_pager,
     )
 

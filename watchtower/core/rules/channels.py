@@ -7,7 +7,7 @@ imported from Alertmanager has one as a channel: the receiver of the alert that 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -37,6 +37,23 @@ def with_switches(settings: Settings) -> Settings:
             channel.dead_mans_switch is None and seems_so and not has_other_use(name, settings)
         ):
             channels[name] = replace(channel, dead_mans_switch=True, resolved=False)
+    return replace(settings, channels=channels)
+
+
+def with_disabled(settings: Settings, names: Collection[str]) -> Settings:
+    """Mark the channels that lack their secret, and give each a fallback that works, if there is one.
+
+    No fallback leads to such a channel any more, so the new ones make no circle.
+    """
+    channels = {}
+    working = next((name for name in read_by_people(settings) if name not in names), "")
+    for name, channel in settings.channels.items():
+        fallback = channel.fallback
+        while fallback in names:
+            fallback = settings.channels[fallback].fallback
+        if name in names and not (fallback or settings.is_public(name) or channel.dead_mans_switch):
+            fallback = working
+        channels[name] = replace(channel, lacks_secret=name in names, fallback=fallback)
     return replace(settings, channels=channels)
 
 

@@ -57,6 +57,14 @@ WAITED_MAX_S: Final = 300.0
 # Channel health
 
 
+def channel_error(name: str, state: State, settings: Settings) -> str:
+    """Why a configured channel cannot work until its configuration is fixed, or ""."""
+    if settings.channels[name].lacks_secret:
+        return phrases.NO_SECRET
+    row = state.channels.get(name)
+    return row.trouble if row else ""
+
+
 def channel_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[tuple[str, Verdict]]:
     """The statuses of the channels that fail or have an open incident."""
     stuck = _stuck(state, now)
@@ -86,8 +94,7 @@ def broken_channels(state: State, settings: Settings, at_wall: float) -> tuple[s
     broken = [
         name
         for name in settings.channels
-        if (name in state.channels and state.channels[name].trouble)
-        or state.service(f"{CHANNEL_PREFIX}{name}").open
+        if channel_error(name, state, settings) or state.service(f"{CHANNEL_PREFIX}{name}").open
     ]
     swaps = state.swaps
     on_call = (
@@ -99,6 +106,9 @@ def broken_channels(state: State, settings: Settings, at_wall: float) -> tuple[s
 def _trouble(
     name: str, state: State, settings: Settings, stuck: dict[str, Notification], now: Instant
 ) -> Verdict | None:
+    if settings.channels[name].lacks_secret:
+        reason = f"{phrases.NO_SECRET}: enter it in the form of this channel"
+        return Verdict(level=Level.DOWN, reason=reason, since_wall=state.founded_wall)
     row = state.channels.get(name)
     if row is not None and row.trouble:
         reason = f"it rejects all messages, check its configuration: {row.trouble}"
@@ -290,8 +300,7 @@ def _undelivered(snap: Snapshot) -> str:
     if snap.now.wall - oldest_wall > WAITED_MAX_S:
         return f"a notification has waited for {(snap.now.wall - oldest_wall) / 60:.0f} min"
     for name, channel in settings.alert_channels.items():
-        row = state.channels.get(name)
-        if row is not None and row.trouble and not channel.fallback:
+        if channel_error(name, state, settings) and not channel.fallback:
             return f"channel {name} does not work and has no fallback"
     return ""
 
@@ -307,7 +316,7 @@ def nobody_reached(snap: Snapshot) -> str:
             if snap.is_notice_undelivered
             else ""
         )
-    dead = _dead_channels(state, snap.now.wall)
+    dead = _dead_channels(state, snap.now.wall) | {name for name, one in channels.items() if one.lacks_secret}
     return "no channel works" if dead and dead.issuperset(read_by_people(snap.settings) or channels) else ""
 
 

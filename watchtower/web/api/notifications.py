@@ -565,7 +565,7 @@ def _channel_doc(snap: Snapshot, channel: Channel) -> ChannelDoc:
         slowed_until=None if rate.is_hard else next_hour,
         incident=incident.number if incident else None,
         rest_until=to_datetime(row.retry_at_wall) if row.retry_at_wall > now_wall else None,
-        trouble=row.trouble,
+        trouble=selfcheck.channel_error(channel.name, state, snap.settings),
         trouble_since=to_datetime(row.trouble_wall),
         last_accepted_at=to_datetime(row.accepted_wall),
         waiting=len(waiting),

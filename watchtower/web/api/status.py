@@ -507,12 +507,9 @@ def _late(snap: Snapshot) -> Iterator[Alarm]:
 
 def _channels(snap: Snapshot) -> Iterator[Alarm]:
     for name in snap.settings.channels:
-        row = snap.state.channels.get(name)
-        if row is not None and row.trouble:
-            stop = "" if row.trouble.endswith(("…", ".")) else "."
-            yield Alarm(
-                kind="channel", text=f"Channel {name} does not work: {row.trouble}{stop}", channel=name
-            )
+        if error := selfcheck.channel_error(name, snap.state, snap.settings):
+            stop = "" if error.endswith(("…", ".")) else "."
+            yield Alarm(kind="channel", text=f"Channel {name} does not work: {error}{stop}", channel=name)
 
 
 def _drill(snap: Snapshot) -> Iterator[Alarm]:

@@ -294,7 +294,10 @@ ALERTS: Final[list[Family[Snapshot]]] = [
     Family(
         "watchtower_channel_trouble",
         "1 while the channel rejects every message until its configuration is fixed.",
-        _per_channel(lambda row: bool(row.trouble)),
+        lambda snap: (
+            (labels(channel=name), bool(selfcheck.channel_error(name, snap.state, snap.settings)))
+            for name in snap.settings.channels
+        ),
         labels="channel",
         note="**Alert on this.**",
     ),

@@ -1,0 +1,67 @@
+"""The text that a restore puts in force: that of the backup, with every secret that is at hand."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from itertools import chain, count
+
+from msgspec import Struct
+
+from watchtower.cluster.storage.revisions import hash_of_text
+from watchtower.config.document import as_content, as_keys, find
+from watchtower.config.masking import parsed
+from watchtower.config.placeholders import restored
+from watchtower.core.records.revisions import Revision
+from watchtower.core.revisions.editing import CHANNELS, ServiceKeys
+from watchtower.core.rules.channels import read_by_people
+from watchtower.core.settings import Settings
+from watchtower.errors import ConfigError
+from watchtower.revisions.backup_secrets import Secrets, with_values
+from watchtower.revisions.host_file import HostFile
+from watchtower.revisions.service_edits import edited, with_entries
+
+
+class RestoredText(Struct, frozen=True):
+    """The `text` that the peers run, and the `draft` for the operator, which keeps an unreadable `${}`.
+
+    `added` is the name of a channel that was taken from the local file, or "".
+    """
+
+    text: str
+    draft: str
+    added: str = ""
+
+
+def restored_text(
+    revision: Revision, masked: str, decrypted: Secrets, host: HostFile, environ: Mapping[str, str]
+) -> RestoredText:
+    """The best text that this host can run. If it can run none, the start of the peer reports why."""
+
+    def is_original(text: str) -> bool:
+        return hash_of_text(text.encode()) == revision.text_hash
+
+    draft = decrypted.text or masked
+    with suppress(ConfigError):
+        draft = decrypted.text or restored(masked, revision.id, host.text(), is_original)
+        # If this fails, it may be only this shell that lacks the peer's variables or permissions.
+        local = host.validate(None, is_in_force=True)
+        draft, text = with_values(draft, decrypted.values, host.path, environ)
+        if added := _local_channel(host.validate(text, is_in_force=True), local, host.text()):
+            edit = partial(with_entries, section=CHANNELS, edits=added)
+            return RestoredText(edited(text, edit), edited(draft, edit), *added)
+        return RestoredText(text, draft)
+    return RestoredText(draft, draft)
+
+
+def _local_channel(settings: Settings, local: Settings, local_text: str) -> dict[str, ServiceKeys]:
+    """The first channel of the local file under a free name, if `settings` have lost all of theirs."""
+    people, spares = read_by_people(settings), read_by_people(local)
+    if not (people and spares and all(settings.channels[name].lacks_secret for name in people)):
+        return {}
+    keys = as_keys(as_content(find(parsed(local_text), (CHANNELS, spares[0]))))
+    taken = {*settings.channels, *settings.escalations, *settings.rotations}
+    names = chain(spares[:1], (f"local-{number}" for number in count(1)))
+    name = next(name for name in names if name not in taken)
+    return {name: {key: value for key, value in keys.items() if key not in ("fallback", "mention")}}
