@@ -118,7 +118,7 @@ def with_missing_secrets(settings: Settings, needed: Collection[KeyPath]) -> Set
     channels = {str(path[1]) for path in needed if _disables_channel(path)}
     others = (path for path in needed if not _disables_channel(path))
     entries = (path[:2] if path[0] in ("services", "chaos", "cluster") else path[:3] for path in others)
-    missing = tuple(dict.fromkeys(map(path_text, entries)))
+    missing = tuple(sorted(set(map(path_text, entries))))
     return with_disabled(replace(settings, missing_secrets=missing), channels)
 
 

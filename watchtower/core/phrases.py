@@ -266,7 +266,7 @@ def has_failed_back(evidence_text: str) -> bool:
 #     cannot judge 4 services: api, shop (HTTP 401); disk (exit code 3); nobody probes lab without c
 
 NO_SECRET: Final = "its secret is missing since a restore"  # noqa: S105 - not a secret
-WITHOUT_SECRETS: Final = "secrets are missing since a restore, so these are disabled: "
+WITHOUT_SECRETS: Final = "disabled since a restore, for lack of a secret: "
 CANNOT_JUDGE: Final = "cannot judge "
 NOBODY_PROBES: Final = "nobody probes "
 WITHOUT: Final = " without "

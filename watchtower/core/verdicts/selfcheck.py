@@ -107,7 +107,7 @@ def _trouble(
     name: str, state: State, settings: Settings, stuck: dict[str, Notification], now: Instant
 ) -> Verdict | None:
     if settings.channels[name].lacks_secret:
-        reason = f"{phrases.NO_SECRET}: enter it in the form of this channel"
+        reason = f"{phrases.NO_SECRET}; enter it"
         return Verdict(level=Level.DOWN, reason=reason, since_wall=state.founded_wall)
     row = state.channels.get(name)
     if row is not None and row.trouble:
