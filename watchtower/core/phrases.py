@@ -266,7 +266,7 @@ def has_failed_back(evidence_text: str) -> bool:
 #     cannot judge 4 services: api, shop (HTTP 401); disk (exit code 3); nobody probes lab without c
 
 NO_SECRET: Final = "its secret is missing since a restore"  # noqa: S105 - not a secret
-WITHOUT_SECRETS: Final = "disabled since a restore, for lack of a secret: "
+WITHOUT_SECRETS: Final = "disabled for lack of a secret: "
 CANNOT_JUDGE: Final = "cannot judge "
 NOBODY_PROBES: Final = "nobody probes "
 WITHOUT: Final = " without "
@@ -317,6 +317,11 @@ def unknown_services(reason: str) -> UnknownServices | None:
 def _leading_names(text: str) -> list[str]:
     """The names, separated by commas, with which the text begins."""
     return text.replace(", ", ",").partition(" ")[0].split(",")
+
+
+def lists_missing_secrets(reason: str) -> bool:
+    """True for the incident of a cluster that was restored without some secrets."""
+    return reason.startswith(WITHOUT_SECRETS)
 
 
 def is_only_peer_unhealthy(reason: str) -> bool:

@@ -116,7 +116,7 @@ def test_the_watchdog_and_the_reference_are_left_out(host: HostFile) -> None:
         None,
         {},
     )
-    assert settings.missing_secrets == ("cluster.reference", "watchdog.ping", "watchdog.peers.a")
+    assert settings.missing_secrets == ("cluster.reference", "watchdog.peers.a", "watchdog.ping")
 
 
 def test_secrets_are_entered_one_at_a_time(host: HostFile) -> None:

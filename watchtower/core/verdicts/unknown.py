@@ -196,7 +196,7 @@ def _named_unprobed(services: list[Service]) -> Iterator[str]:
 def has_become_unhealthy(verdict: Verdict, earlier: str, now_wall: float) -> bool:
     """True if the only peer is unhealthy, and the message with the reason `earlier` was a list."""
     is_lasting = now_wall - verdict.since_wall >= UNHEALTHY_AFTER_S
-    was_list = phrases.unknown_services(earlier) is not None or earlier.startswith(phrases.WITHOUT_SECRETS)
+    was_list = phrases.unknown_services(earlier) is not None or phrases.lists_missing_secrets(earlier)
     return phrases.is_only_peer_unhealthy(verdict.reason) and is_lasting and was_list
 
 
