@@ -20,7 +20,9 @@ ENV PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index --find-links=/wheels "watchtower-ha[all]" \
  && useradd --no-log-init --uid 10001 --user-group --no-create-home --home-dir /var/lib/watchtower --shell /usr/sbin/nologin watchtower \
- && install --directory --owner=watchtower --group=watchtower --mode=0700 /var/lib/watchtower
+ && install --directory --owner=watchtower --group=root --mode=0770 /var/lib/watchtower
+# A platform may assign another user id, with group 0 and no entry in /etc/passwd.
+ENV HOME=/var/lib/watchtower
 # A published port does not reach the container's loopback.
 ENV WATCHTOWER_DEMO_LISTEN=0.0.0.0:8080
 USER 10001:10001

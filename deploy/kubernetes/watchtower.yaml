@@ -1,10 +1,12 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 303c78ab78c02e23
+# Checksum: fa300a00ba918b36
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: watchtower, namespace: "watchtower"}
+metadata:
+  name: watchtower
+  namespace: "watchtower"
 spec:
   # Also with more peers, because a service may be probed by only three of them.
   maxUnavailable: 1
@@ -13,7 +15,9 @@ spec:
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: watchtower, namespace: "watchtower"}
+metadata:
+  name: watchtower
+  namespace: "watchtower"
 data:
   watchtower.yaml: |
     cluster:
@@ -47,7 +51,7 @@ kind: Service
 metadata:
   name: peers
   namespace: "watchtower"
-  labels: {app.kubernetes.io/name: watchtower, app.kubernetes.io/component: peers}
+  labels: {"app.kubernetes.io/component":"peers","app.kubernetes.io/name":"watchtower"}
 spec:
   clusterIP: None
   # No peer is ready before it has found the others.
@@ -59,12 +63,17 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: watchtower, namespace: "watchtower"}
+metadata:
+  name: watchtower
+  namespace: "watchtower"
+  labels: {}
+  annotations: {}
 spec:
   selector: {app.kubernetes.io/name: watchtower}
   sessionAffinity: ClientIP
   ports:
-    - {name: http, port: 8080}
+    - name: http
+      port: 8080
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -72,7 +81,7 @@ metadata:
   name: watchtower
   namespace: "watchtower"
   annotations:
-    checksum/pod: "c3001b02843a0fd08d236c7a04cccf03f49d4a043f49134c1f2e3bb06c03f4a3"
+    checksum/pod: "70c5befb93ae72c51878710743f67329062b2ed6e8c54f57c0503840519e5938"
 spec:
   serviceName: peers
   replicas: 3
@@ -82,9 +91,8 @@ spec:
     matchLabels: {app.kubernetes.io/name: watchtower}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: watchtower}
-      annotations:
-        checksum/config: e85ca919f4f91d2b217b8ed95639a84def36dbf8faab314973c2f9d17c59048d
+      labels: {"app.kubernetes.io/name":"watchtower"}
+      annotations: {"checksum/config":"e85ca919f4f91d2b217b8ed95639a84def36dbf8faab314973c2f9d17c59048d"}
     spec:
       affinity:
         podAntiAffinity:
@@ -102,23 +110,25 @@ spec:
       shareProcessNamespace: true
       terminationGracePeriodSeconds: 30
       securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
         runAsNonRoot: true
         runAsUser: 10001
-        runAsGroup: 10001
-        seccompProfile: {type: RuntimeDefault}
-        fsGroup: 10001
-        # Otherwise each start would open the peer's files to the group.
-        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
         sysctls:
-          # For icmp:// services.
-          - {name: net.ipv4.ping_group_range, value: "10001 10001"}
+        - name: net.ipv4.ping_group_range
+          value: 10001 10001
       containers:
         - name: watchtower
           image: "registry.example.com/watchtower:VERSION"
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           env:
             - name: WATCHTOWER_PEER
               valueFrom:

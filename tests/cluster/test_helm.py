@@ -39,6 +39,8 @@ EXPOSED = {
     "serviceMonitor": {"enabled": True},
     "http": {"base_path": "/watch"},
 }
+RELEASED = "e834f713"
+"""The commit of 0.15.0."""
 SERVICE_MONITORS = """
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -139,6 +141,9 @@ def test_nine_peers_run_in_the_zones_of_their_file(plane: ControlPlane, tmp_path
         ({"peers": 2}, "peers"),
         ({"peers": 10}, "peers"),
         ({"replicas": 5}, "replicas"),
+        ({"image": {"pullPolicy": "always"}}, "pullPolicy"),
+        ({"service": {"type": "ExternalName"}}, "type"),
+        ({"podLabels": {"version": 1}}, "podLabels"),
         ({"zones": ["a\nb: c"]}, "zones"),
         ({"existingSecret": ""}, "existingSecret"),
         ({"http": {"listen": ":80"}}, "listen"),
@@ -164,6 +169,102 @@ def test_an_ingress_is_not_put_in_front_of_peers_that_anyone_can_read(plane: Con
     assert upgrade(plane, "open", http={"anonymous_read": False}) == ""
     for is_open in (False, True, False):
         assert upgrade(plane, "open", ingress=ingress, http={"anonymous_read": is_open}) == ""
+
+
+def test_a_load_balancer_is_not_put_in_front_of_peers_that_anyone_can_read(plane: ControlPlane) -> None:
+    prepare(plane, "balanced")
+    service = {
+        "type": "LoadBalancer",
+        "port": 80,
+        "nodePort": 30080,
+        "externalTrafficPolicy": "Local",
+        "loadBalancerSourceRanges": ["192.0.2.0/24"],
+        "annotations": {"example.com/internal": "true"},
+    }
+    assert upgrade(plane, "balanced") == ""
+    assert "anyone could read" in upgrade(plane, "balanced", service=service)
+    assert upgrade(plane, "balanced", http={"anonymous_read": False}) == ""
+    assert upgrade(plane, "balanced", service=service) == ""
+    live = plane.get("balanced", "services")["watchtower"]
+    assert live["metadata"]["annotations"]["example.com/internal"] == "true"
+    assert live["spec"]["loadBalancerSourceRanges"] == ["192.0.2.0/24"]
+    assert live["spec"]["externalTrafficPolicy"] == "Local"
+    assert {"port": 80, "targetPort": "http", "nodePort": 30080}.items() <= live["spec"]["ports"][0].items()
+    for kind in ("NodePort", "ClusterIP"):
+        assert upgrade(plane, "balanced", service={"type": kind}) == ""
+        assert plane.get("balanced", "services")["watchtower"]["spec"]["type"] == kind
+
+
+def rendered(plane: ControlPlane, **values: Any) -> tuple[list[Any], list[Any]]:
+    """All objects that the chart can make, and the templates of their pods."""
+    values = {**EXPOSED, "zones": ZONES, "discovery": {"enabled": True}, **values}
+    text = plane.run("helm", "template", "watchtower", CHART, IMAGE, "--values=-", typed=json.dumps(values))
+    objects = list(filter(None, YAML(typ="safe").load_all(text)))
+    specs = [one.get("spec", {}) for one in objects]
+    specs = [spec["jobTemplate"]["spec"] if "jobTemplate" in spec else spec for spec in specs]
+    pods = [spec["template"] for spec in specs if "template" in spec]
+    assert len(pods) == 7
+    return objects, pods
+
+
+def test_the_usual_settings_reach_every_pod(plane: ControlPlane) -> None:
+    objects, pods = rendered(
+        plane,
+        image={"pullPolicy": "Always"},
+        imagePullSecrets=[{"name": "registry"}],
+        commonLabels={"team": "sre", "tier": "1"},
+        podLabels={"tier": "2", "app.kubernetes.io/name": "mine"},
+        podAnnotations={"example.com/inject": "false"},
+        podSecurityContext={"runAsUser": 1_000_680_000, "runAsGroup": 1_000_680_000},
+        securityContext={"readOnlyRootFilesystem": False},
+    )
+    assert [one["kind"] for one in objects if one["metadata"]["labels"].get("team") != "sre"] == []
+    for pod in pods:
+        labels, (container,) = pod["metadata"]["labels"], pod["spec"]["containers"]
+        assert (labels["team"], labels["tier"]) == ("sre", "2")
+        assert labels["app.kubernetes.io/name"].startswith("watchtower")
+        assert pod["metadata"]["annotations"]["example.com/inject"] == "false"
+        assert pod["spec"]["imagePullSecrets"] == [{"name": "registry"}]
+        assert pod["spec"]["securityContext"]["runAsUser"] == 1_000_680_000
+        assert pod["spec"]["securityContext"]["runAsNonRoot"] is True
+        assert container["imagePullPolicy"] == "Always"
+        assert container["securityContext"]["readOnlyRootFilesystem"] is False
+        assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+    assert "'1000680000 1000680000'" in str(pods)
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"assignedUserIds": True},
+        {"podSecurityContext": dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"))},
+    ],
+)
+def test_no_id_is_fixed_for_a_platform_that_assigns_them(plane: ControlPlane, values: dict[str, Any]) -> None:
+    objects, _ = rendered(plane, **values)
+    assert re.findall(r"'(?:runAsUser|runAsGroup|fsGroup)'|\b10001\b", str(objects)) == []
+
+
+def test_the_released_chart_is_upgraded_and_takes_the_new_settings(
+    plane: ControlPlane, tmp_path: Path
+) -> None:
+    """With --reuse-values, Helm does not read the new values.yaml."""
+    prepare(plane, "old")
+    archive = subprocess.check_output(["git", "archive", f"{RELEASED}:deploy/helm/watchtower"], cwd=ROOT)
+    subprocess.run(["tar", "x"], input=archive, cwd=tmp_path, check=True)
+    plane.run("helm", "install", "watchtower", tmp_path, "-n", "old", IMAGE, "--set=zones={west,east}")
+
+    def spec() -> Any:
+        return plane.get("old", "statefulsets")["watchtower"]["spec"]
+
+    before = spec()
+    assert upgrade(plane, "old") == ""
+    assert spec()["template"]["spec"]["securityContext"] == before["template"]["spec"]["securityContext"]
+    new = {"commonLabels": {"team": "sre"}, "podLabels": {"tier": "1"}, "service": {"type": "NodePort"}}
+    assert upgrade(plane, "old", **new, podSecurityContext={"fsGroup": 2000}) == ""
+    assert spec() | {"template": None} == before | {"template": None}
+    security = before["template"]["spec"]["securityContext"] | {"fsGroup": 2000}
+    assert spec()["template"]["spec"]["securityContext"] == security
 
 
 class Release:

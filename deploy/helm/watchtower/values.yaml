@@ -4,6 +4,8 @@ image:
   # Both are required. The tag may end in @sha256:DIGEST.
   repository: ""
   tag: ""
+  # Always, IfNotPresent or Never. If this is empty, Kubernetes chooses by the tag.
+  pullPolicy: ""
 imagePullSecrets: []
 
 # A Secret with CLUSTER_SECRET and ADMIN_TOKEN. Each of its keys is available as ${NAME}.
@@ -34,6 +36,19 @@ http:
   tokens:
     admin: {scope: admin, token: "${ADMIN_TOKEN}"}
 storage: {}
+
+# The Service for pages, pings and the API.
+service:
+  # ClusterIP, NodePort or LoadBalancer. The last turns http.anonymous_read off, unless you set it.
+  type: ClusterIP
+  port: 8080
+  annotations: {}
+  labels: {}
+  # These are ignored if the type does not have them. 0 lets Kubernetes choose the port.
+  nodePort: 0
+  externalTrafficPolicy: ""
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
 
 ingress:
   # This also sets http.public_url and turns http.anonymous_read off, unless you set them.
@@ -78,7 +93,18 @@ resources:
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# For all objects and pods, but not for volume claims. The chart's own labels win.
+commonLabels: {}
+# These four are for all pods: peers, anchors and Jobs.
+podLabels: {}
 podAnnotations: {}
+# Each key replaces the chart's, and null removes it. The chart sets runAsNonRoot, seccompProfile, and 10001 as
+# runAsUser and runAsGroup; for peers also fsGroup, fsGroupChangePolicy, and sysctls for icmp:// services.
+podSecurityContext: {}
+# Likewise. The chart sets allowPrivilegeEscalation, readOnlyRootFilesystem and capabilities.
+securityContext: {}
+# For OpenShift and other platforms that assign them: the chart sets no runAsUser, runAsGroup or fsGroup.
+assignedUserIds: false
 # An existing account, such as one with a role in AWS.
 serviceAccountName: ""
 extraEnv: []

@@ -13,6 +13,29 @@
 {app.kubernetes.io/name: {{ include "watchtower.name" . }}}
 {{- end }}
 
+{{/* Takes a list of the context and an object's own labels, which win because selectors need them. */}}
+{{- define "watchtower.labels" -}}
+{{ merge dict (last . | default dict) ((first .).Values.commonLabels | default dict) | toJson }}
+{{- end }}
+
+{{/* Takes a list of the context and the name of an object in the release's namespace. */}}
+{{- define "watchtower.metadata" -}}
+name: {{ last . }}
+namespace: {{ quote (first .).Release.Namespace }}
+{{- with (first .).Values.commonLabels }}
+labels: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a list of the context, and a pod's own labels and annotations. */}}
+{{- define "watchtower.podMetadata" -}}
+{{- $values := (first .).Values -}}
+labels: {{ include "watchtower.labels" (list (first .) (merge dict (index . 1) ($values.podLabels | default dict))) }}
+{{- with merge dict (index . 2) ($values.podAnnotations | default dict) }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{- define "watchtower.peerService" -}}
 {{ .Values.peerServiceName | default (print (include "watchtower.name" .) "-peers") }}
 {{- end }}
@@ -42,6 +65,7 @@ http://{{ include "watchtower.name" (first .) }}-{{ last . }}.{{ include "watcht
 {{- $url := print $scheme "://" .Values.ingress.host (include "watchtower.basePath" .) }}
 {{- $http = dict "anonymous_read" false "public_url" $url }}
 {{- end }}
+{{- if eq ((.Values.service).type | toString) "LoadBalancer" }}{{ $_ := set $http "anonymous_read" false }}{{ end }}
 {{- if (.Values.discovery).enabled }}{{ $_ := set $http "ping_key" "${PING_KEY}" }}{{ end }}
 {{- $http = mergeOverwrite $http (deepCopy .Values.http) (dict "listen" "[::]:8080") }}
 {{- if and .Values.serviceMonitor.enabled (eq (toString $http.anonymous_read) "false") }}
@@ -49,6 +73,19 @@ http://{{ include "watchtower.name" (first .) }}-{{ last . }}.{{ include "watcht
 {{- $http = mergeOverwrite $http (dict "tokens" (dict "service-monitor" $token)) }}
 {{- end }}
 {{- toYaml $http }}
+{{- end }}
+
+{{/*
+Takes a list of the context and the name of a new way in. That works at once, but the new file takes minutes to reach
+all peers, and a revision overrides it.
+*/}}
+{{- define "watchtower.checkClosed" -}}
+{{- $root := first . }}
+{{- $file := lookup "v1" "ConfigMap" $root.Release.Namespace (include "watchtower.name" $root) | dig "data" "watchtower.yaml" "" }}
+{{- $closed := "(?m)^ *anonymous_read: \"?false" }}
+{{- if and $file (not (regexMatch $closed $file)) (regexMatch $closed (include "watchtower.http" $root)) }}
+  {{- fail (printf "anyone could read the pages through the %s; first set `http.anonymous_read: false` in an upgrade of its own and, if `watchtower config history` shows a revision in force, in a new revision" (last .)) }}
+{{- end }}
 {{- end }}
 
 {{/* The file after the list of peers. A change of this restarts the pods; a change of the list must not. */}}
@@ -86,18 +123,50 @@ enableServiceLinks: false
 {{- end }}
 {{- end }}
 
+{{/*
+Takes a list of the defaults and the user's mapping, whose keys replace them. A null removes a key.
+The defaults are not in values.yaml, because `helm upgrade --reuse-values` ignores what that file has gained.
+*/}}
+{{- define "watchtower.overridden" -}}
+{{- $result := first . }}
+{{- range $key, $value := last . }}
+{{- $_ := set $result $key $value }}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $result $key }}{{ end }}
+{{- end }}
+{{- toYaml $result }}
+{{- end }}
+
+{{/* Takes a list of the context and further defaults. */}}
+{{- define "watchtower.podSecurityWith" -}}
+{{- $values := (first .).Values }}
+{{- $defaults := merge (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) (last .) }}
+{{- $defaults = merge $defaults (dict "runAsUser" 10001 "runAsGroup" 10001) }}
+{{- if $values.assignedUserIds }}{{ $defaults = omit $defaults "runAsUser" "runAsGroup" "fsGroup" }}{{ end }}
+{{- include "watchtower.overridden" (list $defaults $values.podSecurityContext) }}
+{{- end }}
+
 {{- define "watchtower.podSecurity" -}}
-runAsNonRoot: true
-runAsUser: 10001
-runAsGroup: 10001
-seccompProfile: {type: RuntimeDefault}
+{{ include "watchtower.podSecurityWith" (list . dict) }}
+{{- end }}
+
+{{- define "watchtower.peerSecurity" -}}
+{{- /* icmp:// services need the peer's group in this range, which holds only within the pod. */}}
+{{- $group := (include "watchtower.podSecurity" . | fromYaml).runAsGroup }}
+{{- $group = dig "runAsGroup" $group (.Values.securityContext | default dict) }}
+{{- $range := empty $group | ternary "0 2147483647" (printf "%d %d" (int $group) (int $group)) }}
+{{- $sysctls := list (dict "name" "net.ipv4.ping_group_range" "value" $range) }}
+{{- /* Without OnRootMismatch, each start would open the peer's files to the group. */}}
+{{- $defaults := dict "fsGroup" 10001 "fsGroupChangePolicy" "OnRootMismatch" "sysctls" $sysctls }}
+{{- include "watchtower.podSecurityWith" (list . $defaults) }}
 {{- end }}
 
 {{- define "watchtower.containerDefaults" -}}
 {{- $hint := "set image.repository and image.tag to the image that you have built" -}}
 image: {{ print (required $hint .Values.image.repository) ":" (required $hint .Values.image.tag) | quote }}
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+{{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+  {{- include "watchtower.overridden" (list $defaults .Values.securityContext) | nindent 2 }}
 {{- end }}

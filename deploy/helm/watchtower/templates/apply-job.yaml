@@ -7,8 +7,7 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-apply
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "watchtower.metadata" (list . (print $name "-apply")) | nindent 2 }}
   annotations:
     helm.sh/hook: {{ if $hasVolumes }}post-install,{{ end }}post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -18,7 +17,7 @@ spec:
   activeDeadlineSeconds: {{ add $rollout 600 }}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}-apply}
+      {{- include "watchtower.podMetadata" (list . (dict "app.kubernetes.io/name" (print $name "-apply")) dict) | nindent 6 }}
     spec:
       restartPolicy: Never
       {{- include "watchtower.podDefaults" . | nindent 6 }}

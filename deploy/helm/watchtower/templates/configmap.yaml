@@ -1,7 +1,8 @@
 {{- $name := include "watchtower.name" . -}}
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+metadata:
+  {{- include "watchtower.metadata" (list . $name) | nindent 2 }}
 data:
   watchtower.yaml: |
     cluster:

@@ -1,6 +1,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: {{ include "watchtower.name" . }}, namespace: {{ quote .Release.Namespace }}}
+metadata:
+  {{- include "watchtower.metadata" (list . (include "watchtower.name" .)) | nindent 2 }}
 spec:
   # Also with more peers, because a service may be probed by only three of them.
   maxUnavailable: 1

@@ -1,19 +1,12 @@
 {{- if .Values.ingress.enabled }}
 {{- $host := required "set ingress.host" .Values.ingress.host }}
-{{- /* The Ingress works at once. The new file takes minutes to reach all peers, and a revision overrides it. */}}
-{{- $name := include "watchtower.name" . }}
-{{- $file := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "watchtower.yaml" "" }}
-{{- $closed := "(?m)^ *anonymous_read: \"?false" }}
-{{- if and $file (not (regexMatch $closed $file)) (regexMatch $closed (include "watchtower.http" .)) }}
-  {{- if not (lookup "networking.k8s.io/v1" "Ingress" .Release.Namespace $name) }}
-    {{- fail "anyone could read the pages through the Ingress; first set `http.anonymous_read: false` in an upgrade of its own and, if `watchtower config history` shows a revision in force, in a new revision" }}
-  {{- end }}
+{{- if not (lookup "networking.k8s.io/v1" "Ingress" .Release.Namespace (include "watchtower.name" .)) }}
+  {{- include "watchtower.checkClosed" (list . "Ingress") }}
 {{- end -}}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ include "watchtower.name" . }}
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "watchtower.metadata" (list . (include "watchtower.name" .)) | nindent 2 }}
   annotations: {{ toJson .Values.ingress.annotations }}
 spec:
   {{- with .Values.ingress.className }}

@@ -3,7 +3,7 @@
 activeDeadlineSeconds: 3600
 template:
   metadata:
-    labels: {app.kubernetes.io/name: {{ $name }}-resize}
+    {{- include "watchtower.podMetadata" (list . (dict "app.kubernetes.io/name" (print $name "-resize")) dict) | nindent 4 }}
   spec:
     restartPolicy: Never
     {{- include "watchtower.podDefaults" . | nindent 4 }}
@@ -40,7 +40,7 @@ kind: Job
 metadata:
   name: {{ include "watchtower.resizeJob" . }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {app.kubernetes.io/name: {{ include "watchtower.name" . }}-resize}
+  labels: {{ include "watchtower.labels" (list . (dict "app.kubernetes.io/name" (print (include "watchtower.name" .) "-resize"))) }}
 spec:
   {{- include "watchtower.resizeSpec" . | nindent 2 }}
 {{- end }}

@@ -5,7 +5,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {{ toJson .Values.serviceMonitor.labels }}
+  labels: {{ include "watchtower.labels" (list . .Values.serviceMonitor.labels) }}
 spec:
   # Only one of the two Services, or every peer would be scraped twice.
   selector:

@@ -1,9 +1,15 @@
+{{- $name := include "watchtower.name" . }}
+{{- $service := merge dict (.Values.service | default dict) (dict "type" "ClusterIP" "port" 8080) }}
+{{- $before := lookup "v1" "Service" .Release.Namespace $name | dig "spec" "type" "" }}
+{{- if and (eq $service.type "LoadBalancer") (ne $before $service.type) }}
+  {{- include "watchtower.checkClosed" (list . "load balancer") }}
+{{- end -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "watchtower.peerService" . }}
   namespace: {{ quote .Release.Namespace }}
-  labels: {app.kubernetes.io/name: {{ include "watchtower.name" . }}, app.kubernetes.io/component: peers}
+  labels: {{ include "watchtower.labels" (list . (dict "app.kubernetes.io/name" $name "app.kubernetes.io/component" "peers")) }}
 spec:
   clusterIP: None
   # No peer is ready before it has found the others.
@@ -15,9 +21,28 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: {{ include "watchtower.name" . }}, namespace: {{ quote .Release.Namespace }}}
+metadata:
+  name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ include "watchtower.labels" (list . $service.labels) }}
+  annotations: {{ $service.annotations | default dict | toJson }}
 spec:
   selector: {{ include "watchtower.selector" . }}
   sessionAffinity: ClientIP
+  {{- /* The API refuses a key that the type does not have. */}}
+  {{- $outside := list "type" "externalTrafficPolicy" }}
+  {{- $keys := dict "NodePort" $outside "LoadBalancer" (concat $outside (list "loadBalancerClass" "loadBalancerSourceRanges")) }}
+  {{- range $key := get $keys $service.type | default list }}
+  {{- with get $service $key }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
   ports:
-    - {name: http, port: 8080}
+    - name: http
+      port: {{ int $service.port }}
+      {{- if ne (int $service.port) 8080 }}
+      targetPort: http
+      {{- end }}
+      {{- if and $service.nodePort (ne $service.type "ClusterIP") }}
+      nodePort: {{ int $service.nodePort }}
+      {{- end }}

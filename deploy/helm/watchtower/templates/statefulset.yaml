@@ -3,9 +3,7 @@
 {{- $selector := include "watchtower.selector" . }}
 {{- $checksum := include "watchtower.settings" . | sha256sum -}}
 metadata:
-  labels: {{ $selector }}
-  annotations:
-    {{- merge (dict "checksum/config" $checksum) .Values.podAnnotations | toYaml | nindent 4 }}
+  {{- include "watchtower.podMetadata" (list . (fromYaml $selector) (dict "checksum/config" $checksum)) | nindent 2 }}
 spec:
   affinity:
     {{- if .Values.zones }}
@@ -40,13 +38,7 @@ spec:
   shareProcessNamespace: true
   terminationGracePeriodSeconds: 30
   securityContext:
-    {{- include "watchtower.podSecurity" . | nindent 4 }}
-    fsGroup: 10001
-    # Otherwise each start would open the peer's files to the group.
-    fsGroupChangePolicy: OnRootMismatch
-    sysctls:
-      # For icmp:// services.
-      - {name: net.ipv4.ping_group_range, value: "10001 10001"}
+    {{- include "watchtower.peerSecurity" . | nindent 4 }}
   containers:
     - name: watchtower
       {{- include "watchtower.containerDefaults" . | nindent 6 }}
@@ -101,8 +93,7 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "watchtower.name" . }}
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "watchtower.metadata" (list . (include "watchtower.name" .)) | nindent 2 }}
   annotations:
     checksum/pod: {{ include "watchtower.pod" . | sha256sum | quote }}
 spec:

@@ -4,12 +4,14 @@
 {{- $discovery := .Values.discovery -}}
 apiVersion: v1
 kind: ServiceAccount
-metadata: {name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+metadata:
+  {{- include "watchtower.metadata" (list . $name) | nindent 2 }}
 {{- /* Releases of the same name in different namespaces must not share a role. */}}
 {{- $role := print .Release.Namespace ":" $name }}
 {{- range $namespace := $discovery.namespaces | default (list "") }}
 {{- $kind := empty $namespace | ternary "ClusterRole" "Role" }}
 {{- $metadata := dict "name" $role }}
+{{- with $.Values.commonLabels }}{{ $_ := set $metadata "labels" . }}{{ end }}
 {{- if $namespace }}{{ $_ := set $metadata "namespace" $namespace }}{{ end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -29,20 +31,23 @@ subjects:
 ---
 apiVersion: batch/v1
 kind: CronJob
-metadata: {name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+metadata:
+  {{- include "watchtower.metadata" (list . $name) | nindent 2 }}
 spec:
   schedule: {{ quote $discovery.schedule }}
   timeZone: Etc/UTC
   concurrencyPolicy: Forbid
   successfulJobsHistoryLimit: 1
   jobTemplate:
+    metadata:
+      labels: {{ include "watchtower.labels" (list . dict) }}
     spec:
       # The script repeats what fails. A run that hangs must not block the next.
       backoffLimit: 0
       activeDeadlineSeconds: 540
       template:
         metadata:
-          labels: {app.kubernetes.io/name: {{ $name }}}
+          {{- include "watchtower.podMetadata" (list . (dict "app.kubernetes.io/name" $name) dict) | nindent 10 }}
         spec:
           restartPolicy: Never
           serviceAccountName: {{ $name }}

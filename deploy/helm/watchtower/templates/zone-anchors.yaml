@@ -23,15 +23,14 @@ affinity to the one with its number.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ $name }}-{{ $number }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "watchtower.metadata" (list $ (print $name "-" $number)) | nindent 2 }}
   annotations: {watchtower/zone: {{ quote $zone }}}
 spec:
   selector:
     matchLabels: {{ toJson $labels }}
   template:
     metadata:
-      labels: {{ toJson $labels }}
+      {{- include "watchtower.podMetadata" (list $ $labels dict) | nindent 6 }}
     spec:
       affinity:
         nodeAffinity:
