@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.web.world import World, serving, world
+from support.web.world import World, ask, serving, world
+
+from watchtower.core.status import Stall
 
 
 def _ask(made: World, path: str) -> tuple[int, dict[str, Any]]:
@@ -52,6 +54,25 @@ def test_health_checks_return_200_only_when_true(path: str, cluster: dict[str, A
     found, doc = _ask(_turned(**cluster), path)
     assert found == status
     assert doc["status"] == ("pass" if status == 200 else "fail")
+
+
+def test_a_proxy_is_sent_only_to_a_peer_that_can_write() -> None:
+    made = world(anonymous_read=False)
+    assert [_ask(made, path)[0] for path in ("/writable", "/writable?fail=404")] == [200, 200]
+    snap = made.snap
+    offsets = {"b": 600.0, "c": 600.0}
+    for change, reason in (
+        ({"ready_reason": "drained"}, "drained"),
+        (
+            {"cluster": replace(snap.cluster, stall=Stall(reason="no progress", for_s=20.0))},
+            "no progress",
+        ),
+        ({"view": replace(snap.view, clock_offset_s=offsets)}, "the clock of this peer is off"),
+    ):
+        made.snap = replace(snap, **change)
+        assert _ask(made, "/writable") == (503, {"status": "fail", "output": reason})
+        assert _ask(made, "/writable?fail=404")[0] == 404
+    assert ask(made, "/writable?fail=200")[0] == 400
 
 
 def test_ready_is_503_with_the_reason() -> None:

@@ -30,7 +30,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
     open_paths = {route.path.replace(NAME, "{name}") for route in _routes() if route.scope is None}
     assert open_paths == {
         "/-/healthy", "/-/ready",
-        "/livez", "/readyz", "/leader", "/alerter", "/quorum", "/ping/{ping_key}/{name}",
+        "/livez", "/readyz", "/leader", "/alerter", "/quorum", "/writable", "/ping/{ping_key}/{name}",
         "/ping/{ping_key}/{name}/{signal}",
         "/login", "/logout", "/static/{file}", "/a/{number}/{code}", "/a/digest/{id}/{code}",
         "/route53/{name}/failed",

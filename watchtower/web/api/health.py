@@ -6,17 +6,19 @@ Liveness ignores the cluster. Otherwise an orchestrator would restart every peer
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Literal
 
 from aiohttp import web
 
 from watchtower.core.status import PADDING_BYTES, Snapshot
 from watchtower.core.verdicts.selfcheck import nobody_reached
-from watchtower.web.routes import json_response, route
+from watchtower.core.view import is_clock_off
+from watchtower.web.routes import BadQuery, Param, json_response, route
 
 HEALTH_JSON: Final = "application/health+json"
 TICK_GAP_MAX_S: Final = 30.0
 LOOP_LAG_WARN_S: Final = 0.5
+_FAIL: Final = Param("fail", "The HTTP status of a failed check; by default 503.", Literal["404", "503"])
 
 
 class Health:
@@ -118,6 +120,23 @@ class Health:
         what = f"in a majority: {cluster.stall_reason}" if cluster.stall_reason else "in a majority"
         sync_s = round(cluster.sync_s, 3)
         return _role_response(cluster.has_quorum, what, "", can_speak=snap.can_notify, sync_s=sync_s, **more)
+
+    @route("GET", "/writable", None, HEALTH_JSON, query=(_FAIL,), is_priority=True, also=(404, 503))
+    async def writable(self, request: web.Request) -> web.Response:
+        """200 only on a peer that can take pings and changes: ready, in a majority, and with a right clock.
+
+        [Proxies](../operations/nginx.md) choose a peer by it. With `?fail=404` it fails with 404, not 503.
+        """
+        # After a 503, nginx would avoid each peer for 10 s that it has asked during an election.
+        failed = request.query.get("fail", "503")
+        if failed not in ("404", "503"):
+            raise BadQuery("fail must be either 404 or 503")
+        snap = self._snapshot()
+        reason = snap.ready_reason or snap.cluster.stall_reason
+        if not reason and is_clock_off(snap.view.me, snap.view):
+            reason = "the clock of this peer is off"
+        doc = {"status": "fail" if reason else "pass", "output": reason}
+        return json_response(doc, status=int(failed) if reason else 200, content_type=HEALTH_JSON)
 
 
 def _joining(snap: Snapshot) -> dict[str, object]:
