@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -360,6 +361,7 @@ def _warnings(
 ) -> list[tuple[KeyPath, str]]:
     return [
         *_ineffective_conditions(content, settings),
+        *_other_prefix(settings),
         *((at, f"{written} is empty") for at, written in expansion.empty),
         *(
             (("chaos", name), f"every run is refused: {refusal.text}")
@@ -367,6 +369,17 @@ def _warnings(
             for refusal in refusals_by_file(experiment, settings)
         ),
     ]
+
+
+def _other_prefix(settings: Settings) -> Iterator[tuple[KeyPath, str]]:
+    """A peer cannot see that a proxy has removed a prefix that it was never told of."""
+    http = settings.http
+    if http.public_url and urlsplit(http.public_url).path.rstrip("/") != http.base_path.rstrip("/"):
+        yield (
+            ("http", "public_url"),
+            "its path differs from http.base_path, so links will not work; "
+            "give both the same path, and let the proxy keep it",
+        )
 
 
 def _secret_variables(tree: Table, expansion: Expansion) -> Iterator[Insertion]:

@@ -132,6 +132,7 @@ _HINTS: Final = {
 }
 _PLAIN_PATH: Final = re.compile(r"(?:/[\w.%~-]+)+", re.ASCII)
 """A browser takes `//host` and `/\\host` for another site."""
+_REDIRECTED: Final = "redirected"
 _API_PATHS: Final = ("/api/", "/-/", "/metrics")
 _HINT: Final = web.RequestKey("hint", str)
 """Names the parameters that the route does not read."""
@@ -364,6 +365,8 @@ class WebServer:
             detail = _HINTS.get(error.status, "the request cannot be answered")
             if error.status == 404 and self._is_public(request):
                 detail = "no such path; the address of a status page ends in /status/NAME"
+            if error.status == 404 and not f"{request.path}/".startswith(f"{self._base_path}/"):
+                detail = self._prefix_hint(request)
             if error.status == 413:
                 detail = f"the body is over the limit of {request[_BYTES_MAX]} bytes for this path"
             if error.status == 404 and (meant := self._meant_path(request)):
@@ -388,6 +391,10 @@ class WebServer:
         if request.method not in ("GET", "HEAD") or request.match_info.http_exception is None:
             return ""
         path = url.raw_path.rstrip("/")
+        if base and not path:
+            # A proxy that removes the prefix sends the browser here again. The mark ends that loop.
+            marked = f"{base}/?{url.raw_query_string}&{_REDIRECTED}".replace("?&", "?", 1)
+            return "" if _REDIRECTED in url.query else marked
         if path in ("", base):
             path = f"{base}/"
         elif url.raw_path == f"{base}/status" and self._access.allows(request, Scope.READ):
@@ -396,6 +403,13 @@ class WebServer:
         elif not _PLAIN_PATH.fullmatch(path) or not f"{path}/".startswith(self._page_prefixes):
             return ""
         return "" if path == url.raw_path else f"{path}?{url.raw_query_string}".removesuffix("?")
+
+    def _prefix_hint(self, request: web.Request) -> str:
+        prefix = "http.base_path" if self._is_public(request) else f"{self._base_path} (http.base_path)"
+        return (
+            f"no such path; every path begins with {prefix}. A proxy must keep that prefix: "
+            "use no slash after the address in nginx's proxy_pass, and no StripPrefix in Traefik"
+        )
 
     def _error(self, request: web.Request, error: HttpError) -> web.Response:
         if is_text_error(request.method, request.path.removeprefix(self._base_path), error.status):

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
-from support.web.world import WRITE, World, bearer, serving, world
+from support.web.world import WRITE, World, ask, bearer, serving, world
 
+from watchtower.config.loader import load
 from watchtower.core.commands import Acknowledge, SetSilence
 from watchtower.core.rules import action_links
 from watchtower.web.auth import COOKIE
@@ -130,3 +133,42 @@ def test_a_name_is_text(name: str) -> None:
     assert "<b>x</b>" not in page
     assert "\u202e" not in page
     assert "x" * 61 not in page
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "is_named"),
+    [
+        ("GET", "/?redirected", True),
+        ("GET", "//?redirected", True),
+        ("GET", "/incidents", True),
+        ("GET", "/watchtower", True),
+        ("POST", "/", True),
+        ("POST", "/ping/key/job", True),
+        ("GET", "/status/customers/", False),
+    ],
+)
+def test_a_removed_prefix_is_explained(method: str, path: str, is_named: bool) -> None:
+    """Visitors of a status page do not learn the prefix."""
+    status, _, text = ask(world(base_path="/watch"), path, method, allow_redirects=False)
+    assert (status, "A proxy must keep that prefix" in text, "/watch" in text) == (404, True, is_named)
+
+
+def test_the_redirect_to_the_base_path_ends_at_the_overview() -> None:
+    made = world(base_path="/watch")
+    status, _, page = ask(made, "/")
+    assert (status, "redirected" in re.sub(r"<[^>]*>", "", page)) == (200, False)
+    assert "prefix" not in ask(made, "/watch/nothing")[2]
+
+
+@pytest.mark.parametrize(
+    ("public", "base", "is_warned"),
+    [("/watch", "/", True), ("", "/watch", True), ("/watch/", "/watch", False), ("/", "/", False)],
+)
+def test_the_public_url_must_end_in_the_base_path(
+    tmp_path: Path, public: str, base: str, is_warned: bool
+) -> None:
+    (file := tmp_path / "watchtower.yaml").write_text(
+        f"http: {{public_url: '{PUBLIC}{public}', base_path: {base}}}"
+    )
+    cautions = load(file, peer=None, environ={}).cautions
+    assert any("http.public_url: its path differs" in one for one in cautions) is is_warned
