@@ -24,7 +24,7 @@ SITES = "server { listen {0}; return 200 primary; } server { listen {1}; return 
 def _recipe(folder: Path, cluster: Cluster, sites: list[int]) -> str:
     (text,) = blocks("haproxy", ROOT / "docs" / "reference" / "status-url.md")
     text = text.replace("8079", str(free_port())).replace("shop.pem", "watch.pem")
-    text = localized(text, folder, [*cluster.http.values()] * 2)
+    text = localized(text, folder, [*cluster.http.values()])
     for address, port in zip(("10.0.5.10:80", "10.0.6.10:80"), sites, strict=True):
         text = text.replace(address, f"127.0.0.1:{port}")
     return text

@@ -11,10 +11,10 @@ from support.cluster.processes import Cluster, running
 from support.ports import free_ports
 from support.servers.daemons import nginx
 from support.web.chromium import chromium, chromium_path
+from support.web.proxies import GUIDE, blocks, localized, with_locations
 
 pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(120)]
 
-GUIDE = Path(__file__).parents[2] / "docs/guide/status-pages.md"
 FRAME = """new Promise(done => document.body.replaceChildren(
     Object.assign(document.createElement('iframe'), {src: '%s', onload: () => done()})))"""
 
@@ -33,10 +33,12 @@ def test_only_listed_sites_can_frame_a_page(tmp_path: Path) -> None:
     cluster.command_version = 0  # its query knows no base path
     file, peer = cluster.file("a"), f"http://127.0.0.1:{cluster.http['a']}"
     file.write_text(file.read_text().replace("listen:", "base_path: /watch\n  listen:"))
-    location = re.findall(r"location / \{.*?\}", GUIDE.read_text(), re.DOTALL)[0]
-    plain, below_base = re.findall(r"http://watchtower[\w/]+", location)
-    location = location.replace(plain, below_base).replace("http://watchtower", peer)
-    servers = f"""server {{ listen 127.0.0.1:{public}; {location} }}
+    (location,) = blocks("nginx", GUIDE)
+    plain, below_base = re.findall(r"[\w/]+\$uri", location)
+    recipe = localized(
+        with_locations(location.replace(plain, below_base, 1)), tmp_path, [cluster.http["a"]] * 3
+    )
+    servers = f"""{recipe.replace("{0} ssl", f"127.0.0.1:{public}")}
         server {{ listen {{0}}; listen 127.0.0.1:{listed}; listen 127.0.0.1:{other}; return 200 site; }}"""
 
     async def browse() -> None:

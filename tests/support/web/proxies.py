@@ -13,6 +13,8 @@ from support.servers.daemons import nginx, running
 from support.servers.targets import Authority
 
 MANUAL = ROOT / "docs" / "operations" / "nginx.md"
+GUIDE = ROOT / "docs" / "guide" / "status-pages.md"
+LOOPBACK = ("127.0.0.1",) * 3
 DEBIAN_DEFAULTS = (
     "defaults\n mode http\n timeout connect 5000\n timeout client 50000\n timeout server 50000\n"
 )
@@ -28,13 +30,13 @@ def with_locations(lines: str) -> str:
     return re.sub(r"  location / \{.*?\}\n", lambda _: lines, blocks("nginx")[0], flags=re.DOTALL)
 
 
-def localized(text: str, folder: Path, ports: Sequence[int]) -> str:
-    """`text` with the peers at `ports` of loopback, its files in `folder`, and {0} as its own address."""
+def localized(text: str, folder: Path, ports: Sequence[int], hosts: Sequence[str] = LOOPBACK) -> str:
+    """`text` with the three peers at `ports`, its files in `folder`, and {0} as its own address."""
     pem = Authority(folder).pem("127.0.0.1").read_bytes()
     for kind in ("crt", "key", "pem"):
         (folder / f"watch.{kind}").write_bytes(pem)
-    for address, port in zip(re.findall(r"\S+:8080", text), ports, strict=True):
-        text = text.replace(address, f"127.0.0.1:{port}")
+    for address, host, port in zip(dict.fromkeys(re.findall(r"\S+:8080", text)), hosts, ports, strict=True):
+        text = text.replace(address, f"{host}:{port}")
     text, listeners = re.subn(r" :?443 ssl", " {0} ssl", text)
     assert listeners == 1
     return re.sub(r"/etc/(nginx|haproxy)/", f"{folder}/", text)
