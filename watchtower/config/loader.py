@@ -375,11 +375,8 @@ def _other_prefix(settings: Settings) -> Iterator[tuple[KeyPath, str]]:
     """A peer cannot see that a proxy has removed a prefix that it was never told of."""
     http = settings.http
     if http.public_url and urlsplit(http.public_url).path.rstrip("/") != http.base_path.rstrip("/"):
-        yield (
-            ("http", "public_url"),
-            "its path differs from http.base_path, so links will not work; "
-            "give both the same path, and let the proxy keep it",
-        )
+        hint = "give both the same path, and let the proxy keep it"
+        yield ("http", "public_url"), f"its path differs from http.base_path, so links will not work; {hint}"
 
 
 def _secret_variables(tree: Table, expansion: Expansion) -> Iterator[Insertion]:
