@@ -30,7 +30,7 @@ _TEXTS = map("post-{}".format, count())
 POSTS = "/status-pages/customers/posts"
 SIGNED_IN = """server {
   listen {1};
-  add_header X-Auth-Request-Email jane; add_header Remote-User jane;
+  add_header X-Auth-Request-Email jane; add_header Remote-User jane; add_header Set-Cookie session=2;
   if ($http_cookie) { return 204; }
   add_header Location /sign-in always;
   return 401;
@@ -131,6 +131,26 @@ def _failed(fault: str, cluster: Cluster, networks: Networks) -> Iterator[None]:
         networks.repair()
 
 
+def _passes_requests_on(proxy: Proxy) -> None:
+    """Logins, escapes, event streams and large bodies survive the choice of a peer."""
+    proxy.log_in()
+    assert (proxy.ask("/", is_user=False)[0] == 200) is (proxy.name in ("haproxy", "nginx")), proxy.name
+    assert ("session=2" in proxy.ask("/", "--head")[1]) is (proxy.name == "oauth2-proxy")
+    assert proxy.ask("", "--location")[0] == 200
+    assert "a?b" in proxy.ask("/api/v1/services/a%3Fb")[1]
+    status, events = proxy.ask("/api/v1/events", "-m", "2")
+    assert (status, bool(events)) == (200, True), proxy.name
+    (large := proxy.folder / "large").write_text("x" * 900_000)
+    proxy.ping(f"--data-binary @{large}")
+
+
+def _shows_only_the_page(proxy: Proxy) -> None:
+    assert proxy.ask("/status.json", is_user=False)[0] == 200
+    for path in ("/api/v1/services/a%0Ab", "/x/../api/v1/status", "/.watchtower-any"):
+        status, text = proxy.ask(path, "--path-as-is", is_user=False)
+        assert (status, "status page" in text or "nginx" in text) == (404, True), (path, text)
+
+
 def _shows_current_data(proxy: Proxy) -> bool:
     status, page = proxy.public_page()
     return status == 200 and "All systems operational" in page
@@ -200,14 +220,8 @@ def test_any_one_peer_may_fail_and_pages_outlast_the_majority(
         stack.enter_context(running(cluster, timeout_s=WITHIN_S))
         proxies = [stack.enter_context(_proxy(name, tmp_path / name, cluster, base)) for name in names]
         users = [one for one in proxies if one.name != "public"]
-        for proxy in users:
-            proxy.log_in()
-            is_open = proxy.ask("/", is_user=False)[0] == 200
-            assert is_open is (proxy.name in ("haproxy", "nginx")), proxy.name
-        for proxy in (one for one in proxies if one.name == "public"):
-            for path in ("/api/v1/services/a%0Ab", "/x/../api/v1/status", "/.watchtower-any"):
-                status, text = proxy.ask(path, "--path-as-is", is_user=False)
-                assert (status, "status page" in text or "nginx" in text) == (404, True), (path, text)
+        for proxy in proxies:
+            (_shows_only_the_page if proxy.name == "public" else _passes_requests_on)(proxy)
 
         for fault in faults:
             wait_for(lambda: all(one.peer() == "a" for one in users), WITHIN_S, "all prefer a")
