@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import os
 import secrets
 import signal
 from collections.abc import Callable, Mapping
@@ -50,6 +51,7 @@ from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
 from watchtower.outbound import patches
+from watchtower.peer.last_resort import READY_PEERS_VARIABLE, LastResort
 from watchtower.peer.lookahead import looking_ahead, restore_addresses
 from watchtower.peer.other_peers import OtherPeers
 from watchtower.peer.parts import Parts, ProbeScheduler
@@ -350,11 +352,13 @@ def _control(
     slack: SocketMode,
 ) -> Control:
     """The operations that the HTTP API may perform on this peer."""
+    ready_name = os.environ.get(READY_PEERS_VARIABLE, "")
     return Control(
         submit=cluster.submit,
         reload=partial(follower.reload, peer.reload),
         knowledge=follower.knowledge,
         host_token=HostTokenFile(peer.settings()).read,
+        is_last_resort=LastResort(peer.settings, ready_name).is_needed,
         probe_now=scheduler.probe_now,
         transfer=cluster.transfer,
         backup=partial(_backup, texts, shared),

@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: fa300a00ba918b36
+# Checksum: 63f9fc6a584bdd29
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -75,13 +75,25 @@ spec:
     - name: http
       port: 8080
 ---
+# Its DNS name tells a peer without a majority whether the others have failed, or it is cut off from them.
+apiVersion: v1
+kind: Service
+metadata:
+  name: watchtower-ready
+  namespace: "watchtower"
+spec:
+  clusterIP: None
+  selector: {app.kubernetes.io/name: watchtower}
+  ports:
+    - {name: http, port: 8080}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: watchtower
   namespace: "watchtower"
   annotations:
-    checksum/pod: "70c5befb93ae72c51878710743f67329062b2ed6e8c54f57c0503840519e5938"
+    checksum/pod: "6142f8f16630bfec7e5ab124810de5146f03a8c666b07482d522c20e204aba78"
 spec:
   serviceName: peers
   replicas: 3
@@ -133,6 +145,7 @@ spec:
             - name: WATCHTOWER_PEER
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - {name: WATCHTOWER_READY_PEERS, value: watchtower-ready.watchtower.svc.cluster.local}
             # For the commands of `kubectl exec`.
             - {name: WATCHTOWER_CONFIG, value: /etc/watchtower/watchtower.yaml}
           envFrom:
@@ -153,12 +166,15 @@ spec:
             # With the default of 3, a peer would be restarted while `chaos run kill-alerter` freezes it.
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            # Without a majority one peer stays ready, so that the Service still has the pages.
+            httpGet: {path: "/readyz?last_resort=1", port: http}
             # A restarted peer has no votes until it has probed. Use the interval of your slowest service.
             # Node drains ignore minReadySeconds, as do the rollouts of Parallel pods in older versions of Kubernetes.
             initialDelaySeconds: 60
-            periodSeconds: 5
-            timeoutSeconds: 5
+            # A peer that fails must leave the Service before a job has used up the retries of its ping.
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 2
           # With a CPU limit, a throttled peer is unhealthy and loses its votes.
           resources:
             limits:

@@ -106,12 +106,13 @@ def test_the_released_manifest_is_updated_and_then_adopted(plane: ControlPlane) 
     prepare(plane, "watchtower")
     plane.run("kubectl", "apply", "-f", ROOT / "tests/unit/deploy/released-manifest.yaml")
     assert sorted(scheduled(plane, "watchtower", 3).values()) == sorted(ZONES)
-    assert "created" not in plane.run("kubectl", "apply", "-f", MANIFEST)
+    applied = plane.run("kubectl", "apply", "-f", MANIFEST)
+    assert re.findall(r"(\S+) created", applied) == ["service/watchtower-ready"]
     adopt = ("helm", "install", "watchtower", CHART, "-n", "watchtower", "--values", VALUES, IMAGE)
     plane.run(*adopt, "--take-ownership", "--server-side=false")
     assert "watchtower:v1" in str(plane.get("watchtower", "statefulsets")["watchtower"]["spec"])
     assert upgrade(plane, "watchtower", peers=5, onePeerPerZone=False, config=CONFIG) == ""
-    assert list(plane.get("watchtower", "services")) == ["peers", "watchtower"]
+    assert list(plane.get("watchtower", "services")) == ["peers", "watchtower", "watchtower-ready"]
 
 
 def test_nine_peers_run_in_the_zones_of_their_file(plane: ControlPlane, tmp_path: Path) -> None:
@@ -352,7 +353,9 @@ def test_real_peers_start_and_follow_upgrades(plane: ControlPlane, release: Rele
     peers = release.read("status")["peers"]
     assert {peer["name"]: peer["zone"] for peer in peers} == scheduled(plane, "live", 6)
     plane.run("helm", "rollback", "watchtower", "-n", "live")  # this bypasses the chart's checks
-    wait_for(lambda: kubelet.sync() or not kubelet.ready, 60, "the loss of the majority", 0.5)
+    release.until(lambda: not kubelet.fetch("0", "/quorum") and len(kubelet.ready) == 1, "the last resort")
+    (budget,) = plane.get("live", "poddisruptionbudgets").values()
+    assert budget["status"]["disruptionsAllowed"] == 0
     release.change(peers=6)
     assert len(release.read("cluster")["members"]) == 6
     assert "only 3 ready peers of 6 would stay" in upgrade(plane, "live", peers=3)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Sequence
 from typing import Final
 
 import aiohttp
@@ -53,6 +54,12 @@ class OtherPeers:
         async with self._session(peer, sockets=small_packet_socket, timeout_s=SLOW_TIMEOUT_S) as session:
             return await _query(session, peer)
 
+    async def ask_majority(self, peers: Sequence[PeerSettings], timeout_s: float) -> dict[str, bool]:
+        """Whether each peer that responds in time has a majority."""
+        async with self._session(*peers, timeout_s=timeout_s) as session:
+            answers = await asyncio.gather(*(_query(session, peer, "/quorum") for peer in peers))
+        return {peer.name: doc.status == "pass" for peer, doc in zip(peers, answers, strict=True) if doc}
+
     async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
         """The peers that do not respond within TIMEOUT_S if request and response fill whole packets."""
         others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
@@ -87,8 +94,10 @@ class OtherPeers:
         )
 
 
-async def _query(session: aiohttp.ClientSession, peer: PeerSettings) -> QuorumDoc | None:
-    url = f"{peer.http_url.rstrip('/')}/quorum?alerts=1&posted=1"
+async def _query(
+    session: aiohttp.ClientSession, peer: PeerSettings, path: str = "/quorum?alerts=1&posted=1"
+) -> QuorumDoc | None:
+    url = peer.http_url.rstrip("/") + path
     try:
         async with session.get(url, allow_redirects=False) as response:
             if response.headers.get(PEER_HEADER) != peer.name:

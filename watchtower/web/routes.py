@@ -178,6 +178,7 @@ class Control:
     infer: Callable[[], Awaitable[Inferences]] = _no_inferences
     can_mention: Callable[[Channel], bool] = lambda _: False
     knowledge: Callable[[], Knowledge] = lambda: Knowledge.KNOWN
+    is_last_resort: Callable[[], Awaitable[bool]] | None = None
     host_token: Callable[[], Awaitable[HostToken | None]] | None = None
 
 

@@ -165,7 +165,7 @@ class WebServer:
         self._status, self._stream = status, stream
         incidents, silences = IncidentsApi(snapshot, control), SilencesApi(snapshot, control)
         templates = Templates(status, self._access, self._base_path)
-        self._health = Health(snapshot)
+        self._health = Health(snapshot, control.is_last_resort)
         self._exchange = HistoryExchange(snapshot, control)
         self._doctor = DoctorExchange(snapshot, control)
         self._metrics = Metrics(snapshot, stream, self._counters)

@@ -60,18 +60,19 @@ def test_a_proxy_is_sent_only_to_a_peer_that_can_write() -> None:
     made = world(anonymous_read=False)
     assert [_ask(made, path)[0] for path in ("/writable", "/writable?fail=404")] == [200, 200]
     snap = made.snap
-    offsets = {"b": 600.0, "c": 600.0}
+    offsets = {"b": (600.0,), "c": (600.0,)}
     for change, reason in (
         ({"ready_reason": "drained"}, "drained"),
         (
             {"cluster": replace(snap.cluster, stall=Stall(reason="no progress", for_s=20.0))},
             "no progress",
         ),
-        ({"view": replace(snap.view, clock_offset_s=offsets)}, "the clock of this peer is off"),
+        ({"view": replace(snap.view, clock_samples_s=offsets)}, "the clock of this peer is off"),
     ):
         made.snap = replace(snap, **change)
         assert _ask(made, "/writable") == (503, {"status": "fail", "output": reason})
         assert _ask(made, "/writable?fail=404")[0] == 404
+        assert _ask(made, "/readyz?last_resort=1")[0] == 503
     assert ask(made, "/writable?fail=200")[0] == 400
 
 

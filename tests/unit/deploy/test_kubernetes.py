@@ -15,7 +15,7 @@ from watchtower.core.rules.chaos_builtin import FREEZE_S
 from watchtower.core.settings import DEFAULT_INTERVAL_S
 
 TEXT = MANIFEST.read_text(encoding="utf-8")
-BUDGET, CONFIG_MAP, PEERS, PAGES, STATEFUL_SET = YAML(typ="safe", pure=True).load_all(TEXT)
+BUDGET, CONFIG_MAP, PEERS, PAGES, READY, STATEFUL_SET = YAML(typ="safe", pure=True).load_all(TEXT)
 SPEC = STATEFUL_SET["spec"]
 (CONTAINER,) = SPEC["template"]["spec"]["containers"]
 
@@ -28,9 +28,9 @@ def validate(path: Path, version: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("version", ["1.30", "1.37"])
 def test_the_manifest_fits_the_schema(version: str) -> None:
-    """Each of the five objects is checked, and is valid."""
+    """Each of the six objects is checked, and is valid."""
     done = validate(MANIFEST, version)
-    assert (done.returncode, done.stdout.count("passed for resource")) == (0, 5), done.stdout + done.stderr
+    assert (done.returncode, done.stdout.count("passed for resource")) == (0, 6), done.stdout + done.stderr
 
 
 def test_the_schema_refuses_a_misspelt_key(tmp_path: Path) -> None:
@@ -58,12 +58,12 @@ def test_each_pod_is_a_peer_at_its_dns_name(tmp_path: Path) -> None:
 def test_a_majority_can_form_and_is_kept() -> None:
     """Pods find each other before they are ready, leave one at a time, and outlive a loss of quorum."""
     labels = SPEC["template"]["metadata"]["labels"]
-    assert PEERS["spec"]["selector"] == PAGES["spec"]["selector"] == labels
+    assert PEERS["spec"]["selector"] == PAGES["spec"]["selector"] == READY["spec"]["selector"] == labels
     assert BUDGET["spec"] == {"maxUnavailable": 1, "selector": {"matchLabels": labels}}
     assert SPEC["podManagementPolicy"] == "Parallel"
     assert PEERS["spec"]["publishNotReadyAddresses"]
     paths = [CONTAINER[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")]
-    assert paths == ["/livez", "/livez", "/readyz"]
+    assert paths == ["/livez", "/livez", "/readyz?last_resort=1"]
     assert CONTAINER["readinessProbe"]["initialDelaySeconds"] >= DEFAULT_INTERVAL_S
 
 
@@ -90,4 +90,6 @@ def test_the_manifest_can_replace_the_released_one() -> None:
             found[one["kind"], one["metadata"]["namespace"], one["metadata"]["name"]] = content
         return found
 
-    assert lasting(TEXT) == lasting(Path(__file__).with_name("released-manifest.yaml").read_text())
+    now = lasting(TEXT)
+    del now["Service", "watchtower", READY["metadata"]["name"]]
+    assert now == lasting(Path(__file__).with_name("released-manifest.yaml").read_text())

@@ -5,27 +5,31 @@ Liveness ignores the cluster. Otherwise an orchestrator would restart every peer
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, Literal
 
 from aiohttp import web
 
 from watchtower.core.status import PADDING_BYTES, Snapshot
-from watchtower.core.verdicts.selfcheck import nobody_reached
+from watchtower.core.verdicts.selfcheck import NO_QUORUM, nobody_reached
 from watchtower.core.view import is_clock_off
 from watchtower.web.routes import BadQuery, Param, json_response, route
 
 HEALTH_JSON: Final = "application/health+json"
 TICK_GAP_MAX_S: Final = 30.0
 LOOP_LAG_WARN_S: Final = 0.5
+_LAST_RESORT: Final = Param("last_resort", "Follow `/writable`, but pass on one peer if none has a majority.")
 _FAIL: Final = Param("fail", "The HTTP status of a failed check; by default 503.", Literal["404", "503"])
 
 
 class Health:
     """Handlers of the health checks."""
 
-    def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
+    def __init__(
+        self, snapshot: Callable[[], Snapshot], is_last_resort: Callable[[], Awaitable[bool]] | None
+    ) -> None:
         self._snapshot = snapshot
+        self._is_last_resort = is_last_resort
 
     @route("GET", "/livez", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def livez(self, _request: web.Request) -> web.Response:
@@ -43,10 +47,12 @@ class Health:
             {"raft:tick_gap": [raft], "app:loop_lag": [loop]},
         )
 
-    @route("GET", "/readyz", None, HEALTH_JSON, is_priority=True, also=(503,))
-    async def readyz(self, _request: web.Request) -> web.Response:
+    @route("GET", "/readyz", None, HEALTH_JSON, query=(_LAST_RESORT,), is_priority=True, also=(503,))
+    async def readyz(self, request: web.Request) -> web.Response:
         """200 when this peer takes part in the cluster; otherwise 503 with the reason in `output`."""
         snap = self._snapshot()
+        if _LAST_RESORT.name in request.query:
+            return await self._writable_or_last_resort(snap)
         cluster = snap.cluster
         quorum = _check("pass" if cluster.has_quorum else "warn", "", cluster.leader)
         undeliverable = nobody_reached(snap)
@@ -76,6 +82,15 @@ class Health:
         return _health(
             snap, status, snap.ready_reason or warning, checks, config=config, **namesakes, **_joining(snap)
         )
+
+    async def _writable_or_last_resort(self, snap: Snapshot) -> web.Response:
+        reason, cluster = _unwritable(snap), snap.cluster
+        # A peer that is stopping, or has never joined, has no pages to offer.
+        has_pages = snap.ready_reason in ("", NO_QUORUM, f"disk: {cluster.trouble}")
+        is_candidate = reason and has_pages and not cluster.has_quorum
+        if is_candidate and self._is_last_resort and await self._is_last_resort():
+            return _health(snap, "warn", f"{reason}; no other peer serves the pages", {})
+        return _health(snap, "fail" if reason else "pass", reason, {})
 
     @route("GET", "/-/healthy", None, "text/plain", is_priority=True, also=(503,))
     @route("GET", "/-/ready", None, "text/plain", is_priority=True, also=(503,))
@@ -131,12 +146,15 @@ class Health:
         failed = request.query.get("fail", "503")
         if failed not in ("404", "503"):
             raise BadQuery("fail must be either 404 or 503")
-        snap = self._snapshot()
-        reason = snap.ready_reason or snap.cluster.stall_reason
-        if not reason and is_clock_off(snap.view.me, snap.view):
-            reason = "the clock of this peer is off"
+        reason = _unwritable(self._snapshot())
         doc = {"status": "fail" if reason else "pass", "output": reason}
         return json_response(doc, status=int(failed) if reason else 200, content_type=HEALTH_JSON)
+
+
+def _unwritable(snap: Snapshot) -> str:
+    """Why pings and changes should go to another peer, or ""."""
+    clock = "the clock of this peer is off" if is_clock_off(snap.view.me, snap.view) else ""
+    return snap.ready_reason or snap.cluster.stall_reason or clock
 
 
 def _joining(snap: Snapshot) -> dict[str, object]:

@@ -46,3 +46,14 @@ spec:
       {{- if and $service.nodePort (ne $service.type "ClusterIP") }}
       nodePort: {{ int $service.nodePort }}
       {{- end }}
+---
+# Its DNS name tells a peer without a majority whether the others have failed, or it is cut off from them.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "watchtower.metadata" (list . (print $name "-ready")) | nindent 2 }}
+spec:
+  clusterIP: None
+  selector: {{ include "watchtower.selector" . }}
+  ports:
+    - {name: http, port: 8080}

@@ -46,6 +46,7 @@ spec:
         - name: WATCHTOWER_PEER
           valueFrom:
             fieldRef: {fieldPath: metadata.name}
+        - {name: WATCHTOWER_READY_PEERS, value: {{ $name }}-ready.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}}
         # For the commands of `kubectl exec`.
         - {name: WATCHTOWER_CONFIG, value: /etc/watchtower/watchtower.yaml}
         {{- with .Values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
@@ -67,12 +68,15 @@ spec:
         # With the default of 3, a peer would be restarted while `chaos run kill-alerter` freezes it.
         failureThreshold: 6
       readinessProbe:
-        httpGet: {path: /readyz, port: http}
+        # Without a majority one peer stays ready, so that the Service still has the pages.
+        httpGet: {path: "/readyz?last_resort=1", port: http}
         # A restarted peer has no votes until it has probed. Use the interval of your slowest service.
         # Node drains ignore minReadySeconds, as do the rollouts of Parallel pods in older versions of Kubernetes.
         initialDelaySeconds: {{ int .Values.readyAfterSeconds }}
-        periodSeconds: 5
-        timeoutSeconds: 5
+        # A peer that fails must leave the Service before a job has used up the retries of its ping.
+        periodSeconds: 1
+        timeoutSeconds: 3
+        failureThreshold: 2
       # With a CPU limit, a throttled peer is unhealthy and loses its votes.
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
