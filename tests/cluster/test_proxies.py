@@ -137,7 +137,7 @@ def _passes_requests_on(proxy: Proxy) -> None:
     assert (proxy.ask("/", is_user=False)[0] == 200) is (proxy.name in ("haproxy", "nginx")), proxy.name
     assert ("session=2" in proxy.ask("/", "--head")[1]) is (proxy.name == "oauth2-proxy")
     assert proxy.ask("", "--location")[0] == 200
-    assert "a?b" in proxy.ask("/api/v1/services/a%3Fb")[1]
+    assert [proxy.ask(f"/api/v1/services/shop{end}")[0] for end in ("?a=b", "%3Fa=b")] == [200, 404]
     status, events = proxy.ask("/api/v1/events", "-m", "2")
     assert (status, bool(events)) == (200, True), proxy.name
     (large := proxy.folder / "large").write_text("x" * 900_000)
