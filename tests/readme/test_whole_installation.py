@@ -91,7 +91,7 @@ def _set_up_proxy(hosts, networks):
     )
     hosts.output(OWN, "sudo cat /etc/nginx/watch.crt | sudo tee -a /etc/ssl/certs/ca-certificates.crt")
     hosts.output(OWN, "sudo tee -a /etc/hosts", f"{networks.address[OWN]} {NAME}\n")
-    hosts.output(OWN, re.search("`(printf .*?)` adds a user", login)[1], "open-sesame\n" * 2)
+    hosts.output(OWN, blocks(login)[0], "open-sesame\n" * 2)
     hosts.output(OWN, "sudo systemctl start nginx")
 
     added = keys.partition("http:\n")[2].replace("10.0.1.5", networks.address[OWN])
