@@ -49,19 +49,26 @@ def test_nothing_is_lost_with_all_disks(tmp_path, monkeypatch, measured):
         wait_for(lambda: "3 of 3 peers active" in _status(hosts), 90, "the restored peers")
         blog.status = 503
         wait_for(lambda: "[DOWN] My Blog" in team.read_text(), 180, "the alert in the browser's channel")
-        assert "Outage" in hosts.output(OWN, f"curl -fsS https://{NAME}/status/public")
+        assert "Outage" in _public_page(hosts)
         blog.status = 200
         wait_for(lambda: "[RECOVERED] My Blog" in team.read_text(), 180, "the recovery")
         assert _status(hosts).startswith("WATCHTOWER OK - 4 services up")
         for file in (team, site.alerts):
-            subjects = re.findall(r"(?m)^\[(\w+)\] (peer[ /]\w|\w+)", file.read_text().replace("/", " "))
-            expected = [f"peer {cut_off}", "My"]
+            # The others are about revisions, and the notices of the peer that was cut off.
+            subjects = re.findall(r"(?m)^\[(?!CONFIG|prod)(\w+)\] (peer \w|My Blog|.*)", file.read_text())
+            expected = [f"peer {cut_off}", "My Blog"]
             assert subjects == [(word, one) for one in expected for word in ("DOWN", "RECOVERED")]
         _pull(hosts)
 
 
 def _status(hosts):
     return hosts.run("a", "sudo watchtower status").stdout
+
+
+def _public_page(hosts):
+    """The row of the browser's service, as a customer sees it."""
+    page = hosts.run(OWN, f"curl -fsS https://{NAME}/status/public").stdout
+    return page.partition(">My Blog<")[2][:300]
 
 
 def _use_own_browser(stack, monkeypatch, proxy_address):
@@ -122,7 +129,7 @@ async def _add_in_browser(hosts, channel_url, blog_url):
         await press(tab, "Save", "go to My Blog", name="My Blog", url=blog_url)
         await press(tab, "Add a service", "What to watch")
         await press(tab, "Heartbeat", "Period or schedule")
-        await press(tab, "Save", "go to Job", name="Job", heartbeat="10s", grace=f"{JOB_LIMIT_S - 10}s")
+        await press(tab, "Save", "the ping address of Job", name="Job", heartbeat="10s", grace=f"{JOB_LIMIT_S - 10}s")
         await press(tab, "Add a status page", "What customers see")
         await tab.evaluate("document.querySelector('[name=services][value=my-blog]').click()")
         await press(tab, "Save", "open the public page", name="Public")
@@ -166,7 +173,6 @@ def _back_up_from_cron(hosts):
 def _cut_off_the_peer_in_use(site):
     """The proxy still reaches it. Pings, a change and the public page go on."""
     hosts = site.hosts
-    page = f"curl -fsS -i https://{NAME}/status/public"
     name = re.search(
         r"(?i)X-Watchtower-Peer: (\w)",
         hosts.run(OWN, f"curl -sS -i --user jane:open-sesame https://{NAME}/livez").stdout,
@@ -181,7 +187,7 @@ def _cut_off_the_peer_in_use(site):
     enough = len(pings()) + 2 * JOB_LIMIT_S // PINGS_EVERY_S
     wait_for(lambda: len(pings()) >= enough, 300, "pings for twice the job's limit", every_s=2)
     assert set(pings()) == {"0"}
-    assert "Operational" in hosts.output(OWN, page)
+    assert "Operational" in _public_page(hosts)
 
     async def silence():
         async with _logged_in(hosts) as tab:
