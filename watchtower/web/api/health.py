@@ -11,7 +11,8 @@ from typing import Final, Literal
 from aiohttp import web
 
 from watchtower.core.status import PADDING_BYTES, Snapshot
-from watchtower.core.verdicts.selfcheck import NO_QUORUM, nobody_reached
+from watchtower.core.verdicts.quorum import NO_QUORUM
+from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.core.view import is_clock_off
 from watchtower.web.routes import BadQuery, Param, json_response, route
 
