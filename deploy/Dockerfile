@@ -31,9 +31,8 @@ VOLUME /var/lib/watchtower
 EXPOSE 7700 8080
 STOPSIGNAL SIGTERM
 # Alive means that the peer answers; services that are down must not get their monitor restarted.
-# It ignores http_proxy, which is meant for probes and channels.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
-    CMD ["python", "-c", "import urllib.request as u; u.build_opener(u.ProxyHandler({})).open('http://127.0.0.1:8080/livez', timeout=4)"]
+    CMD ["python", "-P", "-m", "watchtower.healthcheck"]
 ENTRYPOINT ["watchtower"]
 # Which peer this is comes from WATCHTOWER_PEER.
 CMD ["run", "--config", "/etc/watchtower/watchtower.yaml"]

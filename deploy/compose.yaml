@@ -25,17 +25,17 @@ services:
     <<: *peer
     build: {context: .., dockerfile: deploy/Dockerfile}
     pull_policy: build
-    environment: {WATCHTOWER_PEER: a}
+    environment: {WATCHTOWER_PEER: a, WATCHTOWER_CONFIG: /etc/watchtower/watchtower.yaml}
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["./watchtower.compose.yaml:/etc/watchtower/watchtower.yaml:ro", "a:/var/lib/watchtower"]
   b:
     <<: *peer
-    environment: {WATCHTOWER_PEER: b}
+    environment: {WATCHTOWER_PEER: b, WATCHTOWER_CONFIG: /etc/watchtower/watchtower.yaml}
     ports: ["127.0.0.1:8082:8080"]
     volumes: ["./watchtower.compose.yaml:/etc/watchtower/watchtower.yaml:ro", "b:/var/lib/watchtower"]
   c:
     <<: *peer
-    environment: {WATCHTOWER_PEER: c}
+    environment: {WATCHTOWER_PEER: c, WATCHTOWER_CONFIG: /etc/watchtower/watchtower.yaml}
     ports: ["127.0.0.1:8083:8080"]
     volumes: ["./watchtower.compose.yaml:/etc/watchtower/watchtower.yaml:ro", "c:/var/lib/watchtower"]
 

@@ -12,7 +12,7 @@ import re
 import resource
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property, partial
 from itertools import count
 from typing import Any, Final, cast
@@ -21,6 +21,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
+from watchtower import healthcheck
 from watchtower.clock import until_tick
 from watchtower.core.model import State
 from watchtower.core.rules.access import PEER_HEADER
@@ -513,6 +514,7 @@ class Listener:
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self.connections_max = min(CONNECTIONS_MAX, files // 2)
         self._sockets: list[socket.socket] = []
+        self._published = ExitStack()
         self._admissions = TaskSupervisor()
         self._arriving = 0
         self._idle: dict[web.RequestHandler, None] = {}
@@ -550,6 +552,8 @@ class Listener:
             self._add_ipv4()
         for listening in self._sockets:
             self._listen(listening)
+        # With `::`, the last socket is that of IPv4. A container's loopback often has no IPv6 address.
+        healthcheck.publish(self._sockets[-1].getsockname()[0], self.port, self._published)
 
     def _add_ipv4(self) -> None:
         """Listen on a separate IPv4 socket, so that clients keep their IPv4 addresses."""
@@ -593,6 +597,7 @@ class Listener:
             self._loop.add_reader(listening, self._accept, listening)
 
     def _close(self) -> None:
+        self._published.close()
         sockets, self._sockets = self._sockets, []
         for listening in sockets:
             self._loop.remove_reader(listening)

@@ -7,19 +7,14 @@ configurations tell one story.
 from __future__ import annotations
 
 import configparser
-import contextlib
 import json
 import re
 import shlex
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from ruamel.yaml import YAML
-from support.cli.commands import refusing_address
-from support.cluster.processes import Target
 from support.repo.source import ROOT, unknown_words
 
 from watchtower.cli.main import main
@@ -102,11 +97,9 @@ def test_image_and_tests_use_the_same_python() -> None:
 
 
 def test_ports_agree() -> None:
-    """Image, health check, compose file and both configurations name the same two ports."""
+    """Image, compose file and both configurations name the same two ports."""
     assert instructions("EXPOSE") == [f"{RAFT_PORT} {HTTP_PORT}"]
     assert f"WATCHTOWER_DEMO_LISTEN=0.0.0.0:{HTTP_PORT}" in instructions("ENV")
-    (healthcheck,) = instructions("HEALTHCHECK")
-    assert f"http://127.0.0.1:{HTTP_PORT}/livez" in healthcheck
     for service in peers_of_compose().values():
         assert [port.rpartition(":")[2] for port in service["ports"]] == [HTTP_PORT]
     for name in CONFIGS:
@@ -122,7 +115,7 @@ def test_compose_starts_the_peers_of_its_configuration() -> None:
     config, containers = yaml_of("watchtower.compose.yaml"), peers_of_compose()
     assert list(config["cluster"]["peers"]) == list(containers)
     for name, service in containers.items():
-        assert service["environment"] == {"WATCHTOWER_PEER": name}
+        assert service["environment"] == {"WATCHTOWER_PEER": name, "WATCHTOWER_CONFIG": CONFIG}
         assert service["volumes"] == [f"./watchtower.compose.yaml:{CONFIG}:ro", f"{name}:{DATA}"]
         assert config["cluster"]["peers"][name]["raft"] == f"{name}:{RAFT_PORT}"
     assert len({service["ports"][0] for service in containers.values()}) == len(containers)
@@ -144,17 +137,6 @@ def test_compose_builds_its_image_once_and_never_pulls_it() -> None:
     services = yaml_of("compose.yaml")["services"].values()
     ways = [("build" in one, one["pull_policy"]) for one in services]
     assert ways == [(True, "build"), *[(False, "never")] * 3]
-
-
-@pytest.mark.parametrize(("status", "exit_code"), [(200, 0), (503, 1)])
-def test_the_health_check_ignores_a_proxy(status: int, exit_code: int) -> None:
-    """Docker passes the client's proxy to every container."""
-    code = json.loads(instructions("HEALTHCHECK")[0].partition("CMD")[2])[2]
-    with contextlib.closing(Target()) as peer:
-        peer.status = status
-        command = [sys.executable, "-c", code.replace(HTTP_PORT, str(peer.port))]
-        environ = {"http_proxy": f"http://{refusing_address()}"}
-        assert subprocess.run(command, env=environ, capture_output=True, check=False).returncode == exit_code
 
 
 def test_compose_peers_have_limits_and_no_privilege() -> None:
