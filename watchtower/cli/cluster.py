@@ -158,7 +158,11 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
 @click.option(
     "--strict", is_flag=True, help="Write nothing and exit with 1 if a restore would lack anything."
 )
-@click.option("--secrets-key", type=FILE, help="Include the secrets, encrypted with the key in this file.")
+@click.option(
+    "--secrets-key",
+    type=FILE,
+    help="Include the secrets, encrypted with the key in this file; `-` is standard input.",
+)
 @client_options
 def backup(
     *, file: Path, force: bool, strict: bool, secrets_key: Path | None, client: Client, as_json: bool

@@ -99,7 +99,11 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
 
 @click.command
 @click.argument("file", type=FILE)
-@click.option("--secrets-key", type=FILE, help="Decrypt the secrets in the backup with the key in this file.")
+@click.option(
+    "--secrets-key",
+    type=FILE,
+    help="Decrypt the secrets in the backup with the key in this file; `-` is standard input.",
+)
 @_options
 def restore(
     *, file: Path, secrets_key: Path | None, yes: bool, config_path: Path, peer: str | None, as_json: bool

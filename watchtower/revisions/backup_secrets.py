@@ -43,9 +43,12 @@ class Secrets(Struct, frozen=True):
 
 
 def read_key(file: Path) -> bytes:
-    """The content of a key file, without what an editor adds around it. Raises ConfigError."""
+    """The content of a key file or, for `-`, of standard input, without what an editor adds around it.
+
+    Raises ConfigError.
+    """
     try:
-        with file.open("rb") as opened:
+        with open(0, "rb", closefd=False) if file == Path("-") else file.open("rb") as opened:
             raw = opened.read(KEY_BYTES_MAX + 1)
     except OSError as error:
         raise ConfigError(f"the key {file} cannot be read: {error.strerror}") from None
