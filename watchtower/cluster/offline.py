@@ -8,6 +8,7 @@ clusters. The folder's lock proves that the peer is stopped; its previous files 
 from __future__ import annotations
 
 import os
+import stat
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -169,7 +170,8 @@ def _folder(settings: Settings, *, must_exist: bool = False) -> Iterator[Folder]
         )
     # Files of another user could not be read by the peer afterwards.
     owned = next((place for place in (path, path.parent) if place.exists()), None)
-    if owned is not None and owned.stat().st_uid != os.geteuid():
+    is_shared = owned == path.parent and _is_open_to_own_group(path.parent)
+    if owned is not None and not is_shared and owned.stat().st_uid != os.geteuid():
         raise ClusterError(
             f"{owned} belongs to another user, as whom the peer runs: run this as that user "
             f"(sudo -u '#{owned.stat().st_uid}' watchtower cluster ...)"
@@ -181,6 +183,13 @@ def _folder(settings: Settings, *, must_exist: bool = False) -> Iterator[Folder]
         raise ClusterError(f"{path} cannot be written: {reason(error)}") from error
     finally:
         folder.close()
+
+
+def _is_open_to_own_group(folder: Path) -> bool:
+    """Whether a user other than root may write there by its group, as one with an assigned id does."""
+    status = folder.stat()
+    is_member = status.st_gid in (os.getegid(), *os.getgroups())
+    return os.geteuid() != 0 and is_member and bool(status.st_mode & stat.S_IWGRP)
 
 
 def _open(folder: Folder, settings: Settings, new_id: NewId) -> Storage:

@@ -314,6 +314,18 @@ def test_a_backup_is_restored_into_an_empty_folder(settings: Settings, saved: by
     assert content.last[1:] == (42, 1040)
 
 
+def test_a_restore_needs_only_the_group_of_the_volume(
+    settings: Settings, saved: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As in the image, under a user id that the platform assigns."""
+    (volume := Path(settings.storage_path)).mkdir(0o750)
+    monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    with pytest.raises(ClusterError, match="belongs to another user"):
+        offline.restore(settings, saved, new_id=new_id)
+    volume.chmod(0o770)
+    assert offline.restore(settings, saved, new_id=new_id).state.members == ("a",)
+
+
 def test_a_restore_outdates_the_alerts_of_open_incidents(settings: Settings) -> None:
     """That includes the backups of the first release, whose ids have no mark."""
     book = Book()
