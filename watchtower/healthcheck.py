@@ -30,7 +30,7 @@ def publish(host: str, port: int, until: ExitStack) -> None:
 
 def _published() -> set[tuple[str, int]]:
     """The addresses of the peers that share this network."""
-    found = set()
+    found = set[tuple[str, int]]()
     network = Path("/proc/self/ns/net").readlink()
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or belongs to another user
