@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 63f9fc6a584bdd29
+# Checksum: 5d29fa22cdec550e
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -104,6 +104,7 @@ podSecurityContext: {}
 # Likewise. The chart sets allowPrivilegeEscalation, readOnlyRootFilesystem and capabilities.
 securityContext: {}
 # For OpenShift and other platforms that assign them: the chart sets no runAsUser, runAsGroup or fsGroup.
+# Unlike null, this also works from a parent chart.
 assignedUserIds: false
 # An existing account, such as one with a role in AWS.
 serviceAccountName: ""

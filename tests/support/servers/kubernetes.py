@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import http.server
 import json
 import os
 import secrets
+import shutil
 import signal
-import socketserver
 import ssl
 import subprocess
 import sys
-import threading
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,13 +21,17 @@ from support.children import kill_group, started, stop
 from support.cluster.networks import Networks
 from support.cluster.processes import wait_for
 from support.ports import free_ports
+from support.servers.containers import HOME, IMAGE_ENVIRON, confined
 from support.servers.databases import downloaded
+from support.servers.kubelet_api import kubelet_api
 
 _PACKAGES = ("etcd", "kubernetes-server", "kubernetes-client", "kubernetes-helm")
 _CONTROLLERS = (
     "statefulset,deployment,replicaset,job,cronjob,disruption,serviceaccount,garbagecollector,"
-    "persistentvolume-binder,pvc-protection"
+    "persistentvolume-binder,pvc-protection,podgc"
 )
+ASSIGNED_ID = 1_000_680_000
+"""For a pod that names no user, as OpenShift assigns it: with group 0, and as the group of the volume."""
 
 
 class ControlPlane:
@@ -104,7 +106,9 @@ def control_plane(folder: Path) -> Iterator[ControlPlane]:
             "--advertise-address=127.0.0.1 --endpoint-reconciler-type=none --token-auth-file=tokens "
             "--authorization-mode=RBAC --service-account-issuer=test --service-account-key-file=accounts.key "
             "--service-account-signing-key-file=accounts.key --service-cluster-ip-range=192.0.2.0/24 "
-            "--disable-admission-plugins=TaintNodesByCondition"
+            "--disable-admission-plugins=TaintNodesByCondition "
+            # The stand-in for the kubelet speaks WebSocket, and not SPDY.
+            "--feature-gates=TranslateStreamCloseWebsocketRequests=false"
         )
         wait_for(lambda: plane.attempt("kubectl", "get", "--raw=/readyz").stdout == "ok", 90, "the API", 0.5)
         common = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false"
@@ -114,7 +118,10 @@ def control_plane(folder: Path) -> Iterator[ControlPlane]:
 
 
 class Kubelet:
-    """Runs the peers and Jobs of a namespace. Peer N gets the network N, and its volume is the folder N."""
+    """Runs the peers and Jobs of a namespace. Peer N gets the network N, and its volume is the folder N.
+
+    A pod with a volume runs as its user. A new claim empties the folder.
+    """
 
     def __init__(self, plane: ControlPlane, namespace: str, networks: Networks, folder: Path) -> None:
         self._plane, self._namespace, self._networks, self._folder = plane, namespace, networks, folder
@@ -124,6 +131,10 @@ class Kubelet:
         """The ids of the pods whose peers are ready."""
         self.outside = ["kubernetes.default.svc"]
         """The names that lead to the test process."""
+        self.dead: set[str] = set()
+        """The nodes that have lost power."""
+        self._claims: dict[str, str] = {}
+        folder.chmod(0o755)
         self._api_port = networks.forward(int(plane.url.rpartition(":")[2]))
 
     def sync(self) -> None:
@@ -131,22 +142,22 @@ class Kubelet:
         pods = self._plane.get(self._namespace, "pods")
         self.ready = set()
         for pod in pods.values():
-            if "deletionTimestamp" in pod["metadata"]:
+            if pod["spec"].get("nodeName") in self.dead:
+                if process := self._processes.pop(pod["metadata"]["uid"], None):
+                    kill_group(process)
+            elif "deletionTimestamp" in pod["metadata"]:
                 self._stop(pod)
             elif "nodeName" in pod["spec"]:
                 self._report(pod, *self._status(pod))
         self._write_file()
 
     @contextlib.contextmanager
-    def serving_logs(self) -> Iterator[None]:
-        """Let `kubectl logs` and Helm read the output of pods."""
-        folder = self._folder
+    def serving(self) -> Iterator[None]:
+        """Let kubectl and Helm read the output of pods, and run commands in them."""
 
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                self.send_response(200)
-                self.end_headers()
-                self.wfile.write((folder / f"{self.path.split('/')[3]}.log").read_bytes())
+        def in_pod(name: str, words: list[str]) -> tuple[list[str], dict[str, str]]:
+            pod = self._plane.get(self._namespace, "pods")[name]
+            return self._confined(pod, *words)
 
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(self._plane.folder / "apiserver.crt", self._plane.folder / "apiserver.key")
@@ -157,13 +168,8 @@ class Kubelet:
         self._plane.run(
             "kubectl", "patch", "node", *nodes, "--subresource=status", "-p", json.dumps({"status": status})
         )
-        with socketserver.TCPServer((self._networks.gateway, port), Handler) as server:
-            server.socket = tls.wrap_socket(server.socket, server_side=True)
-            threading.Thread(target=server.serve_forever, daemon=True).start()
-            try:
-                yield
-            finally:
-                server.shutdown()
+        with kubelet_api(self._networks.gateway, port, tls, self._folder, in_pod):
+            yield
 
     def close(self) -> None:
         """End every process."""
@@ -205,6 +211,26 @@ class Kubelet:
         except OSError:
             return ""
 
+    def _confined(self, pod: dict[str, Any], *words: str) -> tuple[list[str], dict[str, str]]:
+        """A command in a pod that has a volume, and its variables."""
+        security, network = pod["spec"]["securityContext"], _claim(pod)[-1]
+        ids = [security.get("runAsUser", ASSIGNED_ID), security.get("runAsGroup", 0)]
+        ids.append(security.get("fsGroup", ASSIGNED_ID))
+        uid = self._plane.get(self._namespace, "persistentvolumeclaims")[_claim(pod)]["metadata"]["uid"]
+        if self._claims.setdefault(network, uid) != uid:
+            shutil.rmtree(self._folder / network, ignore_errors=True)
+            self._claims[network] = uid
+        (volume := self._folder / network / "watchtower").mkdir(parents=True, exist_ok=True)
+        os.chown(volume, 0, ids[-1])
+        volume.chmod(0o2775)
+        mounts = {HOME: volume, "/etc/watchtower": self._folder, "/etc/hosts": self._folder / "hosts"}
+        environ = {
+            name: value.replace(str(self._folder), "/etc/watchtower")
+            for name, value in self.environ(pod).items()
+        }
+        command = [*self._networks.prefix()[network], *confined(self._folder, mounts, ids, words)]
+        return command, environ | IMAGE_ENVIRON
+
     def _secret(self, name: str) -> dict[str, str]:
         data = self._plane.get(self._namespace, "secrets")[name]["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
@@ -236,33 +262,33 @@ class Kubelet:
 
     def _status(self, pod: dict[str, Any]) -> tuple[str, bool]:
         (container,) = pod["spec"]["containers"]
-        owner = pod["metadata"]["ownerReferences"][0]["kind"]
+        owner = pod["metadata"].get("ownerReferences", [{}])[0].get("kind")
         if owner == "Job":
-            code = self._process(pod, "0", *container["command"], *container["args"]).poll()
+            code = self._process(pod, *container["command"], *container["args"]).poll()
             return {None: "Running", 0: "Succeeded"}.get(code, "Failed"), False
         if owner == "StatefulSet":
             network = pod["metadata"]["name"][-1]
-            assert self._process(pod, network, "watchtower", "run").poll() is None, (
-                f"peer {network} has ended"
-            )
+            assert self._process(pod, "watchtower", "run").poll() is None, f"peer {network} has ended"
             if not self.fetch(network, container["readinessProbe"]["httpGet"]["path"]):
                 return "Running", False
             self.ready.add(pod["metadata"]["uid"])
+        elif owner is None:
+            assert not [key for key in container if key.endswith("Probe")], "a probe would restart this pod"
+            assert self._process(pod, *container["command"]).poll() is None
         return "Running", True
 
-    def _process(self, pod: dict[str, Any], network: str, *words: str) -> subprocess.Popen[bytes]:
-        if not self._processes:
+    def _process(self, pod: dict[str, Any], *words: str) -> subprocess.Popen[bytes]:
+        if not (self._folder / "hosts").exists():
             self._write_hosts()
         if (uid := pod["metadata"]["uid"]) not in self._processes:
             self._write_file()
+            if _claim(pod):
+                command, environ = self._confined(pod, *words)
+            else:
+                command, environ = self.command("0", *self._with_account(pod, *words)), self.environ(pod)
             with (self._folder / f"{pod['metadata']['name']}.log").open("a") as log:
                 self._processes[uid] = subprocess.Popen(
-                    self.command(network, *self._with_account(pod, *words)),
-                    env=self.environ(pod),
-                    cwd="/",
-                    start_new_session=True,
-                    stdout=log,
-                    stderr=log,
+                    command, env=environ, cwd="/", start_new_session=True, stdout=log, stderr=log
                 )
         return self._processes[uid]
 
@@ -280,3 +306,9 @@ class Kubelet:
 
     def _kubectl(self, verb: str, pod: dict[str, Any], *words: str) -> None:
         self._plane.attempt("kubectl", verb, "pod", pod["metadata"]["name"], "-n", self._namespace, *words)
+
+
+def _claim(pod: dict[str, Any]) -> str:
+    """The name of a pod's volume claim, or ""."""
+    claims = (one.get("persistentVolumeClaim") for one in pod["spec"].get("volumes", ()))
+    return next((claim["claimName"] for claim in claims if claim), "")
