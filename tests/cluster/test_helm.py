@@ -625,7 +625,7 @@ def test_the_recovery_commands_of_the_manual(tmp_path: Path) -> None:
         release.wait_up("later")
         lost = (f"pvc/data-watchtower-{number} pod/watchtower-{number}" for number in (0, 2))
         operator.run(f"kubectl -n watchtower delete {' '.join(lost)}")
-        release.until(lambda: not kubelet.ready, "the loss of the majority")
+        release.until(lambda: not kubelet.fetch("1", "/quorum"), "the loss of the majority")
         assert operator.attempt(backup).returncode
         assert (operator.folder / "watchtower.backup").read_bytes() == saved
         choose, stop, rescue, restore, start = commands("kubernetes.md", "Restore or rescue")
