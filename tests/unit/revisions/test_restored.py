@@ -73,10 +73,12 @@ def test_fallbacks_skip_disabled_channels(host: HostFile) -> None:
     channels = (
         "  chat: {url: 'json://127.0.0.1/hunter1', fallback: one}\n"
         "  one: {url: 'json://127.0.0.1/1', fallback: two}\n  two: json://127.0.0.1/2\n"
-        "  fans: json://127.0.0.1/3\n  switch: {url: 'json://127.0.0.1/4', dead_mans_switch: true}\n"
+        "  fans: json://127.0.0.1/3\n  switch: json://127.0.0.1/4\n"
     )
     host.path.write_text(LOCAL.replace(CHAT, "  chat: {url: 'json://127.0.0.1/hunter1'}\n"))
-    more = "escalation: {up: [{notify: one}]}\nstatus_pages: {p: {title: P, services: {web: Web}, notify: fans}}\n"
+    more = "escalation: {up: [{notify: one}]}\n"
+    more += "status_pages: {p: {title: P, services: {web: Web}, notify: fans}}\n"
+    more += "prometheus: {}\nroutes: [{match: {alertname: Watchdog}, notify: switch}]\n"
     _, settings = after_restore(host, LOCAL.replace(CHAT, channels) + more)
     fallbacks = {name: one.fallback for name, one in settings.channels.items()}
     assert fallbacks == {"chat": "", "one": "chat", "two": "chat", "fans": "", "switch": ""}

@@ -46,12 +46,13 @@ def with_disabled(settings: Settings, names: Collection[str]) -> Settings:
     No fallback leads to such a channel any more, so the new ones make no circle.
     """
     channels = {}
-    working = next((name for name in read_by_people(settings) if name not in names), "")
+    people = read_by_people(settings)
+    working = next((name for name in people if name not in names), "")
     for name, channel in settings.channels.items():
         fallback = channel.fallback
         while fallback in names:
             fallback = settings.channels[fallback].fallback
-        if name in names and not (fallback or settings.is_public(name) or channel.dead_mans_switch):
+        if name in names and name in people and not fallback:
             fallback = working
         channels[name] = replace(channel, lacks_secret=name in names, fallback=fallback)
     return replace(settings, channels=channels)

@@ -10,6 +10,7 @@ from support.core.builders import WALL, Book, instant, service, settings
 from support.web.world import world
 
 from watchtower.core.model import Attempt, ChannelRow, Level, Outcome, Stage
+from watchtower.core.rules.channels import with_disabled
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts.selfcheck import CUT_S, FAILING_S, channel_verdicts, nobody_reached
@@ -45,6 +46,8 @@ def test_no_channel() -> None:
     """The file has no channel, or only misconfigured ones."""
     book = Book()
     assert nobody_reached(seen(book, config=settings(channels={}))) == "no channel is configured"
+    disabled = with_disabled(settings(), settings().channels)
+    assert nobody_reached(seen(book, config=disabled)) == "no channel works"
     book.state = replace(book.state, channels=dict.fromkeys(("chat", "mail"), ChannelRow(trouble="404")))
     assert nobody_reached(seen(book)) == "no channel works"
 
