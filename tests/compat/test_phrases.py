@@ -55,6 +55,8 @@ WRITTEN = {
     "LAST_VOTE": " (its last vote; the peer is not responding)",
     "NOT_RESPONDING": "not responding; its last vote was ",
     "FAILED_BACK": "failed back: ",
+    "NO_SECRET": "its secret is missing since a restore",
+    "WITHOUT_SECRETS": "disabled for lack of a secret: ",
     "CANNOT_JUDGE": "cannot judge ",
     "NOBODY_PROBES": "nobody probes ",
     "WITHOUT": " without ",
@@ -131,6 +133,10 @@ MEANINGS = {
     },
     "without_last_vote": {"HTTP 503 (its last vote; the peer is not responding)": "HTTP 503"},
     "has_failed_back": {"failed back: primary answers": True, "primary answers": False},
+    "lists_missing_secrets": {
+        "disabled for lack of a secret: services.shop, watchdog.ping": True,
+        "cannot judge 1 service: api (HTTP 401)": False,
+    },
     "is_only_peer_unhealthy": {
         "peer a is unhealthy: its wall clock was stepped": True,
         "cannot judge 1 service: api (the gateway is unhealthy: 503)": False,
