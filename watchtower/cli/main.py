@@ -46,7 +46,7 @@ SECTIONS: Final = {
         "config": ("revisions", "Show the configuration and its history, or roll it back."),
         "probe": ("probe", "Probe URL once and show the result."),
         "route": ("route", "Test the routing of alerts."),
-        "heartbeat": ("heartbeat", "Show the ping addresses of heartbeat services."),
+        "heartbeat": ("heartbeat", "Show the ping addresses of heartbeat services, or send a ping."),
     },
     "Notifications": {
         "notifications": ("notifications", "List notifications, newest first."),
