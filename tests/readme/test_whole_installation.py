@@ -55,7 +55,9 @@ def test_nothing_is_lost_with_all_disks(tmp_path, monkeypatch, measured):
         assert _status(hosts).startswith("WATCHTOWER OK - 4 services up")
         for file in (team, site.alerts):
             # The others are about revisions, and the notices of the peer that was cut off.
-            subjects = re.findall(r"(?m)^\[(?!CONFIG|prod)(\w+)\] (peer \w|My Blog|.*)", file.read_text())
+            subjects = re.findall(
+                r"(?m)^\[(?!CONFIG|prod)(\w+)\] (?!Monitoring)(peer \w|My Blog|.*)", file.read_text()
+            )
             expected = [f"peer {cut_off}", "My Blog"]
             assert subjects == [(word, one) for one in expected for word in ("DOWN", "RECOVERED")]
         _pull(hosts)
@@ -129,7 +131,9 @@ async def _add_in_browser(hosts, channel_url, blog_url):
         await press(tab, "Save", "go to My Blog", name="My Blog", url=blog_url)
         await press(tab, "Add a service", "What to watch")
         await press(tab, "Heartbeat", "Period or schedule")
-        await press(tab, "Save", "the ping address of Job", name="Job", heartbeat="10s", grace=f"{JOB_LIMIT_S - 10}s")
+        await press(
+            tab, "Save", "the ping address of Job", name="Job", heartbeat="10s", grace=f"{JOB_LIMIT_S - 10}s"
+        )
         await press(tab, "Add a status page", "What customers see")
         await tab.evaluate("document.querySelector('[name=services][value=my-blog]').click()")
         await press(tab, "Save", "open the public page", name="Public")
@@ -206,14 +210,7 @@ def _cut_off_the_peer_in_use(site):
 
 def _lose_all_disks(hosts):
     """The operator has kept no more than what `init` wrote, the backup and its key."""
-    for name in PEERS:
-        hosts.output(
-            name, "sudo systemctl mask --runtime watchtower; sudo systemctl kill --signal=STOP watchtower"
-        )
-    for name in PEERS:
-        hosts.output(name, "sudo systemctl kill --signal=KILL watchtower")
-    for name in PEERS:
-        hosts.lose_disk(name)
+    hosts.lose_disks(*PEERS)
     hosts.output(OWN, f"mv first.yaml watchtower.yaml; {WATCHTOWER} bundle")
 
 

@@ -87,12 +87,13 @@ class Machines:
                 for folder, _, _ in os.walk(group, topdown=False):
                     Path(folder).rmdir()
 
-    def lose_disk(self, name: str) -> None:
-        """Replace a machine with a new one at the same address."""
-        self.shut_down(name)
-        shutil.rmtree(self.folder / name)
-        self._prepare(self.folder / name)
-        self.boot(name)
+    def lose_disks(self, *names: str) -> None:
+        """Replace machines with new ones at the same addresses."""
+        self.shut_down(*names)
+        for name in names:
+            shutil.rmtree(self.folder / name)
+            self._prepare(self.folder / name)
+            self.boot(name)
 
     def run(
         self, name: str, line: str, typed: str = "", *, terminal: bool = False
