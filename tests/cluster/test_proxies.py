@@ -135,6 +135,8 @@ def _passes_requests_on(proxy: Proxy) -> None:
     """Logins, escapes, event streams and large bodies survive the choice of a peer."""
     proxy.log_in()
     assert (proxy.ask("/", is_user=False)[0] == 200) is (proxy.name in ("haproxy", "nginx")), proxy.name
+    # nginx takes this for a ping, which needs no login.
+    assert "Overview" not in proxy.ask("/services/..%2fping%2fx", is_user=False)[1], proxy.name
     assert ("session=2" in proxy.ask("/", "--head")[1]) is (proxy.name == "oauth2-proxy")
     assert proxy.ask("", "--location")[0] == 200
     assert [proxy.ask(f"/api/v1/services/shop{end}")[0] for end in ("?a=b", "%3Fa=b")] == [200, 404]

@@ -302,6 +302,9 @@ class WebServer:
         return app
 
     async def _dispatch(self, route: Route, request: web.Request) -> web.StreamResponse:
+        # A proxy takes `/services/..%2Fping%2F` for `/ping/`, and passes it on unchanged without its login.
+        if ".." in request.path.split("/"):
+            raise web.HTTPNotFound
         request[_BYTES_MAX] = route.bytes_max
         if self._access.cors_origins and cors.is_shared(route):
             request[cors.SHARED_WITH] = self._access.listed_origin(request)

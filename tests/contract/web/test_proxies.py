@@ -153,6 +153,15 @@ def test_a_removed_prefix_is_explained(method: str, path: str, is_named: bool) -
     assert (status, "A proxy must keep that prefix" in text, "/watch" in text) == (404, True, is_named)
 
 
+@pytest.mark.parametrize(
+    "path", ["/services/..%2fping%2fx", "/incidents/%2E%2E%2Fstatus%2F", "/a/1%2f..%2f..%2fping/x"]
+)
+def test_no_page_answers_a_path_that_a_proxy_takes_for_a_public_one(path: str) -> None:
+    """The frame of a page names the cluster and its peers, and shows its alarms."""
+    status, headers, _ = ask(world(), path)
+    assert (status, headers["Content-Type"].partition(";")[0]) == (404, "application/json")
+
+
 def test_the_redirect_to_the_base_path_ends_at_the_overview() -> None:
     made = world(base_path="/watch")
     status, _, page = ask(made, "/")
