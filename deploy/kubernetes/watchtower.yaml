@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 5d29fa22cdec550e
+# Checksum: ef895ebdb5818cae
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -93,7 +93,7 @@ metadata:
   name: watchtower
   namespace: "watchtower"
   annotations:
-    checksum/pod: "6142f8f16630bfec7e5ab124810de5146f03a8c666b07482d522c20e204aba78"
+    checksum/pod: "e02e15b4e6d2ef1d808ce722aefc2bfcddf345559faf6ae30bffcce921a9e94e"
 spec:
   serviceName: peers
   replicas: 3
@@ -104,7 +104,8 @@ spec:
   template:
     metadata:
       labels: {"app.kubernetes.io/name":"watchtower"}
-      annotations: {"checksum/config":"e85ca919f4f91d2b217b8ed95639a84def36dbf8faab314973c2f9d17c59048d"}
+      annotations:
+        checksum/config: e85ca919f4f91d2b217b8ed95639a84def36dbf8faab314973c2f9d17c59048d
     spec:
       affinity:
         podAntiAffinity:

@@ -224,18 +224,15 @@ def test_the_usual_settings_reach_every_pod(plane: ControlPlane) -> None:
         plane,
         image={"pullPolicy": "Always"},
         imagePullSecrets=[{"name": "registry"}],
-        commonLabels={"team": "sre", "tier": "1"},
-        podLabels={"tier": "2", "app.kubernetes.io/name": "mine"},
-        podAnnotations={"example.com/inject": "false"},
+        commonLabels={"team": "sre", "app.kubernetes.io/name": "mine"},
         podSecurityContext={"runAsUser": 1_000_680_000, "runAsGroup": 1_000_680_000},
         securityContext={"readOnlyRootFilesystem": False},
     )
     assert [one["kind"] for one in objects if one["metadata"]["labels"].get("team") != "sre"] == []
     for pod in pods:
         labels, (container,) = pod["metadata"]["labels"], pod["spec"]["containers"]
-        assert (labels["team"], labels["tier"]) == ("sre", "2")
+        assert labels["team"] == "sre"
         assert labels["app.kubernetes.io/name"].startswith("watchtower")
-        assert pod["metadata"]["annotations"]["example.com/inject"] == "false"
         assert pod["spec"]["imagePullSecrets"] == [{"name": "registry"}]
         assert pod["spec"]["securityContext"]["runAsUser"] == 1_000_680_000
         assert pod["spec"]["securityContext"]["runAsNonRoot"] is True
@@ -243,6 +240,20 @@ def test_the_usual_settings_reach_every_pod(plane: ControlPlane) -> None:
         assert container["securityContext"]["readOnlyRootFilesystem"] is False
         assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
     assert "'1000680000 1000680000'" in str(pods)
+
+
+def test_pod_labels_and_annotations_reach_only_the_peers(plane: ControlPlane) -> None:
+    """A sidecar would keep a Job from ending, and Prometheus would scrape the anchors."""
+    _, pods = rendered(
+        plane,
+        commonLabels={"tier": "1"},
+        podLabels={"tier": "2", "app.kubernetes.io/name": "mine"},
+        podAnnotations={"example.com/inject": "true"},
+    )
+    others = {pod["metadata"]["labels"]["app.kubernetes.io/name"]: pod["metadata"] for pod in pods}
+    peer = others.pop("watchtower")
+    assert (peer["labels"]["tier"], peer["annotations"]["example.com/inject"]) == ("2", "true")
+    assert {(one["labels"]["tier"], "annotations" in one) for one in others.values()} == {("1", False)}
 
 
 @pytest.mark.parametrize(

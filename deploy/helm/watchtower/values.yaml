@@ -95,11 +95,11 @@ tolerations: []
 priorityClassName: ""
 # For all objects and pods, but not for volume claims. The chart's own labels win.
 commonLabels: {}
-# These four are for all pods: peers, anchors and Jobs.
+# Only for the pods of the peers, not for anchors and Jobs.
 podLabels: {}
 podAnnotations: {}
-# Each key replaces the chart's, and null removes it. The chart sets runAsNonRoot, seccompProfile, and 10001 as
-# runAsUser and runAsGroup; for peers also fsGroup, fsGroupChangePolicy, and sysctls for icmp:// services.
+# For all pods. Each key replaces the chart's, and null removes it. The chart sets runAsNonRoot, seccompProfile, and
+# 10001 as runAsUser and runAsGroup; for peers also fsGroup, fsGroupChangePolicy, and sysctls for icmp:// services.
 podSecurityContext: {}
 # Likewise. The chart sets allowPrivilegeEscalation, readOnlyRootFilesystem and capabilities.
 securityContext: {}

@@ -27,15 +27,6 @@ labels: {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* Takes a list of the context, and a pod's own labels and annotations. */}}
-{{- define "watchtower.podMetadata" -}}
-{{- $values := (first .).Values -}}
-labels: {{ include "watchtower.labels" (list (first .) (merge dict (index . 1) ($values.podLabels | default dict))) }}
-{{- with merge dict (index . 2) ($values.podAnnotations | default dict) }}
-annotations: {{ toJson . }}
-{{- end }}
-{{- end }}
-
 {{- define "watchtower.peerService" -}}
 {{ .Values.peerServiceName | default (print (include "watchtower.name" .) "-peers") }}
 {{- end }}

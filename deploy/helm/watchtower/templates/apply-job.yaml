@@ -17,7 +17,7 @@ spec:
   activeDeadlineSeconds: {{ add $rollout 600 }}
   template:
     metadata:
-      {{- include "watchtower.podMetadata" (list . (dict "app.kubernetes.io/name" (print $name "-apply")) dict) | nindent 6 }}
+      labels: {{ include "watchtower.labels" (list . (dict "app.kubernetes.io/name" (print $name "-apply"))) }}
     spec:
       restartPolicy: Never
       {{- include "watchtower.podDefaults" . | nindent 6 }}

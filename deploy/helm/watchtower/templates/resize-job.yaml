@@ -3,7 +3,7 @@
 activeDeadlineSeconds: 3600
 template:
   metadata:
-    {{- include "watchtower.podMetadata" (list . (dict "app.kubernetes.io/name" (print $name "-resize")) dict) | nindent 4 }}
+    labels: {{ include "watchtower.labels" (list . (dict "app.kubernetes.io/name" (print $name "-resize"))) }}
   spec:
     restartPolicy: Never
     {{- include "watchtower.podDefaults" . | nindent 4 }}

@@ -3,7 +3,9 @@
 {{- $selector := include "watchtower.selector" . }}
 {{- $checksum := include "watchtower.settings" . | sha256sum -}}
 metadata:
-  {{- include "watchtower.podMetadata" (list . (fromYaml $selector) (dict "checksum/config" $checksum)) | nindent 2 }}
+  labels: {{ include "watchtower.labels" (list . (merge (fromYaml $selector) (.Values.podLabels | default dict))) }}
+  annotations:
+    {{- merge (dict "checksum/config" $checksum) .Values.podAnnotations | toYaml | nindent 4 }}
 spec:
   affinity:
     {{- if .Values.zones }}

@@ -47,7 +47,7 @@ spec:
       activeDeadlineSeconds: 540
       template:
         metadata:
-          {{- include "watchtower.podMetadata" (list . (dict "app.kubernetes.io/name" $name) dict) | nindent 10 }}
+          labels: {{ include "watchtower.labels" (list . (dict "app.kubernetes.io/name" $name)) }}
         spec:
           restartPolicy: Never
           serviceAccountName: {{ $name }}

@@ -30,7 +30,7 @@ spec:
     matchLabels: {{ toJson $labels }}
   template:
     metadata:
-      {{- include "watchtower.podMetadata" (list $ $labels dict) | nindent 6 }}
+      labels: {{ include "watchtower.labels" (list $ $labels) }}
     spec:
       affinity:
         nodeAffinity:
