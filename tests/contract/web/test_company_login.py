@@ -163,9 +163,13 @@ def test_every_recipe_overwrites_both_headers() -> None:
     """Every location must set both, because one `proxy_set_header` there discards those of the server."""
     text = "\n".join(file.read_text() for file in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")))
     locations = re.findall(r"^ *location [^{\n]*\{.*?\}", text, re.DOTALL | re.MULTILINE)
-    assert len(locations) == text.count("proxy_pass ")
+    passing = [one for one in locations if "proxy_pass " in one]
+    assert len(passing) == text.count("proxy_pass ")
+    for one in set(locations) - set(passing):
+        assert all(part in one for part in ("set $user ", "set $groups ", " @watchtower;")), one
+    with_headers = [one for one in passing if "proxy_pass_request_headers off;" not in one]
     for header in JANE:
-        assert all(f"proxy_set_header {header} " in one for one in locations)
+        assert all(f"proxy_set_header {header} " in one for one in with_headers)
         assert text.count(f"http-request del-header {header}\n") == text.count("```haproxy")
 
 
