@@ -28,6 +28,7 @@ from watchtower.config.access import load_location
 from watchtower.config.loader import PEER_VARIABLE
 from watchtower.core.formatting import listed, to_datetime
 from watchtower.core.records.revisions import Revision, base_of, in_force
+from watchtower.core.rules.channels import first_working
 from watchtower.core.settings import Settings
 from watchtower.history import backup as history_backup
 from watchtower.revisions import backup_secrets
@@ -192,7 +193,7 @@ def _describe_start(start: Start) -> Iterator[str]:
         yield f"It will accept these tokens, even if they were revoked later: {tokens}."
     if start.current.text_hash and all(one.scope != "admin" for one in settings.http.tokens):
         yield "Warning: no admin token will work. `watchtower cluster token` prints a temporary one."
-    if settings.alert_channels and all(one.lacks_secret for one in settings.alert_channels.values()):
+    if any(one.lacks_secret for one in settings.alert_channels.values()) and not first_working(settings):
         yield "Warning: no channel has its secret. NOBODY IS ALERTED until you enter one."
     yield from (f"Warning: {one}" for one in (start.trouble, *settings.cautions) if one)
 

@@ -427,6 +427,11 @@ class Channel(Struct, frozen=True, kw_only=True):
     """It is disabled, because a restore could not find its secret. Its messages wait."""
 
     @property
+    def is_placeholder(self) -> bool:
+        """True if it delivers nothing, because an import or a restore had no URL for it."""
+        return self.written_schema == PLACEHOLDER_SCHEMA
+
+    @property
     def is_alertmanager(self) -> bool:
         """True for a webhook that gets Alertmanager's JSON."""
         return self.format == "alertmanager"

@@ -15,7 +15,7 @@ from watchtower.config.masking import parsed
 from watchtower.config.placeholders import restored
 from watchtower.core.records.revisions import Revision
 from watchtower.core.revisions.editing import CHANNELS, ServiceKeys
-from watchtower.core.rules.channels import read_by_people
+from watchtower.core.rules.channels import first_working
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.revisions.backup_secrets import Secrets, with_values
@@ -57,11 +57,12 @@ def restored_text(
 
 def _local_channel(settings: Settings, local: Settings, local_text: str) -> dict[str, ServiceKeys]:
     """The first channel of the local file under a free name, if `settings` have lost all of theirs."""
-    people, spares = read_by_people(settings), read_by_people(local)
-    if not (people and spares and all(settings.channels[name].lacks_secret for name in people)):
+    spare = first_working(local)
+    has_lost_one = any(channel.lacks_secret for channel in settings.alert_channels.values())
+    if first_working(settings) or not (spare and has_lost_one):
         return {}
-    keys = as_keys(as_content(find(parsed(local_text), (CHANNELS, spares[0]))))
+    keys = as_keys(as_content(find(parsed(local_text), (CHANNELS, spare))))
     taken = {*settings.channels, *settings.escalations, *settings.rotations}
-    names = chain(spares[:1], (f"local-{number}" for number in count(1)))
+    names = chain([spare], (f"local-{number}" for number in count(1)))
     name = next(name for name in names if name not in taken)
     return {name: {key: value for key, value in keys.items() if key not in ("fallback", "mention")}}

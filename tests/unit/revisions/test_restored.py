@@ -91,6 +91,16 @@ def test_the_local_channel_stands_in_if_no_other_works(host: HostFile, name: str
     assert settings.channels[added].url.reveal().endswith("hunter1")
 
 
+@pytest.mark.parametrize("more", [CHAT, ""])
+def test_a_channel_that_an_import_left_open_is_no_fallback(host: HostFile, more: str) -> None:
+    todo = "  sms: todo://sms\n"
+    host.path.write_text(LOCAL.replace(CHAT, todo + CHAT))
+    _, settings = after_restore(
+        host, LOCAL.replace(CHAT, f"  team: slack://xoxb-1-hunter2/#ops\n{todo}{more}")
+    )
+    assert settings.channels["team"].fallback == "chat"
+
+
 @pytest.mark.parametrize(
     ("service", "kind"),
     [

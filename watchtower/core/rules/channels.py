@@ -47,7 +47,7 @@ def with_disabled(settings: Settings, names: Collection[str]) -> Settings:
     """
     channels = {}
     people = read_by_people(settings)
-    working = next((name for name in people if name not in names), "")
+    working = first_working(settings)
     for name, channel in settings.channels.items():
         fallback = channel.fallback
         while fallback in names:
@@ -56,6 +56,11 @@ def with_disabled(settings: Settings, names: Collection[str]) -> Settings:
             fallback = working
         channels[name] = replace(channel, lacks_secret=name in names, fallback=fallback)
     return replace(settings, channels=channels)
+
+
+def first_working(settings: Settings) -> str:
+    """The first channel that people read and that is no placeholder, or ""."""
+    return next((name for name in read_by_people(settings) if not settings.channels[name].is_placeholder), "")
 
 
 def read_by_people(settings: Settings) -> tuple[str, ...]:
