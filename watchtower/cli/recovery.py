@@ -230,6 +230,12 @@ def _with_secrets(
         click.echo(
             f"Warning: no channel has its secret, so {found.added} is added from {host.path}.", err=True
         )
+    if found.exposed:
+        click.echo(
+            f"Warning: this host cannot read a ${{}} in {listed(found.exposed, 10)}. Only restored.yaml gets "
+            "the values from the backup: once you apply it, `config show` and every backup show them.",
+            err=True,
+        )
     return found.text.encode(), found.draft.encode()
 
 

@@ -20,7 +20,7 @@ import msgspec
 from cryptography.fernet import Fernet, InvalidToken
 from msgspec import Struct
 
-from watchtower.config.document import Scalar, Table, find
+from watchtower.config.document import Scalar, Table, find, path_text
 from watchtower.config.loader import expand
 from watchtower.config.masking import mask_value, parsed
 from watchtower.config.rewriting import Rewriter
@@ -33,13 +33,31 @@ KEY_BYTES_MAX: Final = 4_096
 _SALT_BYTES: Final = 16
 _UNPACKED_BYTES_MAX: Final = 128 * 2**20
 _REFERENCE: Final = re.compile(r"(?<!\$)\$\{[^{}]*\}")
+_ROUTING: Final = ("defaults", "routes", "escalation", "rotations")
+"""With a placeholder here, alerts would reach nobody. Without one, the peer runs its local file instead."""
 
 
 class Secrets(Struct, frozen=True):
-    """The unmasked `text` of a revision, and the expanded `values` of its secrets that have a `${}`."""
+    """The unmasked `text` of a revision, and the expanded `values` of its scalars that have a `${}`.
+
+    Those in `exposed` may hold a secret that masking would not hide, such as a token in the path of a URL.
+    """
 
     text: str = ""
     values: dict[str, str] = {}
+    exposed: frozenset[str] = frozenset()
+
+
+class RestoredText(Struct, frozen=True):
+    """The `text` that the peers run, and the `draft` for the operator, which keeps an unreadable `${}`.
+
+    `exposed`: the keys whose values only the draft has. `added`: a channel from the local file, or "".
+    """
+
+    text: str
+    draft: str
+    exposed: tuple[str, ...] = ()
+    added: str = ""
 
 
 def read_key(file: Path) -> bytes:
@@ -83,25 +101,27 @@ def _fernet(key: bytes, salt: bytes) -> Fernet:
 
 
 def collected(text: str, path: Path, environ: Mapping[str, str]) -> tuple[Secrets, list[KeyPath]]:
-    """The secrets of `text` on the host of the file at `path`, and the keys whose `${}` cannot be read.
-
-    A restore writes a value into the text, so one that `config show` would not mask is left out.
-    """
+    """The secrets of `text` on the host of the file at `path`, and the keys whose `${}` cannot be read."""
     tree, expansion = _expanded(text, path, environ)
     inserted = defaultdict[KeyPath, list[str]](list)
     for at, value in expansion.values:
         inserted[at].append(value.strip())
-    values, visible = dict[str, str](), set[str]()
+    values, exposed = dict[str, str](), set[str]()
     for at, parts in inserted.items():
         node = find(tree, at)
         if is_local(at) or at in expansion.failed or not isinstance(node, Scalar):
             continue
         written, value = node.written or "", (node.text or "").replace("${", "$${")
         values[written] = value
-        if not _hides(mask_value(at, value), value, parts):
-            visible.add(written)
-    kept = {written: value for written, value in values.items() if written not in visible}
-    return Secrets(text, kept), sorted((at for at in expansion.failed if not is_local(at)), key=str)
+        if _is_of_request(at) and not _hides(mask_value(at, value), value, parts):
+            exposed.add(written)
+    unreadable = sorted((at for at in expansion.failed if not is_local(at)), key=str)
+    return Secrets(text, values, frozenset(exposed)), unreadable
+
+
+def _is_of_request(at: KeyPath) -> bool:
+    """Elsewhere, what masking does not hide is a plain setting, such as an interval or a channel's name."""
+    return at[0] in ("services", "chaos") or at[:2] == ("cluster", "reference")
 
 
 def _hides(masked: str, value: str, parts: list[str]) -> bool:
@@ -109,26 +129,31 @@ def _hides(masked: str, value: str, parts: list[str]) -> bool:
     return masked != value and not any(part in masked for part in parts if part)
 
 
-def with_values(
-    text: str, values: Mapping[str, str], path: Path, environ: Mapping[str, str]
-) -> tuple[str, str]:
-    """`text` with `values` where this host cannot read a `${}`; and that with placeholders for the rest.
+def with_values(text: str, secrets: Secrets, path: Path, environ: Mapping[str, str]) -> RestoredText:
+    """`text` with values from `secrets`, or else placeholders, where this host cannot read a `${}`.
 
     A peer could not run the text at all with such a reference. Raises ConfigError.
     """
     failed = [at for at in _expanded(text, path, environ)[1].failed if not is_local(at)]
     if not failed:
-        return text, text
+        return RestoredText(text, text)
     tree, draft, runnable = parsed(text), Rewriter(text), Rewriter(text)
-    for node in (find(tree, at) for at in failed):
+    exposed = []
+    for at in failed:
+        node = find(tree, at)
         if not isinstance(node, Scalar) or not node.written:
             continue
-        if node.written in values:
-            draft.set(node, values[node.written])
-            runnable.set(node, values[node.written])
-        else:
+        value = secrets.values.get(node.written)
+        if value is not None:
+            draft.set(node, value)
+        if node.written in secrets.exposed:
+            exposed.append(path_text(at))
+            value = None
+        if value is not None:
+            runnable.set(node, value)
+        elif at[0] not in _ROUTING:
             runnable.set(node, _REFERENCE.sub(_placeholder, node.written))
-    return draft.text(), runnable.text()
+    return RestoredText(runnable.text(), draft.text(), tuple(sorted(exposed)))
 
 
 def _placeholder(reference: re.Match[str]) -> str:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import chain, count
 
-from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.cluster.storage.revisions import hash_of_text
 from watchtower.config.document import as_content, as_keys, find
@@ -18,20 +18,9 @@ from watchtower.core.revisions.editing import CHANNELS, ServiceKeys
 from watchtower.core.rules.channels import first_working
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
-from watchtower.revisions.backup_secrets import Secrets, with_values
+from watchtower.revisions.backup_secrets import RestoredText, Secrets, with_values
 from watchtower.revisions.host_file import HostFile
 from watchtower.revisions.service_edits import edited, with_entries
-
-
-class RestoredText(Struct, frozen=True):
-    """The `text` that the peers run, and the `draft` for the operator, which keeps an unreadable `${}`.
-
-    `added` is the name of a channel that was taken from the local file, or "".
-    """
-
-    text: str
-    draft: str
-    added: str = ""
 
 
 def restored_text(
@@ -42,17 +31,23 @@ def restored_text(
     def is_original(text: str) -> bool:
         return hash_of_text(text.encode()) == revision.text_hash
 
-    draft = decrypted.text or masked
+    text = decrypted.text or masked
+    found = RestoredText(text, text)
     with suppress(ConfigError):
-        draft = decrypted.text or restored(masked, revision.id, host.text(), is_original)
-        # If this fails, it may be only this shell that lacks the peer's variables or permissions.
+        text = decrypted.text or restored(masked, revision.id, host.text(), is_original)
+        found = with_values(text, decrypted, host.path, environ)
+    try:
         local = host.validate(None, is_in_force=True)
-        draft, text = with_values(draft, decrypted.values, host.path, environ)
-        if added := _local_channel(host.validate(text, is_in_force=True), local, host.text()):
+    except ConfigError:
+        # Perhaps only this shell lacks the peer's variables or permissions, so nothing is disabled for that.
+        return found if found.text == found.draft else RestoredText(text, text)
+    with suppress(ConfigError):
+        if added := _local_channel(host.validate(found.text, is_in_force=True), local, host.text()):
             edit = partial(with_entries, section=CHANNELS, edits=added)
-            return RestoredText(edited(text, edit), edited(draft, edit), *added)
-        return RestoredText(text, draft)
-    return RestoredText(draft, draft)
+            return RestoredText(edited(found.text, edit), edited(found.draft, edit), found.exposed, *added)
+        return found
+    # Without placeholders, a later start can run it once the host has what it lacks.
+    return replace(found, text=text)
 
 
 def _local_channel(settings: Settings, local: Settings, local_text: str) -> dict[str, ServiceKeys]:

@@ -14,7 +14,14 @@ from watchtower.core.model import State
 from watchtower.core.records.revisions import Revision
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
-from watchtower.revisions.backup_secrets import Secrets, collected, decrypted, encrypted, read_key
+from watchtower.revisions.backup_secrets import (
+    Secrets,
+    collected,
+    decrypted,
+    encrypted,
+    read_key,
+    with_values,
+)
 from watchtower.revisions.host_file import HostFile
 from watchtower.revisions.restored import restored_text
 
@@ -157,6 +164,32 @@ def test_the_key_brings_back_files_and_variables(host: HostFile) -> None:
     assert settings.channels["team"].url.reveal() == "json://127.0.0.1/hunter2"
     assert settings.paused == ("open", "other")
     assert "hunter" not in mask(restored)
+
+
+def test_a_value_that_masking_would_show_is_in_the_draft(host: HostFile) -> None:
+    text = LOCAL + "  bot: https://${HOST}/${TOKEN}\n"
+    secrets, _ = collected(text, host.path, {"HOST": "h.test", "TOKEN": "hunter2"})
+    found = with_values(text, decrypted(encrypted(secrets, KEY), KEY), host.path, {})
+    assert (found.exposed, "hunter2" in found.text) == (("services.bot",), False)
+    assert "https://h.test/hunter2" in found.draft
+    assert "bot" in host.load(found.draft).services
+
+
+def test_the_key_brings_back_plain_settings(host: HostFile) -> None:
+    """Without it, no route is left that leads nowhere."""
+    text = LOCAL + "routes: [{notify: '${TO}'}]\n"
+    with pytest.raises(ConfigError, match="no variable TO"):
+        after_restore(host, text)
+    text += "defaults: {interval: '${EVERY}'}\n"
+    secrets, _ = collected(text, host.path, {"TO": "chat", "EVERY": "7s"})
+    _, settings = after_restore(host, text, secrets)
+    assert (settings.routes[0].notify, settings.services["web"].interval_s) == (("chat",), 7)
+
+
+def test_the_key_makes_up_for_a_variable_of_the_local_file(host: HostFile) -> None:
+    host.path.write_text(text := LOCAL.replace(CHAT, "  chat: ${CHAT}\n"))
+    secrets, _ = collected(text, host.path, {"CHAT": "json://127.0.0.1/hunter2"})
+    assert after_restore(host, text, secrets)[1].channels["chat"].url.reveal().endswith("hunter2")
 
 
 @pytest.mark.parametrize("content", [KEY + b"\n", b"\xef\xbb\xbf" + KEY + b"\r\n", b" " + KEY])
