@@ -81,3 +81,6 @@ def test_what_is_pulled_survives_the_loss_of_the_data_folder(tmp_path: Path) -> 
         shutil.rmtree(tmp_path / "data")
         with peer():
             run("notify test")
+            # The file has this password, but a restore would not look for it under another name.
+            run(f"service add twin http://bob:hunter2@{host}/")
+            assert "secrets of services.twin, which" in run("cluster backup twin --strict", 1)

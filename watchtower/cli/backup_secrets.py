@@ -7,19 +7,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from watchtower.cli.client import Client, Peers
+from watchtower.cli.client import BACKUP_TIMEOUT_S, Client, NoAnswerError, Peers
 from watchtower.cli.output import fail
-from watchtower.cli.revisions_pull import secrets_in_no_file
+from watchtower.cli.revisions_pull import compare
 from watchtower.cli.revisions_stored import stored_text
 from watchtower.cluster.storage import snapshot
-from watchtower.cluster.storage.revisions import hash_of_text
 from watchtower.config.document import path_text
-from watchtower.config.placeholders import placeholders_in, restored
+from watchtower.config.placeholders import placeholders_in
 from watchtower.core.formatting import listed
 from watchtower.core.records.revisions import Revision
 from watchtower.errors import ConfigError
 from watchtower.revisions.backup_secrets import Secrets, collected, encrypted, read_key
-from watchtower.revisions.flatten import flatten
+from watchtower.revisions.flatten import flatten, read_files
+from watchtower.revisions.restored import is_text_of, with_local_secrets
 
 _NAMES_MAX: Final = 10
 
@@ -31,8 +31,8 @@ def with_secrets(
     masked = snapshot.revision_in_backup(raw)
     if key_file is None:
         own = client.file if client.settings else None  # with --url, the file may be of another cluster
-        missing, warning = secrets_in_no_file(peer, own, masked)
-        return raw, missing, f"{warning} Or include them with --secrets-key."
+        missing, warning = _not_in_file(revision, masked, own, peer) if revision else ([], "")
+        return raw, missing, warning
     key, secrets, missing = read_key(key_file), Secrets(), []
     if revision and masked:
         text = _unmasked(revision, masked, client.file) if client.file else ""
@@ -47,14 +47,30 @@ def with_secrets(
     return snapshot.with_secrets(raw, encrypted(secrets, key)), missing, warning
 
 
+def _not_in_file(revision: Revision, masked: str, file: Path | None, peer: Peers) -> tuple[list[str], str]:
+    """The keys of `masked` whose secrets a restore is not known to find in `file`, and a warning."""
+    paths, where = [path for path, _ in placeholders_in(masked)], "may be in no file"
+    if paths and file:
+        with suppress(ConfigError, NoAnswerError):
+            # Only the peer knows whether a value is still current, and a restore finds it only at its key.
+            comparison = compare(peer, read_files(file, os.environ), BACKUP_TIMEOUT_S)
+            current = {pair[0] for pair in comparison.secrets}
+            text = with_local_secrets(revision, masked, flatten(file, os.environ))
+            unfilled = {path for path, _ in placeholders_in(text)}
+            paths = [path for path in paths if path in unfilled or path not in current]
+            where = f"are not in {file} either"
+    keys = list(map(path_text, paths))
+    return keys, (
+        f"the backup lacks the secrets of {listed(keys, _NAMES_MAX)}, which {where}. "
+        "Run `watchtower config pull` on a peer's host, and back up the files that it writes. "
+        "Or include them with --secrets-key."
+    )
+
+
 def _unmasked(revision: Revision, masked: str, file: Path) -> str:
     """The text of the revision from a data folder, else with the secrets of `file`; "" if neither has it."""
-
-    def is_original(text: str) -> bool:
-        return hash_of_text(text.encode()) == revision.text_hash
-
     text = stored_text(file, revision.peer, revision.number)
-    if not is_original(text):
+    if not is_text_of(revision, text):
         with suppress(ConfigError):
-            text = restored(masked, revision.id, flatten(file, os.environ), is_original)
-    return text if is_original(text) else ""
+            text = with_local_secrets(revision, masked, flatten(file, os.environ))
+    return text if is_text_of(revision, text) else ""

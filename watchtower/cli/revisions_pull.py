@@ -18,17 +18,15 @@ import msgspec
 from msgspec.structs import replace
 
 from watchtower import installed
-from watchtower.cli.client import BACKUP_TIMEOUT_S, NoAnswerError, Peers, RefusedError
+from watchtower.cli.client import Peers, RefusedError
 from watchtower.cli.files import NewFile, in_place_of, write_files
 from watchtower.cli.revisions_stored import data_owner, has_readable_data, stored_text
-from watchtower.config.document import path_text
-from watchtower.config.placeholders import placeholders_in
 from watchtower.config.sources import Source, normalized
 from watchtower.core.formatting import clean, listed
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.errors import ConfigError
 from watchtower.install.host import Host
-from watchtower.revisions.flatten import PULLED, read_files
+from watchtower.revisions.flatten import PULLED
 from watchtower.revisions.pull import LackingSecretsError, Pulled, as_applied, pulled
 
 _NAMES_MAX: Final = 10
@@ -47,22 +45,6 @@ def compare(peers: Peers, files: list[Source], timeout_s: float, since: int = 0)
         raise
     except msgspec.ValidationError:
         raise ConfigError("the peer's response has an unexpected format") from None
-
-
-def secrets_in_no_file(peers: Peers, file: Path | None, masked: str) -> tuple[list[str], str]:
-    """The keys of the `masked` text in force whose secrets `file` is not known to have, and a warning."""
-    paths, where = [path for path, _ in placeholders_in(masked)], "may be in no file"
-    if paths and file:
-        with suppress(ConfigError, NoAnswerError):
-            held = dict.fromkeys(
-                pair[0] for pair in compare(peers, read_files(file, os.environ), BACKUP_TIMEOUT_S).secrets
-            )
-            paths, where = [path for path in paths if path not in held], f"are not in {file} either"
-    keys = list(map(path_text, paths))
-    return keys, (
-        f"the backup lacks the secrets of {listed(keys, _NAMES_MAX)}, which {where}. "
-        "Run `watchtower config pull` on a peer's host, and back up the files that it writes."
-    )
 
 
 def update(files: list[Source], found: FileComparison, *, discard_edits: bool, dry_run: bool) -> list[Path]:

@@ -143,7 +143,8 @@ def mask_for_backup(text: str, salt: str, parse: Parse = parse) -> str:
 
 def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bool]) -> str:
     """The text in a backup with the secrets that the `local` text has. The other placeholders stay."""
-    tree, known = parsed(masked), _known_secrets(parsed(local))
+    tree, local_tree = parsed(masked), parsed(local)
+    known = [*_known_secrets(local_tree), *_masked(local_tree, in_other_form=True)]
     by_value = [_named_by_value(one, salt) for one in known if not _is_cluster_secret(one.paths)]
     # Earlier releases kept the cluster's secret in a revision, and named tokens by their keys in a backup.
     for secrets, spelled in product((by_value, known + by_value), (local, "")):
@@ -196,18 +197,28 @@ def _ranges(paths: list[KeyPath], value: str, *, as_before: bool) -> list[tuple[
     )
 
 
-def _masked(tree: Table, only: set[Scalar] | None = None, *, as_before: bool = False) -> Iterator[_Masked]:
+def _other_form(path: KeyPath) -> KeyPath:
+    """A channel or service is a bare URL until it gets a second key. () for the path of anything else."""
+    if path[0] not in ("notify", "services") or path[2:] not in ((), ("url",)):
+        return ()
+    return path[:2] if path[2:] else (*path, "url")
+
+
+def _masked(
+    tree: Table, only: set[Scalar] | None = None, *, as_before: bool = False, in_other_form: bool = False
+) -> Iterator[_Masked]:
     for scalar, paths in _by_scalar(tree, only).items():
+        first = _other_form(paths[0]) if in_other_form else paths[0]
         value, secrets = scalar.written or "", {}
         ranges = _ranges(paths, value, as_before=as_before)
-        if not ranges:
+        if not (first and ranges):
             continue
         # An added argument shifts the others. An older placeholder must then fail, not get its neighbour.
         siblings = len(getattr(find(tree, paths[0][:-1]), "items", ()))
         # Nor may a placeholder of an earlier release get another part of the value.
         version = "2" if "@" in value and ranges != _ranges(paths, value, as_before=True) else ""
         for index, (low, high) in enumerate(reversed(ranges)):
-            place = ascii((paths[0], siblings, index, len(ranges))) + version
+            place = ascii((first, siblings, index, len(ranges))) + version
             name = f"__secret_{hashlib.sha256(place.encode()).hexdigest()[:12]}__"
             secrets[name] = value[low:high]
             value = value[:low] + name + value[high:]

@@ -23,18 +23,24 @@ from watchtower.revisions.host_file import HostFile
 from watchtower.revisions.service_edits import edited, with_entries
 
 
+def is_text_of(revision: Revision, text: str) -> bool:
+    """Whether this is the revision's text, with all its secrets."""
+    return hash_of_text(text.encode()) == revision.text_hash
+
+
+def with_local_secrets(revision: Revision, masked: str, local: str) -> str:
+    """The `masked` text of a backup with the secrets that the `local` text has. Raises ConfigError."""
+    return restored(masked, revision.id, local, partial(is_text_of, revision))
+
+
 def restored_text(
     revision: Revision, masked: str, decrypted: Secrets, host: HostFile, environ: Mapping[str, str]
 ) -> RestoredText:
     """The best text that this host can run. If it can run none, the start of the peer reports why."""
-
-    def is_original(text: str) -> bool:
-        return hash_of_text(text.encode()) == revision.text_hash
-
     text = decrypted.text or masked
     found = RestoredText(text, text)
     with suppress(ConfigError):
-        text = decrypted.text or restored(masked, revision.id, host.text(), is_original)
+        text = decrypted.text or with_local_secrets(revision, masked, host.text())
         found = with_values(text, decrypted, host.path, environ)
     try:
         local = host.validate(None, is_in_force=True)

@@ -126,6 +126,17 @@ def test_a_service_without_its_secret_is_paused(host: HostFile, service: str, ki
     assert settings.paused_services["db"].kind == kind
 
 
+@pytest.mark.parametrize("grows", [True, False])
+def test_a_secret_is_found_in_the_short_and_the_long_form(host: HostFile, *, grows: bool) -> None:
+    """A form makes a mapping of a bare URL when it adds a key."""
+    short = LOCAL + "  db: redis://:hunter2@127.0.0.1\n"
+    long = LOCAL.replace(CHAT, "  chat: {url: 'json://127.0.0.1/hunter1', resolved: false}\n")
+    long += "  db: {url: 'redis://:hunter2@127.0.0.1', interval: 9s}\n"
+    host.path.write_text(short if grows else long)
+    _, settings = after_restore(host, long if grows else short)
+    assert (settings.errors, list(settings.channels)) == ((), ["chat"])
+
+
 def test_the_watchdog_and_the_reference_are_left_out(host: HostFile) -> None:
     text = LOCAL.replace("allow:", "  reference: ['http://127.0.0.1/?k=1', 'tcp://127.0.0.1:1']\nallow:")
     text += "watchdog: {ping: 'http://127.0.0.1/1', peers: {a: 'http://127.0.0.1/2'}}\n"
