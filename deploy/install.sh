@@ -65,10 +65,11 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
-if [ -z "$wheel" ] && [ "${folder##*/}" = deploy ]; then
-  checkout=$(dirname "$folder")
-elif [ -z "$wheel" ]; then
-  for one in "$folder"/watchtower_ha-*.whl; do take_wheel "$one"; done
+if [ -z "$wheel" ]; then
+  [ "${folder##*/}" != deploy ] || checkout=$(dirname "$folder")
+  # Root would run whatever somebody has left in a place such as /tmp.
+  [ ! -k "${checkout:-$folder}" ] || fail "Any user can put a program into ${checkout:-$folder}, so name the wheel."
+  [ -n "$checkout" ] || for one in "$folder"/watchtower_ha-*.whl; do take_wheel "$one"; done
 fi
 
 # shellcheck disable=SC2029,SC2086 # the remote folder is chosen here, and $hosts is a list of checked words

@@ -10,6 +10,7 @@ import configparser
 import json
 import re
 import shlex
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -180,3 +181,14 @@ def test_the_unit_is_hardened_and_comes_back() -> None:
     assert service["CapabilityBoundingSet"] == ""
     assert service["StateDirectoryMode"] == "0700"
     assert {"MemoryMax", "TasksMax", "LimitNOFILE"} <= set(service)
+
+
+@pytest.mark.parametrize("script", ["install.sh", "deploy/install.sh"])
+def test_the_installer_takes_no_program_that_anybody_could_have_left(tmp_path: Path, script: str) -> None:
+    (tmp_path / "deploy").mkdir()
+    (tmp_path / script).write_bytes((DEPLOY / "install.sh").read_bytes())
+    (tmp_path / "watchtower_ha-1-py3-none-any.whl").touch()
+    tmp_path.chmod(0o1777)
+    # With --hosts but no host, it can install nothing.
+    done = subprocess.run(["sh", tmp_path / script, "--hosts"], capture_output=True, text=True, check=False)
+    assert (done.returncode, "name the wheel" in done.stderr) == (1, True)
