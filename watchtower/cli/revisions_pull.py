@@ -9,8 +9,8 @@ import os
 import stat
 import tarfile
 import time
-from collections.abc import Iterable
-from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -84,14 +84,37 @@ def copies(files: list[Source], found: FileComparison, *, discard_edits: bool) -
 
 
 def write_copies(files: list[NewFile], folder: Path) -> None:
-    """Write `files` below `folder`. What root writes gets the owner of the folder. Raises OSError."""
-    status = next(one for one in (folder, *folder.parents) if one.exists()).stat()
-    owner = None if os.geteuid() else (status.st_uid, status.st_gid)
-    placed = [replace(one, path=folder / one.path, owner=owner) for one in files]
-    for parent in sorted({one for file in placed for one in file.path.parents if not one.exists()}):
-        parent.mkdir(0o700)
-        os.chown(parent, *(owner or (-1, -1)))
-    write_files(placed)
+    """Write `files` below `folder`; root does so as the owner of the folder. Raises ConfigError, OSError."""
+    _refuse_planted(folder)
+    placed = [replace(one, path=folder / one.path, owner=None) for one in files]
+    with _as_owner_of(next(one for one in (folder, *folder.parents) if one.exists())):
+        for parent in sorted({one for file in placed for one in file.path.parents if not one.exists()}):
+            parent.mkdir(0o700)
+        write_files(placed)
+
+
+def _refuse_planted(folder: Path) -> None:
+    """In a place such as /tmp, anybody may have made the folder in order to get the secrets."""
+    trusted = ("0", str(os.geteuid()), os.environ.get("SUDO_UID"))
+    for path in filter(os.path.lexists, (folder.absolute(), *folder.absolute().parents)):
+        is_open = path.parent.stat().st_mode & stat.S_IWOTH
+        if is_open and str(path.lstat().st_uid) not in trusted:
+            raise ConfigError(
+                f"{path} belongs to another user, who would get the secrets. Name another folder."
+            )
+
+
+@contextmanager
+def _as_owner_of(folder: Path) -> Iterator[None]:
+    """Root gives up its rights, because the owner may have put links into the folder."""
+    status, group = folder.stat(), os.getegid()
+    with ExitStack() as undo:
+        if os.geteuid() == 0:
+            os.setegid(status.st_gid)
+            undo.callback(os.setegid, group)
+            os.seteuid(status.st_uid)
+            undo.callback(os.seteuid, 0)
+        yield
 
 
 def as_tar(files: list[NewFile]) -> bytes:

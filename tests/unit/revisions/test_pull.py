@@ -15,6 +15,7 @@ import pytest
 
 from watchtower import installed
 from watchtower.cli import revisions_pull
+from watchtower.cli.files import NewFile
 from watchtower.config.folding import FoldingParser
 from watchtower.config.loader import load
 from watchtower.errors import ConfigError
@@ -186,7 +187,7 @@ def test_included_files_keep_their_entries(host: Host) -> None:
 
 
 @pytest.mark.parametrize("as_tar", [False, True])
-def test_the_copies_are_complete_and_the_files_stay(host, tmp_path_factory, as_tar):
+def test_the_copies_are_complete_and_the_files_stay(host, tmp_path_factory, monkeypatch, as_tar):
     host.file.write_text(FIRST + "include: [teams/a.yaml, teams/b.yaml]\n")
     (teams := host.folder / "teams").mkdir()
     (teams / "a.yaml").write_text("services:\n" + BLOG)
@@ -203,12 +204,31 @@ def test_the_copies_are_complete_and_the_files_stay(host, tmp_path_factory, as_t
         subprocess.run(["tar", "x"], input=revisions_pull.as_tar(copies), cwd=output, check=True)
     else:
         os.chown(output, os.getuid() or 1234, -1)
-        revisions_pull.write_copies(copies, output)
+        monkeypatch.chdir(output)  # that user cannot reach it from above
+        revisions_pull.write_copies(copies, Path())
         assert {one.stat().st_uid for one in output.rglob("*")} == {output.stat().st_uid}
     assert host.contents() == before
     assert is_same(flatten(output / host.file.name, {}), host.stored)
     modes = {one.name: one.stat().st_mode & 0o777 for one in (output / "secrets/pulled").iterdir()}
     assert modes == {"services.intranet": 0o600, "services.wiki": 0o600}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_gives_no_secret_to_a_planted_folder_and_follows_no_link(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("SUDO_UID", raising=False)
+    tmp_path.chmod(0o1777)
+    (closed := tmp_path / "etc").mkdir(0o755)
+    (output := Path("pulled")).mkdir()
+    os.chown(output, 1234, 1234)
+    files = [NewFile(Path("secrets/hook"), b"hunter2", 0o600)]
+    with pytest.raises(ConfigError, match="belongs to another user"):
+        revisions_pull.write_copies(files, output / "below")
+    monkeypatch.setenv("SUDO_UID", "1234")
+    (output / "secrets").symlink_to("../etc")
+    with pytest.raises(PermissionError):
+        revisions_pull.write_copies(files, output)
+    assert (os.geteuid(), list(closed.iterdir())) == (0, [])
 
 
 def test_a_changed_include_outside_the_folder_is_not_left_out_in_silence(host, tmp_path_factory):
