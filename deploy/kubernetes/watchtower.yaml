@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: ef895ebdb5818cae
+# Checksum: 808492b1d14ecde0
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -71,6 +71,8 @@ metadata:
 spec:
   selector: {app.kubernetes.io/name: watchtower}
   sessionAffinity: ClientIP
+  # Shorter than the timeout of a ping, so that its retry need not go to the same dead node.
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 5}}
   ports:
     - name: http
       port: 8080

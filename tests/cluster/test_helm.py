@@ -194,7 +194,8 @@ def test_a_load_balancer_is_not_put_in_front_of_peers_that_anyone_can_read(plane
         "annotations": {"example.com/internal": "true"},
     }
     assert upgrade(plane, "balanced") == ""
-    assert "anyone could read" in upgrade(plane, "balanced", service=service)
+    for one in (service, {"type": "NodePort"}):
+        assert "anyone could read" in upgrade(plane, "balanced", service=one)
     assert upgrade(plane, "balanced", http={"anonymous_read": False}) == ""
     assert upgrade(plane, "balanced", service=service) == ""
     live = plane.get("balanced", "services")["watchtower"]
@@ -283,7 +284,7 @@ def test_the_released_chart_is_upgraded_and_takes_the_new_settings(
     before = spec()
     assert upgrade(plane, "old") == ""
     assert spec()["template"]["spec"]["securityContext"] == before["template"]["spec"]["securityContext"]
-    new = {"commonLabels": {"team": "sre"}, "podLabels": {"tier": "1"}, "service": {"type": "NodePort"}}
+    new = {"commonLabels": {"team": "sre"}, "podLabels": {"tier": "1"}, "service": {"port": 80}}
     assert upgrade(plane, "old", **new, podSecurityContext={"fsGroup": 2000}) == ""
     assert spec() | {"template": None} == before | {"template": None}
     security = before["template"]["spec"]["securityContext"] | {"fsGroup": 2000}

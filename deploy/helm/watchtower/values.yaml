@@ -39,7 +39,7 @@ storage: {}
 
 # The Service for pages, pings and the API.
 service:
-  # ClusterIP, NodePort or LoadBalancer. The last turns http.anonymous_read off, unless you set it.
+  # ClusterIP, NodePort or LoadBalancer. The last two turn http.anonymous_read off, unless you set it.
   type: ClusterIP
   port: 8080
   annotations: {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +13,7 @@ from ruamel.yaml import YAML
 
 from watchtower.config.loader import load
 from watchtower.core.rules.chaos_builtin import FREEZE_S
+from watchtower.core.rules.heartbeat import curl_line
 from watchtower.core.settings import DEFAULT_INTERVAL_S
 
 TEXT = MANIFEST.read_text(encoding="utf-8")
@@ -91,5 +93,7 @@ def test_the_manifest_can_replace_the_released_one() -> None:
         return found
 
     now = lasting(TEXT)
+    affinity = now["Service", "watchtower", "watchtower"].pop("sessionAffinityConfig")
+    assert affinity["clientIP"]["timeoutSeconds"] < int(re.search(r"-m (\d+)", curl_line(["url"]))[1])
     del now["Service", "watchtower", READY["metadata"]["name"]]
     assert now == lasting(Path(__file__).with_name("released-manifest.yaml").read_text())

@@ -56,7 +56,7 @@ http://{{ include "watchtower.name" (first .) }}-{{ last . }}.{{ include "watcht
 {{- $url := print $scheme "://" .Values.ingress.host (include "watchtower.basePath" .) }}
 {{- $http = dict "anonymous_read" false "public_url" $url }}
 {{- end }}
-{{- if eq ((.Values.service).type | toString) "LoadBalancer" }}{{ $_ := set $http "anonymous_read" false }}{{ end }}
+{{- if has (.Values.service).type (list "NodePort" "LoadBalancer") }}{{ $_ := set $http "anonymous_read" false }}{{ end }}
 {{- if (.Values.discovery).enabled }}{{ $_ := set $http "ping_key" "${PING_KEY}" }}{{ end }}
 {{- $http = mergeOverwrite $http (deepCopy .Values.http) (dict "listen" "[::]:8080") }}
 {{- if and .Values.serviceMonitor.enabled (eq (toString $http.anonymous_read) "false") }}

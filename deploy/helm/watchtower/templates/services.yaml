@@ -1,8 +1,8 @@
 {{- $name := include "watchtower.name" . }}
 {{- $service := merge dict (.Values.service | default dict) (dict "type" "ClusterIP" "port" 8080) }}
 {{- $before := lookup "v1" "Service" .Release.Namespace $name | dig "spec" "type" "" }}
-{{- if and (eq $service.type "LoadBalancer") (ne $before $service.type) }}
-  {{- include "watchtower.checkClosed" (list . "load balancer") }}
+{{- if and (ne $service.type "ClusterIP") (ne $before $service.type) }}
+  {{- include "watchtower.checkClosed" (list . $service.type) }}
 {{- end -}}
 apiVersion: v1
 kind: Service
@@ -29,6 +29,8 @@ metadata:
 spec:
   selector: {{ include "watchtower.selector" . }}
   sessionAffinity: ClientIP
+  # Shorter than the timeout of a ping, so that its retry need not go to the same dead node.
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 5}}
   {{- /* The API refuses a key that the type does not have. */}}
   {{- $outside := list "type" "externalTrafficPolicy" }}
   {{- $keys := dict "NodePort" $outside "LoadBalancer" (concat $outside (list "loadBalancerClass" "loadBalancerSourceRanges")) }}
