@@ -135,6 +135,7 @@ MEANINGS = {
     "has_failed_back": {"failed back: primary answers": True, "primary answers": False},
     "lists_missing_secrets": {
         "disabled for lack of a secret: services.shop, watchdog.ping": True,
+        "cannot judge 1 service: api (HTTP 401); disabled for lack of a secret: services.shop": True,
         "cannot judge 1 service: api (HTTP 401)": False,
     },
     "is_only_peer_unhealthy": {

@@ -321,7 +321,7 @@ def _leading_names(text: str) -> list[str]:
 
 def lists_missing_secrets(reason: str) -> bool:
     """True for the incident of a cluster that was restored without some secrets."""
-    return reason.startswith(WITHOUT_SECRETS)
+    return any(part.startswith(WITHOUT_SECRETS) for part in reason.split(PART_SEPARATOR))
 
 
 def is_only_peer_unhealthy(reason: str) -> bool:

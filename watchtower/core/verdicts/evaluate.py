@@ -17,7 +17,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.formatting import listed, utc
+from watchtower.core.formatting import utc
 from watchtower.core.ledger import peers
 from watchtower.core.model import (
     Evidence,
@@ -73,7 +73,6 @@ CONFIG_DIFFERS_ALERT_AFTER_S: Final = 120.0
 CLOCKS_AGREE_S: Final = 10.0
 """A peer's clock is known from its last report, which may precede its planned stop by seconds."""
 SECTIONS_SHOWN_MAX: Final = 6
-SECRETS_SHOWN_MAX: Final = 10
 CRASH_LOOP_STARTS: Final = 4
 STARTS_WITHIN_S: Final = 300.0
 """CRASH_LOOP_STARTS starts within this time are a crash loop, however short each absence is."""
@@ -725,9 +724,8 @@ def _cluster_verdict(
 
 
 def _completeness(state: State, settings: Settings) -> Verdict:
-    """The status of a cluster that has no other problem. A disabled channel has an incident of its own."""
-    if settings.missing_secrets:
-        reason = phrases.WITHOUT_SECRETS + listed(settings.missing_secrets, SECRETS_SHOWN_MAX)
+    """The status of a cluster that has no other problem."""
+    if reason := unknown.missing_secrets_text(settings):
         return Verdict(level=Level.DEGRADED, reason=reason, since_wall=state.founded_wall)
     return Verdict(level=Level.UP, reason="the cluster can monitor every service")
 

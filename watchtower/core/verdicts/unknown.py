@@ -33,6 +33,7 @@ UPDATE_EVERY_S: Final = 300.0
 NAMED_MAX: Final = 100
 NAMED_BYTES_MAX: Final = 1_500
 UNPROBED_NAMED_MAX: Final = 10
+SECRETS_NAMED_MAX: Final = 10
 UNHEALTHY_AFTER_S: Final = 5.0
 """As when an incident opens, a peer that is unhealthy only for a moment is not notified."""
 
@@ -66,6 +67,8 @@ def judge(
     latest = heapq.nsmallest(NAMED_MAX, due, key=lambda name: (late_s[name], name))
     causes = ((name, _cause(services[name], due[name], state, problem)) for name in latest)
     parts = [*_named(causes, len(due)), *_named_unprobed(list(unprobed.values()))]
+    if missing := missing_secrets_text(settings):
+        parts.append(missing)
     count = plural(len(due) + len(unprobed), "service")
     return Verdict(
         level=_level(due, unprobed.values(), state, settings),
@@ -190,6 +193,13 @@ def _named_unprobed(services: list[Service]) -> Iterator[str]:
         yield f"{phrases.NOBODY_PROBES}{listed(names, UNPROBED_NAMED_MAX)}{phrases.WITHOUT}{joined(missing)}"
 
 
+def missing_secrets_text(settings: Settings) -> str:
+    """What a restore has disabled, or "". A disabled channel has an incident of its own."""
+    if not settings.missing_secrets:
+        return ""
+    return phrases.WITHOUT_SECRETS + listed(settings.missing_secrets, SECRETS_NAMED_MAX)
+
+
 # What is new since the previous message
 
 
@@ -207,16 +217,18 @@ def is_healthy_again(reason: str, earlier: str) -> bool:
 
 
 def needs_update(reason: str, earlier: str, elapsed_s: float) -> bool:
-    """True if services have joined since the message that gave the reason `earlier`, `elapsed_s` ago.
+    """True if services or missing secrets have joined since the message with `earlier`, `elapsed_s` ago.
 
     The first list does not wait for UPDATE_EVERY_S, nor does the loss of further named peers. One that
     follows an unhealthy peer does, because the two may alternate.
     """
+    is_due = not -CLOCKS_DIFFER_S < elapsed_s < UPDATE_EVERY_S
+    if phrases.lists_missing_secrets(reason) and not phrases.lists_missing_secrets(earlier):
+        return is_due or not phrases.is_only_peer_unhealthy(earlier)
     current = phrases.unknown_services(reason)
     if current is None:
         return False
     notified = phrases.unknown_services(earlier)
-    is_due = not -CLOCKS_DIFFER_S < elapsed_s < UPDATE_EVERY_S
     if notified is None:
         return is_due or bool(current.lost_peers) or not phrases.is_only_peer_unhealthy(earlier)
     if current.lost_peers - notified.lost_peers:

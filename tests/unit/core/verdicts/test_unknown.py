@@ -14,10 +14,11 @@ from watchtower.core.verdicts import evaluate, unknown
 from watchtower.notify.render import render
 
 
-def alerted(texts: dict[str, str], channels: int = 1) -> tuple[Book, Settings]:
+def alerted(texts: dict[str, str], channels: int = 1, missing=()) -> tuple[Book, Settings]:
     """The ledger after these services have been unknown for long. Each began a moment after the last."""
     book, names = Book(), tuple(f"chat{number}" for number in range(channels))
     config = settings(*map(service, texts), channels=dict.fromkeys(names, ""), default_alert=names)
+    config = replace(config, missing_secrets=missing)
     for peer in PEERS:
         book.report(peer, {name: Vote(opinion=Opinion.UNKNOWN, text=text) for name, text in texts.items()})
     held = evaluate.observe(book.state, config, view(), instant(100.0))
@@ -51,6 +52,20 @@ def test_long_texts_reach_many_channels() -> None:
     book, _ = alerted({f"s{number}": str(number) + '"' * 150 for number in range(200)}, channels=50)
     assert len({item.channel for item in book.items(1)}) == len(book.items(1)) == 50
     assert book.state.incidents[1].reason.endswith("; and 191 more")
+
+
+@pytest.mark.parametrize("count", [1, 200])
+def test_services_that_stay_unknown_hide_no_missing_secret(count) -> None:
+    texts = {f"orders-{number}": "HTTP 401" for number in range(count)}
+    book, config = alerted(texts, missing=("services.db", "watchdog.ping"))
+    message = render(book.items(1)[0], book.state, config)
+    assert "disabled for lack of a secret: services.db, watchdog.ping" in repr(message.outline)
+    reason, before_restore = book.state.incidents[1].reason, reason_of(texts)
+    assert unknown.needs_update(reason, before_restore, 1.0)
+    assert unknown.needs_update("disabled for lack of a secret: services.db", before_restore, 1.0)
+    assert not unknown.needs_update(reason, "peer a is unhealthy: its clock was stepped", 1.0)
+    assert not unknown.needs_update(reason, reason, unknown.UPDATE_EVERY_S)
+    assert not unknown.needs_update("disabled for lack of a secret: services.db", reason, 1.0)
 
 
 def test_a_job_that_never_pinged_keeps_no_critical_incident_open() -> None:
