@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import codecs
 import errno
-import io
 import os
 import stat
-import tarfile
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
@@ -25,6 +23,7 @@ from watchtower.config.sources import Source, normalized
 from watchtower.core.formatting import clean, listed
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.errors import ConfigError
+from watchtower.install.bundle import tar_of
 from watchtower.install.host import Host
 from watchtower.revisions.flatten import PULLED
 from watchtower.revisions.pull import LackingSecretsError, Pulled, as_applied, pulled
@@ -119,13 +118,8 @@ def _as_owner_of(folder: Path) -> Iterator[None]:
 
 def as_tar(files: list[NewFile]) -> bytes:
     """An archive of `files`. It is not compressed, which `tar x` would not detect in a pipe."""
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w") as archive:
-        for file in files:
-            member = tarfile.TarInfo(str(file.path))
-            member.size, member.mode, member.mtime = len(file.content), file.mode or 0o600, int(time.time())
-            archive.addfile(member, io.BytesIO(file.content))
-    return packed.getvalue()
+    members = ((str(file.path), file.content, file.mode or 0o600) for file in files)
+    return tar_of(members, modified_wall=int(time.time()))
 
 
 def _new_files(

@@ -10,7 +10,7 @@ import io
 import os
 import tarfile
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from glob import glob
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -76,13 +76,19 @@ def needed_sources(config: Path, settings: Settings, environ: Mapping[str, str])
 
 def pack(files: Mapping[str, bytes]) -> bytes:
     """The archive. Equal files give equal bytes."""
+    members = ((name, content, 0o600) for name, content in files.items())
+    return gzip.compress(tar_of(members, modified_wall=0), mtime=0)
+
+
+def tar_of(files: Iterable[tuple[str, bytes, int]], *, modified_wall: int) -> bytes:
+    """An uncompressed archive of files, each given by its name, content and mode."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:
-        for name, content in files.items():
+        for name, content, mode in files:
             member = tarfile.TarInfo(name)
-            member.size, member.mode = len(content), 0o600
+            member.size, member.mode, member.mtime = len(content), mode, modified_wall
             archive.addfile(member, io.BytesIO(content))
-    return gzip.compress(packed.getvalue(), mtime=0)
+    return packed.getvalue()
 
 
 def unpack(path: Path) -> dict[str, bytes]:
