@@ -141,6 +141,11 @@ def mask_for_backup(text: str, salt: str, parse: Parse = parse) -> str:
     return rewriter.text()
 
 
+def placeholder_for(place: str) -> str:
+    """The placeholder that is named after where a secret stands, which reveals nothing of it."""
+    return f"__secret_{hashlib.sha256(place.encode()).hexdigest()[:12]}__"
+
+
 def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bool]) -> str:
     """The text in a backup with the secrets that the `local` text has. The other placeholders stay."""
     tree, local_tree = parsed(masked), parsed(local)
@@ -219,7 +224,7 @@ def _masked(
         version = "2" if "@" in value and ranges != _ranges(paths, value, as_before=True) else ""
         for index, (low, high) in enumerate(reversed(ranges)):
             place = ascii((first, siblings, index, len(ranges))) + version
-            name = f"__secret_{hashlib.sha256(place.encode()).hexdigest()[:12]}__"
+            name = placeholder_for(place)
             secrets[name] = value[low:high]
             value = value[:low] + name + value[high:]
         yield _Masked(scalar, paths, value, secrets)

@@ -23,6 +23,7 @@ from msgspec import Struct
 from watchtower.config.document import Scalar, Table, find, path_text
 from watchtower.config.loader import expand
 from watchtower.config.masking import mask_value, parsed
+from watchtower.config.placeholders import placeholder_for
 from watchtower.config.rewriting import Rewriter
 from watchtower.config.sources import Expansion, Sources, is_local
 from watchtower.core.keys import KeyPath
@@ -152,12 +153,8 @@ def with_values(text: str, secrets: Secrets, path: Path, environ: Mapping[str, s
         if value is not None:
             runnable.set(node, value)
         elif at[0] not in _ROUTING:
-            runnable.set(node, _REFERENCE.sub(_placeholder, node.written))
+            runnable.set(node, _REFERENCE.sub(lambda reference: placeholder_for(reference[0]), node.written))
     return RestoredText(runnable.text(), draft.text(), tuple(sorted(exposed)))
-
-
-def _placeholder(reference: re.Match[str]) -> str:
-    return f"__secret_{hashlib.sha256(reference[0].encode()).hexdigest()[:12]}__"
 
 
 def _expanded(text: str, path: Path, environ: Mapping[str, str]) -> tuple[Table, Expansion]:
