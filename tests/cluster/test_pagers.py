@@ -39,6 +39,12 @@ class Page:
     names: frozenset[str]
 
 
+def _named(request: Received, names: set[str]) -> frozenset[str]:
+    """Which of the services the text of a request names."""
+    text = f"{request.json['summary']} {request.json['details']}"
+    return frozenset(named_in(MARKDOWN_ESCAPE.sub(r"\1", text), names))
+
+
 class Waves:
     """Groups of services that fail and recover as one, and the pager's requests about them."""
 
@@ -88,6 +94,15 @@ class Waves:
             error.add_note("\n".join(wrong))
             raise
 
+    def wait_for_digest(self, groups: str) -> None:
+        """Return as soon as the pager has a request that names several services of these groups."""
+        names = self.names_of(groups)
+
+        def has_arrived() -> bool:
+            return any(len(_named(request, names)) > 1 for request in self.pager.received)
+
+        wait_for(has_arrived, WAVE_S * 3, f"the digest of the groups {groups} arrives", ANSWER_S / 10)
+
     def open_pages(self) -> dict[str, Page]:
         """By key. Fails if a request on the way there was wrong."""
         for request in self.pager.received[self._checked :]:
@@ -99,9 +114,7 @@ class Waves:
         event = request.json
         key = event["dedup"]
         if event.get("action") != "close":
-            text = MARKDOWN_ESCAPE.sub(r"\1", f"{event['summary']} {event['details']}")
-            names = named_in(text, self.names)
-            self._pages.setdefault(key, Page(request.at_wall, frozenset(names)))
+            self._pages.setdefault(key, Page(request.at_wall, _named(request, self.names)))
             self._ever_opened.add(key)
             return
         # An alert that the killed alerter had claimed is no exception: its outage lasts until it is repeated.
@@ -167,10 +180,10 @@ def test_open_pages_cover_what_is_down(waves: Waves, measured: Callable[[str], N
     assert any(page.names & waves.names_of("c") for page in shared), "a page must outlast some of its members"
 
     with wave("80 recover, 80 fail, the alerter is killed"):
-        alerter, before = cluster.alerter(), len(pager.received)
+        alerter = cluster.alerter()
         waves.change(recover="ab", fail="de")
-        # The digest has arrived, and its answer takes ANSWER_S.
-        pager.log.wait_for(before + 2, WAVE_S * 3)
+        # The answer to the digest takes ANSWER_S, so the alerter dies without it.
+        waves.wait_for_digest("de")
         cluster.kill(alerter)
 
     with wave("80 recover, 80 fail again"):
