@@ -34,6 +34,7 @@ CONNECT_WITHIN_S: Final = 4.0
 JOIN_WITHIN_S: Final = 20.0
 _IN_PLACE: Final = f"{installed.FOLDER} and {systemd.NAME} are in place"
 _PACKAGE: Final = Path(watchtower.__file__)
+_READY: Final = ("pass", "warn")
 _LOOPBACK: Final = dict.fromkeys(("0.0.0.0", "::"), "127.0.0.1")  # noqa: S104 - only compared
 
 
@@ -128,7 +129,7 @@ def install(
         click.echo("\n".join(lines))
     if must_return and not _is_ready(plan.settings):
         fail("The peer was ready before. Do not go on to the next host until it is ready again.")
-    if require_ready and not dry_run and not (_is_ready(plan.settings) or _is_waiting(plan.settings)):
+    if require_ready and not dry_run and not _is_ready_or_waiting(plan.settings):
         fail("The peer is not ready. Do not go on to the next host until it is.")
 
 
@@ -254,11 +255,12 @@ def _wait(settings: Settings) -> str:
 
 
 def _is_ready(settings: Settings) -> bool:
-    return _readiness(settings).get("status") in ("pass", "warn")
+    return _readiness(settings).get("status") in _READY
 
 
-def _is_waiting(settings: Settings) -> bool:
-    return "joining" in _readiness(settings)
+def _is_ready_or_waiting(settings: Settings) -> bool:
+    doc = _readiness(settings)
+    return doc.get("status") in _READY or "joining" in doc
 
 
 def _readiness(settings: Settings) -> dict[str, Any]:
