@@ -265,6 +265,11 @@ class ConfigEditor:
         draft = await self._draft(old, await to_thread(with_services, old, {name: keys}, self._parser))
         return replace(draft, entry=await self._entry(draft.text, name))
 
+    async def with_services(self, edits: Mapping[str, ServiceKeys | None]) -> ServiceDraft:
+        """Like `with_service`, for several at once."""
+        old = await self._text()
+        return await self._draft(old, await to_thread(with_services, old, edits, self._parser))
+
     async def with_source(self, request: SyncRequest) -> tuple[ServiceDraft, SyncReport]:
         """The current text, in which a source has these services."""
         old = await self._text()

@@ -33,6 +33,7 @@ from watchtower.core.revisions.editing import SERVICES, ServiceEntry, ServiceKey
 from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_ordered
+from watchtower.revisions.page_rows import with_new_titles
 
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")
 _COMMENT: Final = re.compile(r"(?<!\S)#.*")
@@ -107,10 +108,11 @@ def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
 
 def with_services(text: str, edits: Edits, parser: FoldingParser | None = None) -> str:
     """A valid `text` with services added, changed or removed. Raises ConfigError."""
-    part = parser.abridged(text, edits) if parser else Abridged(text)
+    has_titles = any(keys and "title" in keys for keys in edits.values())
+    part = parser.abridged(text, edits, with_aliases=has_titles) if parser else Abridged(text)
 
     def edit(content: Content) -> Content:
-        content = with_entries(content, SERVICES, edits)
+        content = with_entries(with_new_titles(content, edits), SERVICES, edits)
         if len(content[SERVICES]) + part.fewer > SERVICES_MAX:
             raise ConfigError(
                 f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first"

@@ -71,7 +71,9 @@ from watchtower.web.pages.map import MapPage
 from watchtower.web.pages.oncall import OnCallPage
 from watchtower.web.pages.revisions import ConfigPages
 from watchtower.web.pages.service import ServicePage
+from watchtower.web.pages.service_actions import ServiceActions
 from watchtower.web.pages.statuspage import PostForms
+from watchtower.web.pages.uptime import UptimePage
 from watchtower.web.pages.views import HTML, Login, Pages, Templates
 from watchtower.web.routes import (
     BODY_BYTES_MAX,
@@ -207,11 +209,13 @@ class WebServer:
             self._metrics,
             Pages(snapshot, templates, incidents, silences),
             ServicePage(snapshot, templates),
+            UptimePage(snapshot, templates),
             CertificatesPage(templates),
             ClusterPage(templates),
             MapPage(snapshot, templates, control.infer),
             ExperimentsPage(snapshot, templates),
             ConfigPages(snapshot, templates, config),
+            ServiceActions(snapshot, templates, config),
             self._login,
             ActionLinks(snapshot, templates, self._access, Actions(snapshot, control)),
             OnCallPage(snapshot, templates, oncall),

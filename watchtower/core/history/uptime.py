@@ -15,6 +15,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
+from watchtower.core.history.months import Month
 from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.rules.schedules import zone
 from watchtower.core.settings import SERVICES_MAX, Service, Slo
@@ -30,6 +31,7 @@ _VOTE_S: Final = 5
 _HOUR_S: Final = 3_600
 _CACHED_MAX: Final = 5 * SERVICES_MAX
 _AXES_MAX: Final = 32
+_MONTHS_MAX: Final = 12
 
 Names = str | tuple[str, ...]
 """One service, or several that count as one: at each second the worst of them."""
@@ -237,9 +239,32 @@ class Uptime:
         key = ("days", count, 0)
         return self._bars(names, self._axes.get(key) or self._axis(key, self._midnights(count)))
 
+    def month(self, names: Names, month: Month) -> Period:
+        """A calendar month in `timezone`, as far as it has passed."""
+        return self._bars(names, self._months_axis(month, month))[0]
+
+    def is_kept(self, month: Month) -> bool:
+        """False once a part of the month has expired. Its figure could then leave out an outage."""
+        return month.start_wall(self.timezone) >= self._spans.horizon
+
+    def months(self, current: Month) -> list[Month]:
+        """The `current` month, and the earlier ones that have data and are kept whole, newest first."""
+        earlier = (current.plus(-ago) for ago in range(1, _MONTHS_MAX))
+        return [
+            current,
+            *(one for one in earlier if self.is_kept(one) and self._months_axis(one, one).watched),
+        ]
+
     def outages(self, names: Names, window_s: float = WINDOW_MAX_S, limit: int = 50) -> tuple[Outage, ...]:
         """The latest outages outside of maintenance, newest first. Each has one status."""
-        by_status = self._worst(names, self._window_axis(window_s))
+        return self._outages(names, self._window_axis(window_s), limit)
+
+    def outages_in(self, names: Names, first: Month, last: Month, limit: int) -> tuple[Outage, ...]:
+        """Like `outages`, cut to these months and those between them."""
+        return self._outages(names, self._months_axis(first, last), limit)
+
+    def _outages(self, names: Names, axis: _Axis, limit: int) -> tuple[Outage, ...]:
+        by_status = self._worst(names, axis)
         found = sorted(((span, one) for one in _FAILING for span in by_status[one][-limit:]), reverse=True)
         return tuple(Outage(*span, status, span[1] == self.as_of_wall) for span, status in found[:limit])
 
@@ -335,10 +360,15 @@ class Uptime:
         key = ("window", 1, int(window_s))
         return self._axes.get(key) or self._axis(key, [self.as_of_wall - int(window_s)])
 
-    def _axis(self, key: tuple[str, int, int], starts: Iterable[int]) -> _Axis:
+    def _months_axis(self, first: Month, last: Month) -> _Axis:
+        start, end = first.start_wall(self.timezone), last.plus(1).start_wall(self.timezone)
+        key, end = ("months", start, end), max(start, min(end, self.as_of_wall))
+        return self._axes.get(key) or self._axis(key, [start], end)
+
+    def _axis(self, key: tuple[str, int, int], starts: Iterable[int], end_wall: int | None = None) -> _Axis:
         if len(self._axes) >= _AXES_MAX or self._cached >= _CACHED_MAX:  # requests choose the windows
             self._axes, self._cached = {}, 0
-        edges = (*starts, self.as_of_wall)
+        edges = (*starts, self.as_of_wall if end_wall is None else end_wall)
         axis = self._axes[key] = _Axis(edges, self._spans.within(Layer.WATCHED, CLUSTER, edges[0], edges[-1]))
         return axis
 
@@ -356,7 +386,7 @@ class Uptime:
         return bars
 
     def _untroubled(self, name: str, axis: _Axis) -> tuple[list[Span], tuple[Period, ...]]:
-        configured = tuple(self._spans.within(Layer.CONFIGURED, name, axis.edges[0], self.as_of_wall))
+        configured = tuple(self._spans.within(Layer.CONFIGURED, name, axis.edges[0], axis.edges[-1]))
         if configured not in axis.untroubled:
             known, _ = split(axis.watched, configured)
             axis.untroubled[configured] = known, _counted(axis.edges, {Status.UP: known})
@@ -368,7 +398,7 @@ class Uptime:
         """The parts of `up` in which the service had another status, and the rest."""
         troubles: dict[Status, list[Span]] = {}
         for status, layer in LAYERS.items():
-            if spans := self._spans.within(layer, name, axis.edges[0], self.as_of_wall):
+            if spans := self._spans.within(layer, name, axis.edges[0], axis.edges[-1]):
                 if self._is_public and status in (Status.DEGRADED, Status.PARTIAL):
                     spans = split(spans, self._spans.within(Layer.INTERNAL, name, axis.edges[0]))[1]
                 troubles[status], up = split(up, spans)

@@ -246,6 +246,9 @@ class Editor(Protocol):
     ) -> ServiceDraft:
         """The current text, or that `after` a draft, with these keys set or for None without the service."""
 
+    async def with_services(self, edits: Mapping[str, ServiceKeys | None]) -> ServiceDraft:
+        """Like `with_service`, for several at once."""
+
     async def with_source(self, request: SyncRequest) -> tuple[ServiceDraft, SyncReport]:
         """The current text, in which a source has these services."""
 

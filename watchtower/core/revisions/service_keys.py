@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from watchtower.core.formatting import joined, listed
 from watchtower.core.revisions.editing import ServiceKeys
+from watchtower.core.settings import Settings
 
 SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
 DOCUMENTS: Final = ("body", "query")
@@ -15,6 +16,16 @@ SOURCE_LABEL: Final = "synced_from"
 KEYS_LABEL: Final = "synced_keys"
 """Records what the source has written, to tell it from what was set by hand."""
 _NAMED_MAX: Final = 8
+_NOT_CLONED: Final = ("title", "formerly", "enabled", "needed_by", "proven", "confirmed")
+"""These hold for one service only. With `needed_by`, a clone's outage would mute the alerts of others."""
+
+
+def cloned(written: ServiceKeys) -> ServiceKeys:
+    """The keys that a clone begins with. It does not belong to the source of a synced service."""
+    labels = written.get("labels") or {}
+    own = {name: value for name, value in labels.items() if name not in (SOURCE_LABEL, KEYS_LABEL)}
+    keys = written | {"labels": own or ""}
+    return {key: one for key, one in keys.items() if key not in _NOT_CLONED and one != ""}
 
 
 def replacing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
@@ -46,6 +57,27 @@ def _differing(written: ServiceKeys, keys: ServiceKeys) -> ServiceKeys:
 def _meaning(key: str, value: Any) -> Any:
     """The command always sends these keys as lists, while a file may have a single name."""
     return [value] if key in ("needs", "alert") and value and isinstance(value, str) else value
+
+
+def with_renamed_rows(
+    headings: Mapping[str, Any], renamed: Mapping[str, str], shown: Collection[str]
+) -> dict[str, Any]:
+    """The headings of a status page list rows by their public names. They follow those, or lose them."""
+    following = {}
+    for heading, written in headings.items():
+        old = [one.strip() for one in (written if isinstance(written, list) else [written])]
+        new = [one if one in shown else renamed[one] for one in old if one in shown or one in renamed]
+        if new:
+            following[heading] = written if new == old else list(dict.fromkeys(new))
+    return following
+
+
+def removal_refusal(name: str, dependents: Sequence[str], settings: Settings) -> str:
+    """Why a service cannot be removed, or ""."""
+    if dependents:
+        return still_needed(dependents)
+    pages = [one.title for one in settings.status_pages.values() if name in dict(one.services)]
+    return f"the status page {joined(pages)} shows it. Untick it there first." if pages else ""
 
 
 def still_needed(dependents: Sequence[str]) -> str:

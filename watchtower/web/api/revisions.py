@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Final
 
@@ -12,7 +13,15 @@ from msgspec import Struct
 
 from watchtower.core.formatting import to_datetime
 from watchtower.core.ledger.revisions import running_on
-from watchtower.core.records.revisions import Revision, RevisionStage, Share, base_of, by_number, in_force
+from watchtower.core.records.revisions import (
+    Revision,
+    RevisionStage,
+    Share,
+    base_of,
+    by_id,
+    by_number,
+    in_force,
+)
 from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, FileComparison, Plan
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
@@ -35,6 +44,7 @@ REVISIONS: Final = CONFIG + "/revisions"
 TEXT_BYTES_MAX: Final = 10 * 2**20
 ESCAPED_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
 """This is enough for the longest text after form or JSON escaping."""
+POLL_S: Final = 0.05
 _REVISION: Final = Param("revision", "The revision to return. The default is the one in force.", Positive)
 _SINCE: Final = Param("since", "Compare with this revision; by default with what it replaced.", Positive)
 _FILE: Final = Param(
@@ -157,7 +167,8 @@ class ConfigApi(Resource):
     async def propose_revision(self, request: web.Request) -> RevisionDoc:
         """Begin a revision. Poll it until its `stage` is `applied` or `refused`."""
         change = await json_body(request, ChangeBody)
-        return await self.propose(request, change, file=_file(request, change))
+        revision = await self.propose(request, change, file=_file(request, change))
+        return revision_doc(self._snapshot(), revision)
 
     @route("GET", REVISIONS + "/{number}", Scope.READ)
     async def get_revision(self, request: web.Request) -> RevisionDoc:
@@ -180,14 +191,28 @@ class ConfigApi(Resource):
         with self.editor() as editor:
             return await editor.plan(change, by, file, pulled)
 
-    async def propose(
-        self, request: web.Request, change: ChangeBody, *, file: str | None = None
-    ) -> RevisionDoc:
+    async def propose(self, request: web.Request, change: ChangeBody, *, file: str | None = None) -> Revision:
         """Begin a revision in the name of the caller. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            revision = await editor.propose(change, author(request, change.author), file=file)
-        return revision_doc(self._snapshot(), revision)
+            return await editor.propose(change, author(request, change.author), file=file)
+
+    async def outcome(self, revision: Revision, within_s: float) -> Revision:
+        """The revision once this peer runs it, it is refused, the majority is lost, or the time is up."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                while True:
+                    snap = self._snapshot()
+                    revision = by_id(snap.state.revisions, revision.id) or revision
+                    is_decided = revision.stage is RevisionStage.REFUSED or self.runs(revision)
+                    if is_decided or not snap.cluster.can_write:
+                        break
+                    await asyncio.sleep(POLL_S)  # noqa: TID251 - a snapshot has no event
+        return revision
+
+    def runs(self, revision: Revision) -> bool:
+        """Whether this peer runs the revision, or a later one."""
+        return self._snapshot().revision.number >= revision.number
 
     @contextmanager
     def editor(self) -> Iterator[Editor]:

@@ -32,7 +32,6 @@ from watchtower.core.records.revisions import (
     RevisionStage,
     Share,
     base_of,
-    by_id,
     in_force,
     pending,
 )
@@ -46,7 +45,7 @@ from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.core.versions import SHARED_REVISIONS_SINCE
 from watchtower.errors import ConfigError, UnconfirmedError
-from watchtower.web.api.revisions import ConfigApi, RevisionDoc, revision_doc
+from watchtower.web.api.revisions import POLL_S, ConfigApi, RevisionDoc, revision_doc
 from watchtower.web.auth import Access, Denied, Scope, author
 from watchtower.web.routes import (
     Control,
@@ -59,7 +58,6 @@ WAITING_MAX: Final = 100
 TURN_WITHIN_S: Final = 120.0
 OUTCOME_WITHIN_S: Final = 100.0
 """The peers have a minute to accept a revision, and half a minute to announce it."""
-_POLL_S: Final = 0.05
 _DEADLINE_EVERY_S: Final = 1.0
 DRY_RUN: Final = Param("dry_run", "The same as in the body.", bool)
 _OVERRIDES_FILES: Final = (
@@ -186,7 +184,7 @@ class EditQueue(Resource):
             snap = self._snapshot()
             if not pending(snap.state.revisions) and self._control.knowledge() is not Knowledge.CHANGING:
                 break
-            await asyncio.sleep(_POLL_S)  # noqa: TID251 - a snapshot has no event
+            await asyncio.sleep(POLL_S)  # noqa: TID251 - a snapshot has no event
         self._access.admit(first.request, Scope.ADMIN)  # a revision may have revoked the token meanwhile
         # A new cluster compares the hash of the whole file for its first moments.
         state, own = snap.state, ("", snap.settings.config_hash, snap.settings.file_hash)
@@ -257,16 +255,9 @@ class EditQueue(Resource):
 
     async def _applied(self, revision: Revision) -> Revision:
         """Wait until this peer runs the revision. Raises _CannotRunError, or HttpError on other failures."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(OUTCOME_WITHIN_S):
-                while True:
-                    snap = self._snapshot()
-                    revision = by_id(snap.state.revisions, revision.id) or revision
-                    if revision.stage is RevisionStage.REFUSED:
-                        raise _refusal(revision)
-                    if snap.revision.number >= revision.number or not snap.cluster.can_write:
-                        break
-                    await asyncio.sleep(_POLL_S)  # noqa: TID251 - a snapshot has no event
+        revision = await self._config.outcome(revision, OUTCOME_WITHIN_S)
+        if revision.stage is RevisionStage.REFUSED:
+            raise _refusal(revision)
         if revision.stage is not RevisionStage.APPLIED:
             detail = f"no majority has decided on revision {revision.number} yet: repeat the request"
             raise HttpError(503, "not known", detail)

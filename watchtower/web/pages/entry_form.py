@@ -47,6 +47,7 @@ class Field(Struct, frozen=True, kw_only=True):
 class EntryForm(ABC):
     """The form for the entry `name`, or "" for a new one, from its `written` keys and `sent` fields.
 
+    A new entry that is a clone has the `written` keys of the entry `original`.
     `shown` has the sent fields without their secrets. An error of one field begins with its key and a colon.
     """
 
@@ -61,7 +62,10 @@ class EntryForm(ABC):
         name: str,
         written: ServiceKeys,
         sent: Mapping[str, str],
+        *,
+        original: str = "",
     ) -> None:
+        self.original = original
         self._settings, self.name, self._written = settings, name, written
         self._sent = typed_secrets.restored(sent, settings)
         keys = (key for one in forms for key in one.keys.values())
@@ -143,7 +147,7 @@ class EntryForm(ABC):
 
     def changes(self) -> ServiceKeys:
         """The keys to set or remove. Raises BadBody."""
-        keys: ServiceKeys = dict.fromkeys(self.dropped, "")
+        keys: ServiceKeys = (self._written if self.original else {}) | dict.fromkeys(self.dropped, "")
         for key in filter(self._is_changed, self.kind.keys.values()):
             if typed_secrets.HIDDEN in self._sent.get(key.name, ""):
                 raise BadBody(f"{key.name}: type the hidden part again, because it or the address changed")

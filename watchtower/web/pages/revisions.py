@@ -14,9 +14,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
-from watchtower.core.records.revisions import base_of
+from watchtower.core.records.revisions import RevisionStage, base_of
 from watchtower.core.revisions.editing import ChangeBody, Plan
-from watchtower.core.revisions.service_keys import SWITCHES
+from watchtower.core.revisions.service_keys import SWITCHES, cloned
 from watchtower.core.status import Snapshot
 from watchtower.web.api.revisions import ESCAPED_BYTES_MAX, ConfigApi
 from watchtower.web.api.revisions_service import SERVICE_BYTES_MAX
@@ -30,6 +30,7 @@ from watchtower.web.routes import BadBody, HttpError, NotFound, parse_number, ro
 
 log = logging.getLogger(__name__)
 
+SAVED_WITHIN_S: Final = 15.0
 _LOGGED_MAX: Final = 500
 _APPLYING: Final = ("save", "pause", "resume", "remove")
 _STALE: Final = (
@@ -120,7 +121,7 @@ class ConfigPages:
 
     @route("GET", "/config/service", Scope.ADMIN, HTML)
     async def service_form(self, request: web.Request) -> web.Response:
-        """The form for a new service of `?kind=`, or for the one in `?name=`."""
+        """The form for a new service of `?kind=`, for a `?clone=` of one, or for the one in `?name=`."""
         return await self._show(request, ServiceForm)
 
     @route("POST", "/config/service", Scope.ADMIN, HTML, bytes_max=SERVICE_BYTES_MAX)
@@ -180,15 +181,33 @@ class ConfigPages:
                     what = clean("; ".join(plan.changes), _LOGGED_MAX) or "unchanged"
                     log.info("%s %s tried by %s: %s", form.noun, name, author(request), what)
                     return await page(plan=plan, results=await form.tried(editor, name, text))
-            if act in _APPLYING and plan.is_needed and not plan.refusal:
-                # A script that posts the fields of an earlier release is redirected as it was then.
-                saved = {form.noun.replace(" ", "-"): name} if act == "save" and "kind" in sent else {}
-                return await self._apply(request, change, urlencode(saved))
+            has_page = isinstance(form, ServiceForm) and "kind" in sent
+            if act in _APPLYING and not plan.refusal and (plan.is_needed or has_page):
+                return await self._save(request, change if plan.is_needed else None, form, name, sent)
         except HttpError as error:
             key, _, what = str(error).partition(": ")
             said = f'. Check the field "{key}": {what}' if key in ("name", *form.kind.keys) else f": {error}"
             return await page(status=error.status, error=f"Not applied{said}.", errors={key: what})
         return await page(plan=plan, errors=_field_errors(plan, name, form))
+
+    async def _save(
+        self,
+        request: web.Request,
+        change: ChangeBody | None,
+        form: EntryForm,
+        name: str,
+        sent: Mapping[str, str],
+    ) -> web.Response:
+        if change is None:
+            return self._templates.redirect(f"/services/{name}")
+        # A script that posts the fields of an earlier release is redirected as it was then.
+        if "kind" not in sent:
+            return await self._apply(request, change)
+        if isinstance(form, ServiceForm):
+            back = "/" if sent["act"] == "remove" else f"/services/{name}"
+            return self._templates.redirect(await saved(self._api, request, change, back))
+        query = {form.noun.replace(" ", "-"): name} if sent["act"] == "save" else {}
+        return await self._apply(request, change, urlencode(query))
 
     def _base(self) -> int:
         return base_of(self._snapshot().state.revisions)
@@ -200,13 +219,14 @@ class ConfigPages:
     async def _form(
         self, request: web.Request, sort: type[EntryForm], sent: Mapping[str, str]
     ) -> tuple[EntryForm, bool]:
-        """The form, and whether the configuration has the entry in `?name=`."""
+        """The form, and whether the configuration has the entry in `?name=` or `?clone=`."""
         name = request.query.get("name", "")
+        original = request.query.get("clone", "") if sort is ServiceForm and not name else ""
         with self._api.editor() as editor:
-            written = await sort.read(editor, name) if name else None
-            form = sort(
-                await editor.forms(sort.section), self._snapshot().settings, name, written or {}, sent
-            )
+            written = await sort.read(editor, name or original) if name or original else None
+            keys = cloned(written or {}) if original else written or {}
+            forms = await editor.forms(sort.section)
+        form = sort(forms, self._snapshot().settings, name, keys, sent, original=original)
         return form, written is not None
 
     async def _new_name(self, form: EntryForm) -> str:
@@ -236,9 +256,20 @@ class ConfigPages:
         )
 
 
+async def saved(api: ConfigApi, request: web.Request, change: ChangeBody, back: str) -> str:
+    """Make a revision, and return the path to go to: `back` once this peer runs it. Raises HttpError.
+
+    A revision that takes longer leads to the history, which shows what it waits for.
+    """
+    revision = await api.outcome(await api.propose(request, change), SAVED_WITHIN_S)
+    if revision.stage is RevisionStage.REFUSED:
+        raise HttpError(409, "refused", revision.refusal)
+    return back if revision.stage is RevisionStage.APPLIED and api.runs(revision) else "/config"
+
+
 def _existing_name(form: EntryForm, *, exists: bool) -> str:
     """The name in `?name=`, or "" for a new entry. Raises NotFound."""
-    if form.name and not exists:
+    if (form.name or form.original) and not exists:
         raise NotFound(f"the configuration has no {form.noun} with that name")
     return form.name
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -51,29 +52,43 @@ class ServicePage:
     async def service(self, request: web.Request) -> web.Response:
         """One service: cause, uptime, latency in `?window=`, votes, incidents, and who is notified."""
         snap = self._snapshot()
-        detail = service_detail(snap, request.match_info["name"])
-        if detail is None:
+        configured = snap.settings.service_called(request.match_info["name"])
+        if configured is None:
             return await self._templates.not_found(
                 request, "Service not found in the configuration of this peer."
             )
-        name, configured = detail.name, snap.settings.services[detail.name]
-        page, older, _ = incident_page(snap, {"service": name, "limit": "20"})
+        name = configured.name
+        incidents, older, _ = incident_page(snap, {"service": name, "limit": "20"})
         chosen = WINDOWS.get(request.query.get("window", ""))
         bar_window = chosen or trends.fitting_window(snap.uptime, [name])
+        detail = service_detail(snap, name)
         window = chosen or min(bar_window, WINDOWS["24h"], key=lambda one: one.length_s)
         latencies = await snap.latency.by_peer(name, window.length_s)
+        outages = snap.uptime.outages(name, window.length_s, OUTAGES_MAX)
+        page = partial(
+            self._templates.page,
+            request=request,
+            configured=configured,
+            incidents=incident_docs(snap, incidents),
+            has_older=bool(older),
+            uptime=snap.uptime,
+            bar=trends.uptime_bar(snap.uptime, name, bar_window),
+            bar_window=bar_window,
+            window=window,
+            latencies=latencies,
+            chart=trends.latency_chart(latencies, outages, incidents),
+        )
+        if detail is None:
+            return await page("service_paused.html")
         prober = snap.settings.me
         if detail.result is None and latencies.latest:
             prober, result = max(latencies.latest.items(), key=lambda pair: pair[1].at_wall)
             detail = replace(detail, result=result_doc(result, configured))
-        outages = snap.uptime.outages(name, window.length_s, OUTAGES_MAX)
         _, status = await self._templates.status(request)
         by_number = {one.number: one for one in status.incidents}
-        return await self._templates.page(
+        return await page(
             "service.html",
-            request,
             service=detail,
-            configured=configured,
             prober=prober,
             troubled={one.subject: one.urgency.style for one in flattened(status.problems)},
             by_name={one.name: one for one in status.services},
@@ -84,14 +99,6 @@ class ServicePage:
             risk=risk.risk_of(snap.state, snap.settings) if risk.has_map(snap.settings) else None,
             threats=tuple(one for one in risk.threats_of(snap.state, snap.settings) if name in one.down),
             audience=routing.of_service(configured, snap.settings, snap.now.wall, snap.state.swaps),
-            incidents=incident_docs(snap, page),
-            has_older=bool(older),
-            uptime=snap.uptime,
-            bar=trends.uptime_bar(snap.uptime, name, bar_window),
-            bar_window=bar_window,
-            window=window,
-            latencies=latencies,
-            chart=trends.latency_chart(latencies, outages, page),
         )
 
 

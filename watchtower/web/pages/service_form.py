@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from watchtower.core.formatting import joined
 from watchtower.core.revisions.editing import SERVICES, Editor, FormKey, KindForm, ServiceKeys
-from watchtower.core.revisions.service_keys import SWITCHES, still_needed
+from watchtower.core.revisions.service_keys import SWITCHES, removal_refusal
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.web.pages.entry_form import NOBODY, PICKED, EntryForm, Field, lines_of, literal
@@ -39,7 +38,8 @@ class ServiceForm(EntryForm):
         self._sent, self.shown = {**self._sent, **fields}, {**self.shown, **fields}
 
     def _written_kind(self, forms: Sequence[KindForm]) -> KindForm:
-        running = self._settings.services.get(self.name) or self._settings.paused_services.get(self.name)
+        name = self.original or self.name
+        running = self._settings.services.get(name) or self._settings.paused_services.get(name)
         fitting = [one for one in forms if one.selector in self._written] or forms
         return next((one for one in fitting if running and one.kind == running.kind), fitting[0])
 
@@ -93,10 +93,7 @@ class ServiceForm(EntryForm):
 
     async def removal_refusal(self, editor: Editor) -> str:
         """Why the service cannot be removed, or ""."""
-        if dependents := await editor.dependents(self.name):
-            return still_needed(dependents)
-        pages = [one.title for one in self._settings.status_pages.values() if self.name in dict(one.services)]
-        return f"untick it on the status page {joined(pages)} first." if pages else ""
+        return removal_refusal(self.name, await editor.dependents(self.name), self._settings)
 
     async def tried(self, editor: Editor, name: str, text: str) -> object:
         """One probe from each peer, even of a paused service."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 from urllib.parse import urlencode
 
@@ -16,6 +16,7 @@ from msgspec.structs import asdict
 
 from watchtower.core.model import Level
 from watchtower.core.rules.urgency import FAILING
+from watchtower.core.settings import Service
 from watchtower.web.api.services import ServiceDoc
 from watchtower.web.routes import whole_number
 
@@ -25,19 +26,23 @@ CHOICES_MAX: Final = 200
 
 
 class Filter(Struct, frozen=True, kw_only=True):
-    """The overview's query. `q` has search words, `state` is a status or `failing`, `label` is `a=b`."""
+    """The overview's query. `q` has search words, `state` is a status or `failing`, `label` is `a=b`.
+
+    With `select`, each service has a check box.
+    """
 
     q: str = ""
     state: str = ""
     group: str = ""
     label: str = ""
     window: str = ""
+    select: str = ""
     page: int = 1
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Filter:
         """Read a query. An invalid page is the first."""
-        texts = {key: query.get(key, "")[:300].strip() for key in ("q", "state", "group", "label", "window")}
+        texts = {key: query.get(key, "")[:300].strip() for key in cls.__struct_fields__ if key != "page"}
         return cls(**texts, page=whole_number(query.get("page", "")) or 1)
 
     @property
@@ -45,19 +50,28 @@ class Filter(Struct, frozen=True, kw_only=True):
         """True if it can leave services out."""
         return bool(self.q or self.state or self.group or self.label)
 
-    def query(self, page: int) -> str:
-        """The query of another page."""
-        return urlencode(
-            {key: value for key, value in {**asdict(self), "page": page if page > 1 else 0}.items() if value}
-        )
+    def query(self, page: int, **changed: str) -> str:
+        """The query of another page, or with other values."""
+        values = {**asdict(self), **changed, "page": page if page > 1 else 0}
+        return urlencode({key: value for key, value in values.items() if value})
 
     def matches(self, doc: ServiceDoc) -> bool:
         """True if the service meets every part."""
-        labels = _labels(doc)
-        text = " ".join((doc.name, doc.title, doc.group, doc.kind, doc.instance, *labels)).casefold()
+        has_state = doc.verdict in FAILING if self.state == "failing" else self.state in ("", doc.verdict)
+        return has_state and self._describes(doc, doc.instance)
+
+    def paused(self, services: Iterable[Service]) -> list[Service]:
+        """Those of the paused services that meet every part. They have no status."""
+        if not self.is_set:
+            return list(services)
+        return [one for one in services if not self.state and self._describes(one, one.target.instance())]
+
+    def _describes(self, service: ServiceDoc | Service, instance: str) -> bool:
+        labels = _labels(service)
+        text = " ".join((service.name, service.title, service.group, service.kind, instance, *labels))
+        text = text.casefold()
         return (
-            (doc.verdict in FAILING if self.state == "failing" else self.state in ("", doc.verdict))
-            and self.group in ("", doc.group)
+            self.group in ("", service.group)
             and self.label in ("", *labels)
             and all(word in text for word in self.q.casefold().split())
         )
@@ -89,12 +103,12 @@ def service_page(
 ) -> ServiceListPage:
     """A page of services by group: the `urgent` ones in that order, then the others as they are configured.
 
-    Only a search repeats those shown `above`.
+    Only a search and a selection repeat those shown `above`.
     """
     names = list(dict.fromkeys(doc.group for doc in services if doc.group))
     position = {name: at for at, name in enumerate((*names, ""))}
     matching = list(filter(wanted.matches, services)) if wanted.is_set else services
-    found = [doc for doc in matching if wanted.is_set or doc.name not in above]
+    found = [doc for doc in matching if wanted.is_set or wanted.select or doc.name not in above]
     ranks = {name: at for at, name in enumerate(urgent)}
     found.sort(key=lambda doc: (ranks.get(doc.name, len(ranks)), position[doc.group]))
     pages = max(1, math.ceil(len(found) / ROWS_MAX))
@@ -119,5 +133,5 @@ def service_page(
     )
 
 
-def _labels(doc: ServiceDoc) -> list[str]:
-    return [f"{key}={value}" for key, value in doc.labels.items()]
+def _labels(service: ServiceDoc | Service) -> list[str]:
+    return [f"{key}={value}" for key, value in dict(service.labels).items()]

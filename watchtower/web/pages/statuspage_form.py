@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import routing
 from watchtower.core.revisions.editing import STATUS_PAGES, Editor, FormKey, ServiceKeys
+from watchtower.core.revisions.service_keys import with_renamed_rows
 from watchtower.core.rules.channels import first_channel
 from watchtower.core.schema.statuspage import ROWS_MAX
 from watchtower.web.pages.entry_form import EntryForm, lines_of, literal
@@ -77,16 +78,9 @@ class StatusPageForm(EntryForm):
         return rows
 
     def _headings(self, rows: Mapping[str, str], shown: set[str]) -> dict[str, Any]:
-        """Headings list rows by their public names, so they follow a row that is renamed or removed."""
         before = set(self.rows.values())
         renamed = {old: rows[name] for name, old in self.rows.items() if rows.get(name, old) not in before}
-        headings = {}
-        for heading, written in self._written["headings"].items():
-            old = written if isinstance(written, list) else [written]
-            new = [one if one in shown else renamed[one] for one in old if one in shown or one in renamed]
-            if new:
-                headings[heading] = written if new == old else list(dict.fromkeys(new))
-        return headings
+        return with_renamed_rows(self._written["headings"], renamed, shown)
 
     def _layout(self) -> Mapping[str, Sequence[str]]:
         return {"title": ("title",), "services": ("services",), "more": tuple(self.kind.keys)}

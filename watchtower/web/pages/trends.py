@@ -50,11 +50,13 @@ class Trend(Struct, frozen=True, kw_only=True):
     """The history that is shown next to a service in a list.
 
     `elsewhere` names its peers if this one is not among them, and so has no latency to show.
+    `is_so_far`: `uptime` is from too little data to stand for the whole window.
     """
 
     elsewhere: tuple[str, ...]
     bar: Markup
     uptime: str
+    is_so_far: bool
     line: Markup
     latency: str
 
@@ -78,10 +80,12 @@ def trend(snap: Snapshot, name: str, window: Window) -> Trend:
     """The bar and uptime by the cluster's statuses, and the latency of this peer's latest probes."""
     line, service = snap.latency.line(name), snap.settings.services.get(name)
     voters = placement.voters(snap.state, service) if service and service.is_placed else ()
+    period = snap.uptime.window(name, window.length_s)
     return Trend(
         elsewhere=() if snap.settings.me in voters else voters,
         bar=uptime_bar(snap.uptime, name, window),
-        uptime=snap.uptime.window(name, window.length_s).percent,
+        uptime=period.percent_so_far or "-",
+        is_so_far=period.ratio is None and period.counted_s > 0,
         line=charts.sparkline(line, "Latency of the latest probes") if line else Markup(),
         latency=latency_text(line[-1]) if line else "",
     )

@@ -67,7 +67,7 @@ from watchtower.web.caching import in_thread_if_large
 from watchtower.web.pages import trends
 from watchtower.web.pages.headline import headline, tab_icon
 from watchtower.web.pages.overview import overview
-from watchtower.web.pages.service_list import Filter
+from watchtower.web.pages.service_list import ROWS_MAX, Filter
 from watchtower.web.pages.service_picker import picker
 from watchtower.web.pages.timeline import timeline
 from watchtower.web.pages.trends import WINDOWS
@@ -100,7 +100,7 @@ _STATIC: Final = {
 _ORIGIN: Final = re.compile(r"^https?://[^/]*")
 _OWN_PATH: Final = re.compile(
     r"/(?:(?:certificates|cluster|config|experiments|incidents|map|notifications|oncall|silences|services"
-    r"|status-pages)[a-zA-Z0-9/._-]{0,200})?"
+    r"|status-pages|uptime)[a-zA-Z0-9/._-]{0,200})?"
     r"(?:\?[a-zA-Z0-9/._~%&=+:,;@!$'()*?-]{0,2000})?(?:#[a-zA-Z0-9._-]{1,200})?"
 )
 
@@ -126,9 +126,12 @@ class Pages:
 
     @route("GET", "/", Scope.READ, HTML)
     async def overview(self, request: web.Request) -> web.Response:
-        """The overview. It takes `?q=`, `?state=`, `?group=`, `?label=`, `?window=` and `?page=`."""
+        """The overview. It takes `?q=`, `?state=`, `?group=`, `?label=`, `?window=`, `?select=`, `?page=`."""
         fragment = await self._overview_fragment(request)
-        return await self._templates.page("overview.html", request, fragment=fragment)
+        is_selecting = bool(request.query.get("select"))
+        return await self._templates.page(
+            "overview.html", request, fragment=fragment, is_selecting=is_selecting
+        )
 
     @route("GET", "/fragment/overview", Scope.READ, HTML)
     async def fragment(self, request: web.Request) -> web.Response:
@@ -191,7 +194,7 @@ class Pages:
             await self._incidents.acknowledge(number, by, form.get("note", ""), withdraw=withdraw)
         except HttpError as error:
             return await self.incident(request, status=error.status, error=f"Not done: {error}.")
-        return self._templates.redirect(_own_path(form.get("next") or f"/incidents/{number}"))
+        return self._templates.redirect(own_path(form.get("next") or f"/incidents/{number}"))
 
     @route("POST", "/incidents/{number}/notes", Scope.WRITE, REDIRECT)
     async def add_note(self, request: web.Request) -> web.Response:
@@ -309,6 +312,9 @@ class Pages:
     ) -> str:
         fresh = freshness(snap)
         view = await in_thread_if_large(snap.settings, overview, doc, fresh.knowledge_age_s, wanted)
+        paused = await in_thread_if_large(
+            snap.settings, wanted.paused, snap.settings.paused_services.values()
+        )
         fitting = trends.fitting_window(snap.uptime, snap.settings.services)
         window = WINDOWS.get(wanted.window, fitting)
         return self._templates.render(
@@ -324,6 +330,8 @@ class Pages:
             is_admin=is_admin,
             here=f"/?{wanted.query(wanted.page)}".removesuffix("?"),
             wanted=wanted,
+            paused=paused,
+            rows_max=ROWS_MAX,
             window=window,
             fitting=fitting,
             trends={name: trends.trend(snap, name, window) for name in view.names},
@@ -362,14 +370,14 @@ class Login:
     @route("GET", "/login", None, HTML)
     async def login_form(self, request: web.Request) -> web.Response:
         """The form for a token. `?next=` is the page to return to."""
-        next_path = _own_path(request.query.get("next", ""))
+        next_path = own_path(request.query.get("next", ""))
         return await self._templates.page("login.html", request, refused=False, next_path=next_path)
 
     @route("POST", "/login", None, REDIRECT)
     async def log_in(self, request: web.Request) -> web.Response:
         """Exchange a token for the session cookie."""
         form = await request.post()
-        presented, next_path = form.get("token", ""), _own_path(form.get("next", ""))
+        presented, next_path = form.get("token", ""), own_path(form.get("next", ""))
         cookie = None
         if isinstance(presented, str) and len(presented) <= TOKEN_CHARS_MAX:
             await self._access.prepare(request, presented.strip())
@@ -411,7 +419,7 @@ class Login:
             request,
             status=denied.status,
             refused=is_lacking and f"Not allowed: {denied.detail}.",
-            next_path=_own_path(here),
+            next_path=own_path(here),
         )
 
 
@@ -496,7 +504,7 @@ class Templates:
             "error": "",
             **values,
         }
-        here = _own_path(context["path"].removeprefix(self.base))
+        here = own_path(context["path"].removeprefix(self.base))
         return _html(self.render(template, here=here, **context), status)
 
     def allows(self, request: web.Request, scope: Scope) -> bool:
@@ -533,7 +541,7 @@ def _filled_in(request: web.Request) -> Mapping[str, str]:
     ).query
 
 
-def _own_path(wanted: object) -> str:
+def own_path(wanted: object) -> str:
     """`wanted` if it is one of these pages, else the overview. Prevents an open redirect."""
     is_path = isinstance(wanted, str) and _OWN_PATH.fullmatch(wanted)
     return str(wanted) if is_path else "/"

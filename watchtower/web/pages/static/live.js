@@ -68,7 +68,7 @@
     }
   }, true);
 
-  // The menu and the buttons that copy
+  // The menu, and the buttons that copy and tick
 
   const menu = byId("menu");
   document.addEventListener("click", ({ target }) => { if (menu && !menu.contains(target)) menu.open = false; });
@@ -82,6 +82,13 @@
     getSelection().selectAllChildren(byId(target.dataset.copy));
     // navigator.clipboard is not available on a page without TLS.
     if (document.execCommand("copy")) target.textContent = "Copied";
+  });
+
+  live.addEventListener("click", ({ target }) => {
+    if (!("tickAll" in target.dataset)) return;
+    const boxes = [...target.form.elements].filter((one) => one.type === "checkbox" && one.checkVisibility());
+    const isTicked = !boxes.every((box) => box.checked);
+    for (const box of boxes) box.checked = isTicked;
   });
 
   const state = byId("link-state");
@@ -273,7 +280,7 @@
 
   live.addEventListener("input", ({ target: { form } }) => {
     if (form?.matches("#filter")) filter(form);
-    else if (form) form.dataset.touched = "yes";
+    else if (form && !form.matches("#selection")) form.dataset.touched = "yes";
   });
   live.addEventListener("submit", (event) => {
     if (event.target.matches("#filter")) event.preventDefault();
