@@ -51,6 +51,7 @@ from watchtower.web.api.prometheus.alerts import AlertmanagerApi
 from watchtower.web.api.prometheus.listings import AlertmanagerListings
 from watchtower.web.api.prometheus.silences import AlertmanagerSilences
 from watchtower.web.api.revisions import ConfigApi
+from watchtower.web.api.revisions_queue import EditQueue
 from watchtower.web.api.revisions_service import ServiceConfigApi
 from watchtower.web.api.risk import RiskApi
 from watchtower.web.api.route53 import Route53Checks
@@ -176,6 +177,7 @@ class WebServer:
         posts = PostsApi(snapshot, control)
         oncall = OnCallApi(snapshot, control)
         config = ConfigApi(snapshot, control)
+        edits = EditQueue(snapshot, control, config, self._access)
         self._heartbeats = Heartbeats(snapshot, control.submit, self._access)
         self._resources = (
             self._health,
@@ -199,7 +201,7 @@ class WebServer:
             posts,
             oncall,
             config,
-            ServiceConfigApi(snapshot, control, config, self._access),
+            ServiceConfigApi(snapshot, control, config, edits),
             InForceApi(snapshot, control),
             ClusterApi(snapshot, control),
             DoctorApi(snapshot, control),
@@ -215,7 +217,7 @@ class WebServer:
             MapPage(snapshot, templates, control.infer),
             ExperimentsPage(snapshot, templates),
             ConfigPages(snapshot, templates, config),
-            ServiceActions(snapshot, templates, config),
+            ServiceActions(snapshot, templates, config, edits),
             self._login,
             ActionLinks(snapshot, templates, self._access, Actions(snapshot, control)),
             OnCallPage(snapshot, templates, oncall),

@@ -447,7 +447,7 @@ def title_of(snap: Snapshot, subject: str) -> str:
 
     Tests and audits have no name. Their title continues the notification's kind: "test of the channel".
     """
-    if service := snap.settings.services.get(subject):
+    if service := snap.settings.services.get(subject) or snap.settings.paused_services.get(subject):
         return service.shown_as
     if subject.startswith(TEST_OUTAGE):
         return "Test outage"

@@ -78,7 +78,7 @@ class Edit(ABC):
 
     @abstractmethod
     def response(
-        self, draft: ServiceDraft | None, warnings: tuple[str, ...], revision: RevisionDoc | None
+        self, draft: ServiceDraft | None, warnings: tuple[str, ...], revision: RevisionDoc | None, /
     ) -> web.Response:
         """The answer for the latest draft. There is no `revision` if nothing was applied."""
 

@@ -26,7 +26,7 @@ from watchtower.core.status import Snapshot
 from watchtower.core.values import NAME
 from watchtower.web.api.revisions import CONFIG, TEXT_BYTES_MAX, ConfigApi, RevisionDoc
 from watchtower.web.api.revisions_queue import DRY_RUN, Edit, EditQueue
-from watchtower.web.auth import Access, Scope
+from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     BadBody,
     BadQuery,
@@ -161,11 +161,11 @@ class ServiceConfigApi(Resource):
     """Handlers for the entries of services."""
 
     def __init__(
-        self, snapshot: Callable[[], Snapshot], control: Control, config: ConfigApi, access: Access
+        self, snapshot: Callable[[], Snapshot], control: Control, config: ConfigApi, queue: EditQueue
     ) -> None:
         super().__init__(snapshot, control)
         self._config = config
-        self._queue = EditQueue(snapshot, control, config, access)
+        self._queue = queue
 
     @route("GET", SERVICE, Scope.ADMIN, ServiceEntry, errors=(409,))
     async def get_entry(self, request: web.Request) -> web.Response:

@@ -47,6 +47,9 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     if worth_it := list(filter(_makes_headline, problems)):
         return _of_problems(status, worth_it)
     count = status.summary.services
+    if not count and status.paused:
+        detail = "Nothing is probed, and nobody is notified of an outage."
+        return Headline(tone="muted", text="All services are paused", detail=detail, brief="paused")
     if not count:
         detail = "Add your first service to the configuration."
         return Headline(tone="empty", text="No services yet", detail=detail, brief="empty")

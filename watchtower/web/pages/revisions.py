@@ -30,7 +30,7 @@ from watchtower.web.routes import BadBody, HttpError, NotFound, parse_number, ro
 
 log = logging.getLogger(__name__)
 
-SAVED_WITHIN_S: Final = 15.0
+_SAVED_WITHIN_S: Final = 15.0
 _LOGGED_MAX: Final = 500
 _APPLYING: Final = ("save", "pause", "resume", "remove")
 _STALE: Final = (
@@ -205,7 +205,7 @@ class ConfigPages:
             return await self._apply(request, change)
         if isinstance(form, ServiceForm):
             back = "/" if sent["act"] == "remove" else f"/services/{name}"
-            return self._templates.redirect(await saved(self._api, request, change, back))
+            return await self._apply_and_return(request, change, back)
         query = {form.noun.replace(" ", "-"): name} if sent["act"] == "save" else {}
         return await self._apply(request, change, urlencode(query))
 
@@ -215,6 +215,14 @@ class ConfigPages:
     async def _apply(self, request: web.Request, change: ChangeBody, query: str = "") -> web.Response:
         await self._api.propose(request, change)
         return self._templates.redirect("/config" + (query and f"?{query}"))
+
+    async def _apply_and_return(self, request: web.Request, change: ChangeBody, back: str) -> web.Response:
+        """Go `back` once this peer runs the revision. If that takes long, the history shows why."""
+        revision = await self._api.outcome(await self._api.propose(request, change), _SAVED_WITHIN_S)
+        if revision.stage is RevisionStage.REFUSED:
+            raise HttpError(409, "refused", revision.refusal)
+        is_done = revision.stage is RevisionStage.APPLIED and self._api.runs(revision)
+        return self._templates.redirect(back if is_done else "/config")
 
     async def _form(
         self, request: web.Request, sort: type[EntryForm], sent: Mapping[str, str]
@@ -254,17 +262,6 @@ class ConfigPages:
             results=None,
             errors={},
         )
-
-
-async def saved(api: ConfigApi, request: web.Request, change: ChangeBody, back: str) -> str:
-    """Make a revision, and return the path to go to: `back` once this peer runs it. Raises HttpError.
-
-    A revision that takes longer leads to the history, which shows what it waits for.
-    """
-    revision = await api.outcome(await api.propose(request, change), SAVED_WITHIN_S)
-    if revision.stage is RevisionStage.REFUSED:
-        raise HttpError(409, "refused", revision.refusal)
-    return back if revision.stage is RevisionStage.APPLIED and api.runs(revision) else "/config"
 
 
 def _existing_name(form: EntryForm, *, exists: bool) -> str:

@@ -32,6 +32,7 @@ def test_all_up_and_nothing_watched() -> None:
     assert _say(world()) == ("up", "All systems operational", "All 3 services are up. 3 peers agree.")
     assert _say(world(http_service("shop", title="Shop")))[2] == "The only service is up. 3 peers agree."
     assert _say(World(settings()))[:2] == ("empty", "No services yet")
+    assert _say(World(replace(settings(), paused=("shop",))))[:2] == ("muted", "All services are paused")
 
 
 def test_the_worst_comes_first_and_a_single_one_is_named() -> None:
