@@ -120,14 +120,15 @@ def test_a_service_says_when_its_status_is_unchecked() -> None:
     assert "unchecked" not in _page(made, "/services/shop").words
 
 
-def test_a_new_service_has_a_short_bar_and_no_percentage() -> None:
-    """Five minutes, three of them down, say nothing about an hour. Sample history is called so."""
+def test_a_new_service_has_a_short_bar_and_a_percentage_so_far() -> None:
+    """Five minutes, three of them down, do not stand for an hour. Sample history is called so."""
     made = world()
     spans = sample_spans({"shop": [(Status.DOWN, NOW - 180, NOW)]}, NOW - 300, NOW)
     made.turn(uptime=Uptime(spans, NOW))
     for path in ("/", "/services/shop", "/?window=nonsense"):
         words = _page(made, path).words
-        assert ("%" in words, "1 hour ago" in words, "sample history" in words) == (False, True, True)
+        assert words.count("%") == words.count("40.00 % so far") > 0
+        assert ("1 hour ago" in words, "sample history" in words) == (True, True)
 
 
 def test_an_incident_has_one_timeline() -> None:
