@@ -16,6 +16,8 @@ from scenarios.world import World
 from support.core.checked_passes import full_pass
 
 from watchtower.core.agenda import Agenda
+from watchtower.core.alerting.unnotified import Deliveries
+from watchtower.core.history.archive import Archive
 from watchtower.core.model import Arrival, Stage
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.observer import Observer
@@ -94,6 +96,12 @@ def check_promises(world: World) -> None:
             lanes[item.lane] = item.order
         for item in world.state.notifications.values():
             assert item.stage is not Stage.CANCELLED or item.id not in first, "cancelled, yet it was sent"
+    received = [item for channel in world.channels.values() for item in channel.received]
+    members = (world.state.notifications.get(key) for item in received for key in item.members)
+    numbers = {item.incident for item in (*received, *members) if item}
+    notified = [one for one in world.state.incidents.values() if one.number in numbers]
+    deliveries = Deliveries(world.state, Archive(), notified)
+    assert not any(map(deliveries.unnotified, notified)), "said to have reached nobody, yet it was sent"
 
 
 def test_every_scenario_stands_in_the_list() -> None:

@@ -216,7 +216,7 @@ def _row(incident: dict[str, Any]) -> Row:
         service_text(incident["service"], incident["title"]),
         level,
         listed.period,
-        "; ".join(filter(None, (state, listed.end_due))),
+        "; ".join(filter(None, (state, listed.end_due, listed.unnotified_text))),
         f"{incident['reason']}{': ' if evidence else ''}{evidence}",
     ]
 
@@ -279,6 +279,8 @@ def _state_lines(incident: dict[str, Any], listed: ListedIncident) -> list[str]:
         lines.append(f"not acknowledged; to do so: watchtower ack {incident['number']}")
     if listed.end_due or listed.flapping:
         lines.append(listed.end_due or f"flapping: {urgency.flapping_text(listed)}")
+    if listed.unnotified:
+        lines.append(listed.unnotified_text)
     return [*_outage_lines(listed), *lines]
 
 

@@ -83,6 +83,10 @@ class _Ack(Struct, frozen=True):
     note: str
 
 
+class _Unnotified(Struct, frozen=True):
+    text: str
+
+
 class ListedIncident(Struct, frozen=True):
     """An incident of the API."""
 
@@ -103,6 +107,7 @@ class ListedIncident(Struct, frozen=True):
     status_since: str | None = None
     outage: _Outage | None = None
     end_due_at: str | None = None
+    unnotified: _Unnotified | None = None
 
     @property
     def period(self) -> str:
@@ -112,6 +117,12 @@ class ListedIncident(Struct, frozen=True):
         if self.outage:
             return period_text(self.outage.since, self.outage.until)
         return period_text(self.since, self.status_since or self.closed_at)
+
+    @property
+    def unnotified_text(self) -> str:
+        """That nobody was notified, or "". The reason is left out if it is muted for that right now."""
+        text = self.unnotified.text if self.unnotified else ""
+        return text.partition(":")[0] if self.open and self.withheld and self.withheld.text in text else text
 
     @property
     def down_text(self) -> str:
@@ -219,6 +230,7 @@ class Report:
             f"acknowledged by {ack.by}{ack.note and ': '}{ack.note}" if ack else "",
             incident.end_due or ("flapping" if incident.flapping else ""),
             muted.text if muted and muted.why != "flapping" and with_muting else "",
+            incident.unnotified_text if with_muting else "",
         )
         return "; ".join(filter(None, parts))
 
@@ -269,6 +281,7 @@ class Layout:
                 Cell(one.ending or "resolved", "dim"), Cell(_name(one.service, one.title)), facts
             )
             yield from self._text(symptom(one.evidence) or one.reason, "dim")
+            yield from self._text(one.unnotified_text)
 
     def healthy(self, services: Sequence[_Service], peer_count: int) -> Iterator[Line]:
         """One line for each service, with its reason and its peers only if they are unusual."""

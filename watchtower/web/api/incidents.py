@@ -15,12 +15,13 @@ from operator import attrgetter
 from typing import Annotated, Any, Final, Literal
 
 from aiohttp import web
-from msgspec import Meta, Struct
-from msgspec.structs import asdict
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import asdict, replace
 
 from watchtower.core import phrases
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.incidents import Ending, ending_of
+from watchtower.core.alerting.unnotified import Deliveries, Unnotified
 from watchtower.core.commands import Acknowledge, AddNote
 from watchtower.core.dependencies.causes import AffectedServices, impact
 from watchtower.core.formatting import clean, to_datetime
@@ -136,6 +137,9 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
     `status_since` is when it got its present status or, once it has ended, when it stopped failing. `outage`
     is null if the service was never down. `end_due_at` is set while an outage or a warning has stopped: its
     end is announced then, unless it fails again.
+
+    `unnotified` says why nobody was notified. It is null if somebody was, or may have been. The status leaves
+    it out.
     """
 
     number: int
@@ -158,6 +162,7 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
     status_since: datetime | None
     outage: DowntimeDoc | None
     end_due_at: datetime | None
+    unnotified: Unnotified | UnsetType | None = UNSET
 
 
 class AffectedDoc(Struct, frozen=True, kw_only=True):
@@ -410,8 +415,18 @@ def _incidents(snap: Snapshot, numbers: Iterable[int]) -> list[Incident]:
 
 def incident_docs(snap: Snapshot, incidents: Iterable[Incident]) -> list[IncidentDoc]:
     """Incidents as they are shown in lists."""
-    grouped = _grouped(snap.state)
-    return [_incident_doc(snap, incident, grouped.get(incident.number, [])) for incident in incidents]
+    grouped, shown = _grouped(snap.state), [*incidents]
+    deliveries = Deliveries(snap.state, snap.archive, shown)
+    return [
+        replace(
+            _incident_doc(snap, one, grouped.get(one.number, [])),
+            # Without a majority, a peer sends alerts that the ledger does not have yet.
+            unnotified=None
+            if one.is_open and one.service in snap.unconfirmed
+            else deliveries.unnotified(one),
+        )
+        for one in shown
+    ]
 
 
 def open_incident_docs(snap: Snapshot, known: DocumentList[int, IncidentDoc]) -> list[IncidentDoc]:
