@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from datetime import datetime
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +15,8 @@ from support.web.axe import violations
 from support.web.chromium import Tab, chromium, chromium_path
 from support.web.status_pages import add_trouble, published
 from support.web.world import WRITE, World, serving
+
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 
 pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(600)]
 
@@ -33,6 +37,33 @@ async def _grows_old(tab: Tab) -> None:
     await _shows(tab, "No recent data")
     for part, claim in (("#summary", "outage"), (".rows", "Degraded")):
         assert claim not in await tab.evaluate(f"document.querySelector({part!r}).innerText")
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Pacific/Auckland"])
+def test_an_outage_is_listed_on_the_day_of_its_bar(zone: str) -> None:
+    """It begins at 00:10 on the day after Auckland's clocks went forward, and so a day earlier in UTC."""
+    began = datetime(2026, 9, 28, 0, 10, tzinfo=ZoneInfo("Pacific/Auckland")).timestamp()
+    made, now = published(1), int(began) + 5 * 86_400
+    spans = sample_spans(
+        {"internal-0": [(Status.DOWN, began, began + 600)]}, began - 1e6, now, is_sample=False
+    )
+    made.turn(uptime=Uptime(spans, now, zone))
+    made.turn(now=replace(made.snap.now, wall=now))
+    day, listed = (27, "2026-09-27 11:10 UTC (Sep 28, 12:10") if zone == "UTC" else (28, "Sep 28, 12:10")
+
+    async def main() -> None:
+        async with chromium() as tab, serving(made) as (server, _):
+            url = f"http://127.0.0.1:{server.port}/status/customers"
+            await tab.call("Emulation.setTimezoneOverride", timezoneId="Pacific/Auckland")
+            await tab.call("Emulation.setLocaleOverride", locale="en-US")
+            await tab.open(url)
+            await tab.wait("document.querySelector('#past time[title]') !== null")
+            assert (await tab.evaluate("document.querySelector('#past time').textContent")).startswith(listed)
+            assert (await tab.evaluate("document.querySelector('#past time').title")).endswith(f":10 {zone}")
+            bars = await tab.evaluate("document.querySelector('#components').textContent")
+            assert f"Sep {day} ({zone}): outage for 10 min" in bars
+
+    asyncio.run(main())
 
 
 def test_it_updates_and_says_when_it_cannot(tmp_path: Path) -> None:

@@ -242,6 +242,14 @@ def local_time(at_wall: float, timezone: str) -> str:
     return f"{datetime.fromtimestamp(at_wall, ZoneInfo(timezone)):%a %Y-%m-%d %H:%M} {timezone}"
 
 
+def zoned_time(at_wall: float, timezone: str) -> str:
+    """Format a time like `2026-03-30 09:00 Europe/Berlin`; in UTC if this host does not know the zone."""
+    try:
+        return f"{datetime.fromtimestamp(at_wall, ZoneInfo(timezone)):%Y-%m-%d %H:%M} {timezone}"
+    except (KeyError, ValueError, OSError):
+        return utc(at_wall, "%Y-%m-%d %H:%M")
+
+
 def utc(at_wall: float, pattern: str = "%Y-%m-%d %H:%M:%S") -> str:
     """Format a time like `2026-01-31 09:16:04 UTC`."""
     return f"{datetime.fromtimestamp(at_wall, UTC):{pattern}} UTC"

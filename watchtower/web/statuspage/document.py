@@ -165,7 +165,7 @@ class PublicAnnouncement(Struct, frozen=True, kw_only=True):
 class PublicPage(Struct, frozen=True, kw_only=True):
     """A status page. `updated_at` is the time of its data, null if there never was any.
 
-    The ids of its feed are made from `feed_base`.
+    The ids of its feed are made from `feed_base`. `today` and the days of each row are those of `timezone`.
     """
 
     name: str
@@ -187,6 +187,7 @@ class PublicPage(Struct, frozen=True, kw_only=True):
     announcements: tuple[PublicAnnouncement, ...] = ()
     feed_base: str = ""
     subscribe_url: _Link = ""
+    timezone: str = ""
 
     @property
     def colour(self) -> PublicStatus:

@@ -141,6 +141,7 @@ class Publisher:
             updated_at=public_time(min(reported_wall, now_wall)) if reported_wall else None,
             stale_after_s=page.stale_after_s,
             today=datetime.fromtimestamp(last_wall, schedules.zone(snap.uptime.timezone)).date(),
+            timezone=snap.uptime.timezone,
             has_sample_history=snap.uptime.sample_until_wall > 0,
             components=tuple(components),
             incidents=incidents,

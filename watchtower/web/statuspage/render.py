@@ -21,7 +21,7 @@ import msgspec
 from markupsafe import Markup
 from msgspec import Struct
 
-from watchtower.core.formatting import coarse_duration, listed, plural, rfc3339, utc
+from watchtower.core.formatting import coarse_duration, listed, plural, rfc3339, utc, zoned_time
 from watchtower.core.records.statuspage_rows import AnnouncementKind, feed_id
 from watchtower.core.schema.statuspage import colour_on
 from watchtower.core.statuspage.maintenance import planned_name
@@ -200,12 +200,12 @@ def _favicon(accent: str) -> str:
 
 
 @lru_cache(maxsize=2_048)
-def _bar(days: tuple[PublicDay, ...], today: date) -> Markup:
+def _bar(days: tuple[PublicDay, ...], today: date, timezone: str) -> Markup:
     cells = []
     for ahead, day in enumerate(days, 1 - len(days)):
         title = day.status.text.capitalize()
         if day.lasted_s:
-            when = _day(today + timedelta(days=ahead))
+            when = _day(today + timedelta(days=ahead)) + (timezone and f" ({timezone})")
             title = f"{when}: {day.status.text} for {coarse_duration(day.lasted_s)}"
         cells.append(charts.Cell(day.status.value, title))
     counts = Counter(day.status for day in days).most_common()
@@ -329,7 +329,7 @@ def _jinja() -> jinja2.Environment:
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
     )
-    jinja.globals.update(bar=_bar, days=DAYS, icons=_ICONS, listed=listed)
+    jinja.globals.update(bar=_bar, days=DAYS, icons=_ICONS, listed=listed, zoned_time=zoned_time)
     jinja.filters.update(
         stamp=lambda at: rfc3339(at.timestamp()), utc=_utc, day=_day, linked=_linked, summary=_summary
     )

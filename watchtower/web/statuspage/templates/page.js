@@ -14,8 +14,12 @@ let query = "";
 
 function enhance() {
   for (const time of main.querySelectorAll("time:not([title])")) {
+    const at = new Date(time.dateTime);
+    const day = new Date(at - at.getTimezoneOffset() * 60000).toISOString().slice(0, 10);
+    // The bars have the days of the page's zone. Where the visitor's day is another, an outage shows both.
+    const hasOtherDay = time.closest("#past, .outages") && !time.textContent.startsWith(day);
     time.title = time.textContent;
-    time.textContent = local.format(new Date(time.dateTime));
+    time.textContent = hasOtherDay ? `${time.title} (${local.format(at)})` : local.format(at);
   }
   if (!byId("search")) return;
   Object.assign(byId("search"), { hidden: false, value: query });
