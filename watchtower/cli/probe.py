@@ -34,6 +34,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Opinion, Result
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.probing.health import components_of, ignored_health_warning, shown_facts
+from watchtower.core.revisions.typed_targets import completed_url
 from watchtower.core.settings import DnsSettings, Service
 from watchtower.core.targets import HeartbeatTarget, Trusting
 from watchtower.core.values import NAME
@@ -49,9 +50,6 @@ _HEALTH_OF: Final = {
     Opinion.UNKNOWN: Health.UNKNOWN,
 }
 _PHASE_NAMES: Final = {"first_byte": "first byte"}
-_WITHOUT_SCHEME: Final = re.compile(
-    r"(?:\[[0-9A-Fa-f:.%]+\]|[^/:?#@\[\]]+)(?::[0-9]+)?(?:[/?#].*)?", re.DOTALL
-)
 _WORD: Final = re.compile(r"[\w-]+")
 """A name with a dot is a host, unless `--config` is given."""
 _OPTIONS_OF_A_URL: Final = ("options", "expect", "warn", "no_verify", "dns_root")
@@ -183,7 +181,7 @@ def build_service(
     timeout_s: float,
     verify: bool,
 ) -> Service:
-    """The service that the command line describes; a URL without scheme is https. Raises ConfigError.
+    """The service that the command line describes. Raises ConfigError.
 
     `options` are keys of the service as the file has them, each as `key=value`, `key.inner=value`. In them
     and in the URL `${VAR}` and `${file:...}` are expanded as in a file, which keeps passwords off the
@@ -204,9 +202,7 @@ def build_service(
         parent[last] = _expand(value, f"--set {key}")
         if key in ("servers", "nameservers"):
             parent[last] = parent[last].replace(",", " ").split()
-    url = _expand(url, "URL")
-    url = f"https://{url}" if _WITHOUT_SCHEME.fullmatch(url) else url
-    service = service_from_url(url, options=keys)
+    service = service_from_url(completed_url(_expand(url, "URL")), options=keys)
     target = service.target
     if not verify and isinstance(target, Trusting):
         target = replace(target, verify=False)

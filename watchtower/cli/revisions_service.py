@@ -36,6 +36,7 @@ from watchtower.core.formatting import duration, listed
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.core.revisions.service_keys import DOCUMENTS, SWITCHES
+from watchtower.core.revisions.typed_targets import completed_url
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.values import read_name
 
@@ -129,7 +130,7 @@ def add(
     replace: bool,
     **options: Any,
 ) -> None:
-    """Add a service that probes the URL in TARGET.
+    """Add a service that probes TARGET: a URL, a host or HOST:PORT.
 
     For a kind without a URL, set its key instead: --set heartbeat=1d.
     """
@@ -304,7 +305,8 @@ def _given(
     target: str | None, needs: Sequence[str], alert: Sequence[str], interval: str | None, pairs: Sequence[str]
 ) -> Iterator[tuple[str, Any]]:
     """The keys on the command line. Errors do not quote a value, which may be a secret."""
-    yield from ((key, one) for key, one in (("url", target), ("interval", interval)) if one is not None)
+    url = target and completed_url(target)
+    yield from ((key, one) for key, one in (("url", url), ("interval", interval)) if one is not None)
     for key, names in (("needs", needs), ("alert", alert)):
         if names:
             yield key, [one.strip() for one in ",".join(names).split(",")]

@@ -301,6 +301,12 @@ class ConfigEditor:
         edit = partial(with_entries, section=STATUS_PAGES, edits={name: keys})
         return await self._edited(edit)
 
+    async def with_timezone(self, name: str) -> str:
+        """The current text with this `alerting.timezone`."""
+        return await self._edited(
+            lambda content: content | {"alerting": (content.get("alerting") or {}) | {"timezone": name}}
+        )
+
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""
         return shown_mail_fields(

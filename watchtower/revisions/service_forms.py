@@ -105,6 +105,7 @@ def _keys(name: str, key: Key, default: Any) -> Iterator[FormKey]:
             default=default if default and isinstance(default, str) else _plain(key.unset).replace("`", ""),
             choices=_choices(key),
             is_secret=key.secret,
+            is_duration=key.type.label.startswith("duration"),
         )
 
 

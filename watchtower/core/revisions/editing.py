@@ -187,6 +187,7 @@ class FormKey(Struct, frozen=True, kw_only=True):
     default: str = ""
     choices: tuple[str, ...] = ()
     is_secret: bool = False
+    is_duration: bool = False
 
 
 class KindForm(Struct, frozen=True, kw_only=True):
@@ -257,6 +258,9 @@ class Editor(Protocol):
 
     async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
         """The current text with these keys set, or for None without the status page."""
+
+    async def with_timezone(self, name: str) -> str:
+        """The current text with this `alerting.timezone`."""
 
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""

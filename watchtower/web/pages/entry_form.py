@@ -24,6 +24,7 @@ from watchtower.web.routes import BadBody
 NOBODY: Final = "[]"
 PICKED: Final = ("alert", "needs")
 _PAIR: Final = re.compile(r"([^:=]+)[:=](.*)")
+_NUMBER: Final = re.compile(r"[0-9]+(?:\.[0-9]+)?")
 _STEM_MAX: Final = 56
 """This leaves room in a name for the number that makes it unique."""
 
@@ -169,6 +170,8 @@ class EntryForm(ABC):
     def _typed(self, key: FormKey) -> Any:
         text = self._sent[key.name]
         lines = lines_of(text)
+        if key.is_duration and _NUMBER.fullmatch(text.strip()):
+            return f"{text.strip()}s"
         if key.shape == "value":
             return text if key.name in DOCUMENTS else " ".join(lines)
         if key.shape == "map":

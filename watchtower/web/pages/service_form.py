@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
+from msgspec.structs import replace
+
+from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import SERVICES, Editor, FormKey, KindForm, ServiceKeys
 from watchtower.core.revisions.service_keys import SWITCHES, removal_refusal
+from watchtower.core.revisions.typed_targets import target_for
 from watchtower.core.rules.response_status import unchecked_status_warning
-from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.web.pages import page_contains
 from watchtower.web.pages.entry_form import NOBODY, PICKED, EntryForm, Field, lines_of, literal
 from watchtower.web.routes import BadBody
 
 BOXES_MAX: Final = 24
 """At most this many names are offered as check boxes. Any other name can be typed."""
 SUGGESTIONS_MAX: Final = 1_000
-_FEW_KEYS: Final = 3
-"""A kind with more keys of its own has them under "More options"."""
+_CONTAINS: Final = page_contains.KEY.name
 _SECTIONS: Final = {
-    "probe": ("type", "user", "password", "primary", "secondary", "interval", "timeout", "expect", "warn"),
-    "alerts": ("alert", "needs", "severity", "runbook"),
+    "probe": (_CONTAINS, "type", "region", "user", "password", "primary", "secondary", "interval"),
+    "notify": ("alert",),
+    "conditions": ("expect", "warn", "timeout"),
+    "alerts": ("needs", "severity", "runbook"),
     "display": ("title", "group", "labels"),
 }
 
@@ -28,6 +34,20 @@ class ServiceForm(EntryForm):
     """The form of a service."""
 
     section, noun, template = SERVICES, "service", "revisions_service.html"
+
+    def __init__(
+        self,
+        forms: Sequence[KindForm],
+        settings: Settings,
+        name: str,
+        written: ServiceKeys,
+        sent: Mapping[str, str],
+    ) -> None:
+        forms = [
+            replace(one, keys=one.keys | {_CONTAINS: page_contains.KEY}) if one.kind == "http" else one
+            for one in forms
+        ]
+        super().__init__(forms, settings, name, written, sent)
 
     def add_need(self, name: str) -> None:
         """Tick `name` beside the needs that are written. Raises BadBody."""
@@ -67,7 +87,7 @@ class ServiceForm(EntryForm):
 
     def _layout(self) -> Mapping[str, Sequence[str]]:
         kind = self.kind
-        first = (kind.selector, *(kind.own if len(kind.own) <= _FEW_KEYS else ()))
+        first = (kind.selector, *(kind.own if kind.kind == "heartbeat" else ()))
         return _SECTIONS | {
             "probe": (*first, *_SECTIONS["probe"]),
             "more": ("method", "headers", "body", *kind.own, *kind.keys),
@@ -81,11 +101,51 @@ class ServiceForm(EntryForm):
 
     def changes(self) -> ServiceKeys:
         """The keys to set or remove. Raises BadBody."""
-        kind, scheme = self.kind, self._sent.get("url", "").partition(":")[0].strip().lower()
-        # The scheme decides the kind, so the service would stay what it is, and lose keys that it needs.
-        if kind is not self._before and kind.selector == "url" and scheme in self._before.schemes:
-            raise BadBody(f"url: for this kind, write it like {kind.examples[0]}")
-        return super().changes()
+        keys = super().changes()
+        text, others = self._expected()
+        typed = keys.pop(_CONTAINS, None)
+        # A script that posts `expect` without the field means the whole list.
+        if not self._sent.keys() & {_CONTAINS, f"was-{_CONTAINS}"} and "expect" in keys:
+            return keys
+        if typed is None and text and _CONTAINS not in self.kind.keys:
+            typed = ""
+        if typed is not None or "expect" in keys:
+            others = keys.get("expect", others) or []
+            keys["expect"] = page_contains.combined(text if typed is None else typed, others) or ""
+        return keys
+
+    def _expected(self) -> tuple[str, list[str]]:
+        """The written `expect`, as the text for "Page contains" and the other conditions."""
+        expect = super()._value(FormKey(name="expect", shape="list", doc="")) or []
+        return page_contains.split(expect) if _CONTAINS in self._before.keys else ("", expect)
+
+    def _value(self, key: FormKey) -> Any:
+        if key.name in (_CONTAINS, "expect"):
+            text, others = self._expected()
+            return text if key.name == _CONTAINS else others
+        return super()._value(key)
+
+    def _is_changed(self, key: FormKey) -> bool:
+        # The scheme decides the kind, so another kind needs the URL written anew.
+        is_for_other_kind = key.name == self.kind.selector == "url" and self.kind is not self._before
+        return (is_for_other_kind and "url" in self._sent) or super()._is_changed(key)
+
+    def _typed(self, key: FormKey) -> Any:
+        value = super()._typed(key)
+        if key.name != self.kind.selector or key.shape != "value" or self._names_its_kind(value):
+            return value
+        try:
+            return target_for(self.kind, value)
+        except InvalidValue as error:
+            raise BadBody(f"{key.name}: {error.what}; {error.fix}") from None
+
+    def _names_its_kind(self, url: str) -> bool:
+        """True if the scheme of `url` decides, because nobody has chosen a kind: the form opens with HTTP."""
+        is_chosen = self.kind is not self._before or (self.kind.kind != "http" and "kind" in self._sent)
+        scheme, _, rest = url.lower().partition(":")
+        is_known = any(scheme in one.schemes for one in self.kinds.values())
+        is_port = rest.partition("/")[0].isdigit()
+        return not is_chosen and (rest.startswith("//") or (is_known and bool(rest) and not is_port))
 
     async def edited(self, editor: Editor, name: str, keys: ServiceKeys | None) -> str:
         """The whole text with these keys set, or for None without the service."""

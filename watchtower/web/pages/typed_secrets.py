@@ -28,6 +28,7 @@ _IN_PAIR: Final = re.compile(r"^(?!(?i:accept|content-type|host|user-agent):)([\
 _SENSITIVE_KEY: Final = r"(?i:auth|cookie|key|pass|secret|sig|token)[\w-]{0,40} ?[:=] ?"
 _IN_URL: Final = (
     re.compile(r"^( *[\w+]+://(?:[^:/]*:|(?=[^/]{16,}@)))(.+)(?=@)"),
+    re.compile(r"^( *[^\s:/@]*:)(?!//)(\S+)(?=@)"),
     re.compile(rf"([?&][\w-]{{0,40}}(?:{_SENSITIVE_KEY}|=(?=[^&]{{16}})))([^&]+)"),
     re.compile(r"^( *exec:\S+ )(.+)"),
 )

@@ -12,6 +12,7 @@ from support.web.world import http_service, settings
 from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import unmask
+from watchtower.core.probing.conditions import judge
 from watchtower.core.revisions.service_keys import still_needed
 from watchtower.probes import kinds
 from watchtower.revisions.service_edits import dependents, service_entry, with_services
@@ -28,6 +29,9 @@ services:
   db: tcp://db.test:1
   job: {heartbeat: 1d, grace: 1h, needed_by: db}
   www: dns:www.test
+  api: https://api.test/health?page=hunter4&format=json
+  blog: {url: 'https://blog.test', expect: [status < 400, body contains Welcome]}
+  wiki: {url: 'https://wiki.test', expect: body contains Denied}
   shop:
     url: https://shop.test
     method: post
@@ -108,12 +112,128 @@ def test_nobody_is_a_choice(tmp_path: Path) -> None:
     assert _saved(tmp_path, "login", {"alert": "[]"})["alert"] == []
 
 
-@pytest.mark.parametrize(
-    "typed", [{"labels": "team"}, {"labels": "a=1\na=2"}, {"alert": "chat\n[]"}, {"kind": "tcp"}]
-)
+@pytest.mark.parametrize("typed", [{"labels": "team"}, {"labels": "a=1\na=2"}, {"alert": "chat\n[]"}])
 def test_what_is_ambiguous_is_refused(tmp_path: Path, typed: dict[str, str]) -> None:
     with pytest.raises(BadBody):
         _saved(tmp_path, "shop", typed)
+
+
+@pytest.mark.parametrize(
+    ("kind", "typed", "wanted"),
+    [
+        ("http", " Shop.Example.com ", "https://shop.example.com"),
+        ("http", "shop.example.com:80/Cart?a=1", "http://shop.example.com:80/Cart?a=1"),
+        ("http", "HTTPS://shop.example.com/Cart", "HTTPS://shop.example.com/Cart"),
+        ("http", "ann:secret@shop.example.com", "https://ann:secret@shop.example.com"),
+        ("http", "2001:db8::", "https://[2001:db8::]"),
+        ("http", "redis:8443", "https://redis:8443"),
+        ("http", "tcp://db.test:1", "tcp://db.test:1"),
+        ("http", "dns:www.test", "dns:www.test"),
+        ("tcp", "db.example.com:5432", "tcp://db.example.com:5432"),
+        ("tcp", "[::1]:22", "tcp://[::1]:22"),
+        ("tcp", "HTTPS://shop.example.com/cart?a=1#b", "tcp://shop.example.com:443"),
+        ("tcp", "postgres://ann:secret@db/orders", "tcp://db:5432"),
+        ("tls", "https://shop.example.com/cart", "tls://shop.example.com"),
+        ("tls", "http://shop.example.com", "tls://shop.example.com"),
+        ("tls", "imaps://mail.example.com", "tls://mail.example.com:993"),
+        ("tls", "münchen.example:8443", "tls://münchen.example:8443"),
+        ("icmp", "192.0.2.1", "icmp://192.0.2.1"),
+        ("icmp", "2001:DB8::1", "icmp://[2001:db8::1]"),
+        ("icmp", "https://shop.example.com:8443/cart", "icmp://shop.example.com"),
+        ("ssh", "root@host.test", "ssh://host.test"),
+        ("ssh", "https://host.test:8443/", "ssh://host.test"),
+        ("smtp", "mail.test:465", "smtps://mail.test:465"),
+        ("ws", "http://shop.test:81/live", "ws://shop.test:81/live"),
+        ("grpc", "api.test", "grpcs://api.test"),
+        ("grpc", "api.test:50051", "grpc://api.test:50051"),
+        ("postgres", "ann:secret@db/orders", "postgres://ann:secret@db/orders"),
+        ("redis", "https://ann:secret@cache.test/x", "redis://cache.test"),
+        ("dns", "https://Shop.example.com:8443/cart", "shop.example.com"),
+        ("dns", "_dmarc.example.com.", "_dmarc.example.com."),
+        ("dns", "0/25.2.0.192.in-addr.arpa", "0/25.2.0.192.in-addr.arpa"),
+        ("domain", "https://example.com/", "example.com"),
+        ("heartbeat", "3600", "3600s"),
+    ],
+)
+def test_the_kind_completes_what_is_typed(tmp_path: Path, kind: str, typed: str, wanted: str) -> None:
+    selector = _form(tmp_path, "", {"kind": kind}).kind.selector
+    form = _form(tmp_path, "", {"kind": kind, "name": "new", selector: typed})
+    assert form.changes() == {selector: wanted}
+    assert "secret" not in form.shown[selector]
+    load_text(tmp_path, with_services(FILE, {"new": form.changes()}), peer=None)
+
+
+@pytest.mark.parametrize("typed", ["my router", "192.0.2.300", "a:b:c", "https://"])
+def test_the_advice_is_for_the_chosen_kind(tmp_path: Path, typed: str) -> None:
+    with pytest.raises(BadBody, match=r"^url: .* write it like icmp://host$"):
+        _form(tmp_path, "", {"kind": "icmp", "url": typed}).changes()
+
+
+def test_another_kind_takes_the_host_and_leaves_the_rest(tmp_path: Path) -> None:
+    assert _saved(tmp_path, "api", {"kind": "tls"}) == "tls://api.test"
+    assert _saved(tmp_path, "blog", {"kind": "tcp"}) == {"url": "tcp://blog.test:443"}
+    assert _saved(tmp_path, "www", {"url": "other.test"}) == "dns:other.test"
+
+
+def test_a_number_is_seconds(tmp_path: Path) -> None:
+    saved = _saved(
+        tmp_path, "db", {"interval": " 90 ", "timeout": "2.5", "confirm.recheck": "1", "title": "7"}
+    )
+    wanted = {"interval": "90s", "timeout": "2.5s", "confirm": {"recheck": "1s"}, "title": "7"}
+    assert saved == {"url": BEFORE["db"], **wanted}
+
+
+def test_a_hidden_query_survives_an_edit(tmp_path: Path) -> None:
+    url = _fields(_form(tmp_path, "api", {}))["url"].text.replace("https://api.test/health", "api.test/ready")
+    saved = _saved(tmp_path, "api", {"url": url + "&v=2", "interval": "30"})
+    assert saved["url"] == "https://api.test/ready?page=hunter4&format=json&v=2"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Add to cart",
+        "say \"hi\" or 'bye' and status == 200",
+        "C:\\temp\\",
+        "${HOME} $${x} ${",
+        "Grüße, 世界: #1",
+        'help+shop@example.com ("${x}") \\x40',
+        '<a href="https://shop.test/?page=1#top">',
+        "https://ann@shop.test/?a",
+    ],
+)
+def test_page_contains_takes_any_text_and_reads_it_back(tmp_path: Path, text: str) -> None:
+    file = with_services(FILE, {"api": _form(tmp_path, "api", {"contains": text}).changes()})
+    loaded, entry = load_text(tmp_path, file, peer=None), service_entry(file, "api", "")
+    assert entry
+
+    def holds(status: int, body: str) -> bool:
+        return not any(judge(one, {"status": status, "body": body}) for one in loaded.services["api"].expect)
+
+    assert (holds(200, f"<p>{text}</p>"), holds(200, text[1:]), holds(404, text)) == (True, False, False)
+    fields = _fields(ServiceForm(kind_forms(file), loaded, "api", entry.keys, {}))
+    assert (fields["contains"].text, fields["expect"].text) == (text, "")
+
+
+@pytest.mark.parametrize(
+    ("typed", "wanted"),
+    [
+        ({"contains": ""}, None),
+        ({"contains": "Hello"}, ["status < 400", 'body contains "Hello"']),
+        ({"expect": "time < 2s"}, ["status < 400", "time < 2s", 'body contains "Welcome"']),
+        ({"expect": "status == 401"}, ["status == 401", 'body contains "Welcome"']),
+    ],
+)
+def test_page_contains_is_changed_and_cleared(tmp_path: Path, typed: dict[str, str], wanted: Any) -> None:
+    assert _saved(tmp_path, "blog", typed).get("expect") == wanted
+
+
+def test_conditions_that_accept_any_status_stay_conditions(tmp_path: Path) -> None:
+    """In the field they would gain a check that their author has left out."""
+    fields = _fields(_form(tmp_path, "wiki", {}))
+    assert (fields["contains"].text, fields["expect"].text) == ("", "body contains Denied")
+    posted_by_script = _form(tmp_path, "blog", {"expect": "status == 200"})
+    assert posted_by_script.changes() == {"expect": ["status == 200"]}
 
 
 def test_the_fields_are_those_of_the_kind(tmp_path: Path) -> None:
