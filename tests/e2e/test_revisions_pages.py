@@ -142,6 +142,21 @@ def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Ta
     asyncio.run(browse())
 
 
+def test_the_browser_suggests_its_time_zone(cluster: Cluster) -> None:
+    async def browse() -> None:
+        async with chromium() as tab:
+            await tab.call("Emulation.setTimezoneOverride", timezoneId="America/North_Dakota/New_Salem")
+            await _log_in(tab, cluster)
+            await press(tab, "Time zone: UTC", "Messages show it")
+            await press(tab, "Save", "did you mean Europe/Berlin", timezone="Berlin")
+            await check_page(tab)
+            await _apply(tab, "Use this browser's: America/North_Dakota/New_Salem", 1)
+            await tab.wait("document.body.innerText.includes('Time zone: America/')", WITHIN_S)
+            await check_page(tab)
+
+    asyncio.run(browse())
+
+
 def test_the_file_is_edited_with_errors_in_place(cluster: Cluster, target: Target) -> None:
     """The token is masked and still works; a change by somebody else is not undone unseen."""
 

@@ -1,4 +1,4 @@
-"""`watchtower init`: ask four questions and write a first configuration file and its bundle.
+"""`watchtower init`: ask five questions and write a first configuration file and its bundle.
 
 Secrets go into separate files with mode 0600, so that the configuration can be shared. The result is loaded
 from a temporary folder first, so an unusable answer leaves nothing behind.
@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 import secrets
 import shlex
+import sys
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -19,6 +22,7 @@ from urllib.parse import urlsplit
 
 import click
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.cli.check import send_test_messages
 from watchtower.cli.files import NewFile, in_place_of, write_files, write_private
@@ -28,8 +32,9 @@ from watchtower.config.urls import as_provider, parse_channel_url
 from watchtower.core.addresses import parse_endpoint
 from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.keys import InvalidValue
+from watchtower.core.revisions.typed_targets import completed_url
 from watchtower.core.settings import Channel, Settings
-from watchtower.core.values import read_name, similar_name
+from watchtower.core.values import read_name, read_timezone, similar_name
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.install.bundle import SECRETS, gather, pack
 from watchtower.notify import channels
@@ -49,6 +54,7 @@ Leave it empty to add one later in the browser; no alerts are sent until then.""
 
 _NOTIFY: Final = "  chat: ${file:secrets/chat}"
 _NO_NOTIFY: Final = "  # chat: ${file:secrets/chat}   # which holds a URL like slack://T0000/B0000/secret"
+_NO_TIMEZONE: Final = "# alerting: {timezone: Europe/Berlin}   # without it, UTC"
 _TEMPLATE: Final = """\
 # The configuration of the cluster, identical on every peer. --peer says which peer a process is.
 # After a change: `watchtower apply` with this file. Before the peers are installed: `watchtower bundle`.
@@ -85,6 +91,9 @@ notify:
 {notify}
   # mail: ${{file:secrets/mail}}   # mailtos://user:password@smtp.example.com/?from=...&to=...
 
+# The time zone of messages, schedules and the days on status pages.
+{alerting}
+
 # Services to monitor. The scheme selects the probe: http https tcp tls dns ... A URL is enough.
 services:
   {service}: {watch}
@@ -108,6 +117,7 @@ class Answers(Struct, frozen=True, kw_only=True):
     peers: str
     watch: str
     alert: str
+    timezone: str = "UTC"
     port_base: int | None = None
 
 
@@ -139,8 +149,9 @@ class Written(Struct, frozen=True, kw_only=True):
 @click.command
 @click.option("--name", help="Name of the cluster.")
 @click.option("--peers", help="Addresses of the peers, separated by commas: HOST or HOST:RAFT_PORT.")
-@click.option("--watch", help="URL of the first service to monitor.")
+@click.option("--watch", help="The first service to monitor: a URL, a host or HOST:PORT.")
 @click.option("--alert", help="Notification URL for alerts; empty for none yet.")
+@click.option("--timezone", help="Time zone, such as Europe/Berlin.  [default: that of this machine]")
 @click.option(
     "--port-base",
     type=click.IntRange(1, 65_000),
@@ -162,22 +173,28 @@ def init(
     peers: str | None,
     watch: str | None,
     alert: str | None,
+    timezone: str | None,
     port_base: int | None,
     output: Path,
     force: bool,
     no_test: bool,
     as_json: bool,
 ) -> None:
-    """Write a first configuration file. Asks four questions, and also writes the bundle for `install`."""
+    """Write a first configuration file. Asks five questions, and also writes the bundle for `install`."""
     if not force:
         _check_absent(output)
+    has_questions = None in (name, peers, watch, alert)
     name = _ask(name, "Name of the cluster", "prod", _check_name)
     peers = _ask(peers, "Hosts of the peers", "10.0.1.10, 10.0.2.10, 10.0.3.10", _endpoints)
-    watch = _ask(watch, "URL to monitor first", "https://example.com", service_from_url)
+    watch = _ask(watch, "URL to monitor first", "https://example.com", _watched_url)
     if alert is None:
         click.echo(_CHANNEL_HELP, err=True)
     alert = _ask(alert, "URL", "", _check_channel)
-    answers = Answers(name=name, peers=peers, watch=watch, alert=alert, port_base=port_base)
+    if timezone is None:
+        timezone = _ask_timezone() if has_questions else _machine_timezone()
+    answers = Answers(
+        name=name, peers=peers, watch=watch, alert=alert, timezone=timezone, port_base=port_base
+    )
     written = write(answers, output, force=force)
     test = asyncio.run(send_test_messages(written.settings))[0] if alert and not no_test else None
     click.echo(explain(written, test, as_json=as_json, test_skipped=no_test))
@@ -198,11 +215,50 @@ def _ask(given: str | None, question: str, default: str, check: Callable[[str], 
             return answer
 
 
+def _ask_timezone() -> str:
+    default = _machine_timezone()
+    try:
+        return _ask(None, "Time zone", default, _timezone)
+    except click.Abort:
+        if sys.stdin.isatty():
+            raise
+        click.echo(err=True)
+        return default  # a script may pipe in only the other answers
+
+
+def _machine_timezone() -> str:
+    """The zone of this machine; UTC if it has no name in the tz database."""
+    setting = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
+    names = [os.path.realpath(setting) if setting.startswith("/") else setting]
+    with suppress(OSError):  # the name in the link is the chosen one, which may be a link in turn
+        names.insert(0, str(Path(setting).readlink()))
+    if setting == "/etc/localtime":
+        with suppress(OSError, ValueError):
+            names.append(Path("/etc/timezone").read_text(encoding="ascii"))
+    for name in names:
+        with suppress(ConfigError):
+            return _timezone(re.sub(r".*/zoneinfo[^/]*/(?:posix/)?", "", name)).replace("Etc/UTC", "UTC")
+    return "UTC"
+
+
+def _timezone(text: str) -> str:
+    try:
+        return read_timezone(text.strip())
+    except InvalidValue as error:
+        raise ConfigError(f"{error.what} ({error.fix})") from None
+
+
+def _watched_url(text: str) -> str:
+    url = completed_url(text)
+    service_from_url(url)
+    return url
+
+
 def write(answers: Answers, path: Path, *, force: bool) -> Written:
     """Write the files. Raises ConfigError before anything is written when an answer cannot be used."""
     _check_name(answers.name)
     endpoints = _endpoints(answers.peers, answers.port_base)
-    service_from_url(answers.watch)
+    answers = replace(answers, watch=_watched_url(answers.watch), timezone=_timezone(answers.timezone))
     _check_channel(answers.alert)
     contents = {
         "watchtower.secret": secrets.token_hex(32),
@@ -306,6 +362,7 @@ def _config_text(answers: Answers, endpoints: list[Endpoint]) -> str:
         peers="\n".join(_peer_line(name, peer) for name, peer in zip(_PEER_NAMES, endpoints, strict=False)),
         listen=f"0.0.0.0:{port}" if is_ipv4 else f'"[::]:{port}"',
         notify=_NOTIFY if answers.alert else _NO_NOTIFY,
+        alerting=_NO_TIMEZONE if answers.timezone == "UTC" else f"alerting:\n  timezone: {answers.timezone}",
         service=_service_name(answers.watch),
         watch=_quoted(answers.watch),
     )
@@ -356,6 +413,7 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
     lines = [f"Wrote {written.config} and {len(files)} files with secrets that only you can read:"]
     lines += [f"  {file}" for file in files]
     lines.append(f"{written.bundle} holds them all. If you edit one, rebuild it: watchtower bundle{option}")
+    lines.append(f"The time zone is {written.settings.alerting.timezone} (`alerting.timezone`).")
     if test and test.ok:
         lines += ["", "A test message was accepted. Check that it arrived."]
     elif test:

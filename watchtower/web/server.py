@@ -74,6 +74,7 @@ from watchtower.web.pages.revisions import ConfigPages
 from watchtower.web.pages.service import ServicePage
 from watchtower.web.pages.service_actions import ServiceActions
 from watchtower.web.pages.statuspage import PostForms
+from watchtower.web.pages.timezone import TimezonePage
 from watchtower.web.pages.uptime import UptimePage
 from watchtower.web.pages.views import HTML, Login, Pages, Templates
 from watchtower.web.routes import (
@@ -218,6 +219,7 @@ class WebServer:
             ExperimentsPage(snapshot, templates),
             ConfigPages(snapshot, templates, config),
             ServiceActions(snapshot, templates, config, edits),
+            TimezonePage(snapshot, templates, config),
             self._login,
             ActionLinks(snapshot, templates, self._access, Actions(snapshot, control)),
             OnCallPage(snapshot, templates, oncall),

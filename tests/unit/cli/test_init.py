@@ -166,17 +166,55 @@ def test_files_are_copied_only_to_other_hosts(tmp_path: Path, peers: str, copies
 
 def test_each_answer_is_checked_when_it_is_given(tmp_path: Path) -> None:
     """The error is shown, the question is repeated, and a valid name is suggested."""
-    typed = ["my team", "", "10.0.0.1, 10.0.0.2", "10.0.0.1", "shop.example.com", "https://shop.example.com"]
+    typed = ["my team", "", "10.0.0.1, 10.0.0.2", "10.0.0.1", "my shop", "shop.example.com"]
     file = tmp_path / "watchtower.yaml"
     done = CliRunner().invoke(
         main, ["init", "--no-test", "--output", str(file)], input="\n".join([*typed, "no url", "", ""])
     )
     assert done.exit_code == 0, done.output
-    for words in ("try `my-team`", "[my-team]", "use an odd number of peers", "must start with a scheme"):
+    for words in ("try `my-team`", "[my-team]", "use an odd number of peers", "spaces or control"):
         assert words in done.output
     assert load(file, peer="a", environ={}).cluster.name == "my-team"
     again = CliRunner().invoke(main, ["init", "--output", str(file)])
     assert (again.exit_code, "already exist" in again.output, "Name of" in again.output) == (1, True, False)
+
+
+@pytest.mark.parametrize(
+    ("typed", "url"),
+    [
+        (" Shop.example.com/Cart ", "https://shop.example.com/Cart"),
+        ("shop.example.com:8443", "https://shop.example.com:8443"),
+        ("shop.example.com:80", "http://shop.example.com:80"),
+        ("db.example.com:5432", "tcp://db.example.com:5432"),
+        ("2001:db8::1", "https://[2001:db8::1]"),
+        ("dns:example.com", "dns:example.com"),
+    ],
+)
+def test_a_host_is_enough(tmp_path: Path, typed: str, url: str) -> None:
+    assert f': "{url}"' in write(answers(watch=typed), tmp_path / "w.yaml", force=False).config.read_text()
+
+
+@pytest.mark.parametrize(
+    ("machine", "options", "typed", "wanted"),
+    [
+        ("Pacific/Auckland", (), "\n\n", "Pacific/Auckland"),
+        ("Pacific/Auckland", (), "\n", "Pacific/Auckland"),
+        ("Pacific/Auckland", (), "\nBerlin\neurope/berlin\n", "Europe/Berlin"),
+        (":/usr/share/zoneinfo/Asia/Tokyo", ("--alert", ""), "Europe/Berlin\n", "Asia/Tokyo"),
+        ("CET-1CEST", ("--alert", ""), "", "UTC"),
+        ("Asia/Tokyo", ("--timezone", "UTC"), "\n", "UTC"),
+    ],
+)
+def test_the_time_zone_is_offered(
+    tmp_path: Path, machine: str, options: tuple[str, ...], typed: str, wanted: str
+) -> None:
+    """A script that answers only the other questions, or gives them as options, gets the machine's."""
+    file, given = tmp_path / "w.yaml", ("--name", "a", "--peers", "127.0.0.1", "--watch", "shop.test")
+    done = CliRunner().invoke(
+        main, ["init", *given, *options, "--output", str(file)], input=typed, env={"TZ": machine}
+    )
+    assert f"The time zone is {wanted}" in done.output
+    assert load(file, peer="a", environ={}).alerting.timezone == wanted
 
 
 @pytest.mark.parametrize("peers", ["[2001:db8::1]", "2001:db8::1 2001:db8::2 2001:db8::3", "a.example.com"])

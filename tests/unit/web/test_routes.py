@@ -61,7 +61,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/api/v1/config/revisions/{number}/diff", "/api/v1/config/audit", "/config/revisions/{number}",
         "/config", "/config/file", "/config/service", "/api/v1/config/services/{name}",
         "/config/services",
-        "/config/channel", "/config/status-page", "/api/v1/config/sources/{name}",
+        "/config/channel", "/config/status-page", "/config/timezone", "/api/v1/config/sources/{name}",
         "/api/v1/chaos/runs", "/api/v1/chaos/runs/{id}", "/api/v1/chaos/runs/{id}/restored",
         "/api/v1/chaos/runs/{id}/compare", "/api/v1/chaos/runs/{id}/probes",
     }  # fmt: skip

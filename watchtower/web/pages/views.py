@@ -498,6 +498,7 @@ class Templates:
             "has_status_pages": bool(snap.settings.status_pages),
             "has_experiments": bool(snap.settings.chaos or snap.state.runs),
             "section": request.path.removeprefix(self.base).split("/")[1],
+            "timezone": snap.settings.alerting.timezone,
             "anonymous_read": snap.settings.http.anonymous_read,
             "other_peers": _other_peers(snap),
             "unconfirmed": Unconfirmed(snap, doc),

@@ -68,6 +68,12 @@
     }
   }, true);
 
+  const suggestion = byId("browser-zone");
+  if (suggestion) {
+    suggestion.value = zones.resolvedOptions().timeZone;
+    suggestion.hidden = suggestion.value === byId("timezone").value;
+  }
+
   // The menu, and the buttons that copy and tick
 
   const menu = byId("menu");
