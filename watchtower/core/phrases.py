@@ -124,6 +124,10 @@ WITHDRAWN: Final = "acknowledgement withdrawn by "
 MUTED: Final = "not told: "
 SILENCED: Final = "silenced"
 IN_MAINTENANCE: Final = "in maintenance"
+INHIBITED: Final = "inhibited by "
+CAUSED_BY: Final = "caused by "
+WAITING: Final = "waiting up to "
+FLAPPING: Final = "flapping, "
 UNMUTED: Final = "told from now on"
 SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 RESTORED: Final = "restored from a backup"
@@ -174,6 +178,21 @@ def is_restore(reason: str) -> bool:
 def is_silence(reason: str) -> bool:
     """True for the line with which a silence or maintenance begins to mute an incident."""
     return reason.startswith((MUTED + SILENCED, MUTED + IN_MAINTENANCE))
+
+
+_MUTE_PREFIXES: Final = {
+    IN_MAINTENANCE: "maintenance",
+    SILENCED: "silenced",
+    INHIBITED: "inhibited",
+    CAUSED_BY: "suppressed",
+    WAITING: "held",
+    FLAPPING: "flapping",
+}
+
+
+def mute_reason(text: str) -> str:
+    """The value of the MuteReason that has this text. Without a route, the text is the routing rule."""
+    return next((why for prefix, why in _MUTE_PREFIXES.items() if text.startswith(prefix)), "unrouted")
 
 
 # The end of an incident

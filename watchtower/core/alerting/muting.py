@@ -368,7 +368,7 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
         return None
     if source := inhibitor(context, incident):
         name = alert_title(source) if is_posted(source) else source
-        return Muted(why=MuteReason.INHIBITED, text=f"inhibited by {name}")
+        return Muted(why=MuteReason.INHIBITED, text=f"{phrases.INHIBITED}{name}")
     service = settings.services.get(incident.service)
     if service is None or before is None or before.why is not MuteReason.INHIBITED:
         return None
@@ -376,7 +376,7 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
         return None  # no source has recovered: the rule does not cover the new status
     wait_s = settings.alerting.usual_hold_s + min(service.interval_s, REPROBED_MAX_S)
     until_wall = min(before.until_wall or math.inf, context.now.wall + wait_s)
-    text = f"waiting up to {wait_s:g} s: its inhibition has ended"
+    text = f"{phrases.WAITING}{wait_s:g} s: its inhibition has ended"
     return Muted(why=before.why, text=text, until_wall=until_wall) if context.now.wall < until_wall else None
 
 
@@ -555,7 +555,7 @@ def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, 
         return 0, ""
     # Keep the current root, or else take the oldest.
     root = min(candidates, key=lambda cause: (cause.number != current_root, cause.number))
-    text = f"caused by {root_text(root)}"
+    text = f"{phrases.CAUSED_BY}{root_text(root)}"
     if len(candidates) > 1:
         text += f" and {len(candidates) - 1} more"
     if work := _planned_work(context, root.service, _PLANNED):

@@ -40,17 +40,6 @@ class Why(StrEnum):
     ENDED = "ended"
 
 
-_BEGINNINGS: Final = {
-    phrases.IN_MAINTENANCE: Why.MAINTENANCE,
-    phrases.SILENCED: Why.SILENCED,
-    "inhibited": Why.INHIBITED,
-    "caused by": Why.SUPPRESSED,
-    "waiting": Why.HELD,
-    "flapping": Why.FLAPPING,
-}
-"""A timeline has only the text of a reason. That of UNROUTED is the rule, which begins in many ways."""
-
-
 class Unnotified(Struct, frozen=True):
     """The reason, and a `text` like "nobody was notified: silenced by jane until 14:00 UTC"."""
 
@@ -106,7 +95,7 @@ class Deliveries:
             return None  # its alert is on its way
         why, reason = found or (Why.ENDED, "it ended before its alert was sent")
         lead = "nobody was notified of the outage" if of_outage else "nobody was notified"
-        if reason.startswith("caused by"):  # the alert of its cause may have named it
+        if _why(reason) is Why.SUPPRESSED:  # the alert of its cause may have named it
             lead = "no alert for the outage" if of_outage else "no alert of its own"
         elif any(map(self._may_be_in_pruned_summary, items)):
             lead = "no alert for the outage" if of_outage else "no alert was sent"
@@ -166,4 +155,4 @@ def _last_muting(incident: Incident, *, of_outage: bool) -> tuple[Why, str] | No
 
 
 def _why(text: str) -> Why:
-    return next((why for beginning, why in _BEGINNINGS.items() if text.startswith(beginning)), Why.UNROUTED)
+    return Why(phrases.mute_reason(text))
