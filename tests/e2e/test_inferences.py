@@ -83,7 +83,7 @@ def test_a_guess_is_decided_by_its_experiment_and_then_accepted(tmp_path: Path) 
             assert rules() == ["undeclared-dependency", "fail-together"]
             await check_page(tab)
             await press(tab, "Accept: login needs cache", "Not applied yet")
-            await press(tab, "Save", "Revision 1")
+            await press(tab, "Save", "Notified when it is down")
 
     async def browse_without_a_token() -> None:
         async with chromium() as tab:

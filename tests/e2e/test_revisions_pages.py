@@ -39,6 +39,10 @@ def cluster(tmp_path: Path, target: Target) -> Iterator[Cluster]:
 
 async def _apply(tab: Tab, label: str, number: int, **fields: str) -> None:
     await press(tab, label, f"Revision {number}", **fields)
+    await _in_force(tab, number)
+
+
+async def _in_force(tab: Tab, number: int) -> None:
     await tab.wait(
         f"/In force on a, b, c/.test(document.getElementById('revision-{number}').innerText)", WITHIN_S
     )
@@ -69,23 +73,28 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
             await press(tab, "Try it now", "a, b and c can run it", interval="2s", expect="status == 200")
             assert await tab.evaluate("document.querySelectorAll('#results .up').length") == 3
             await check_page(tab)
-            await _apply(tab, "Save", 1)
+            await press(tab, "Save", "Notified when it is down")
             cluster.wait_verdict("checkout", "up", timeout_s=WITHIN_S)
 
-            await tab.open(f"{url}/services/checkout")
             await tab.wait("/3 of 3/.test(document.querySelector('#summary.up').innerText)", WITHIN_S)
-            await press(tab, "Change", "peer b, revision 1")
-            await _apply(tab, "Pause", 2)
+            await press(tab, "Edit", "peer b, revision 1")
+            await press(tab, "Pause", "checkout paused")
+            await press(tab, "Configuration", "Revision 2")
+            await _in_force(tab, 2)
             assert [cluster.status(peer)["paused"] for peer in cluster.names] == [["checkout"]] * 3
-            await press(tab, "checkout", "(paused)")
+            await press(tab, "checkout", "checkout paused")
+            await press(tab, "Edit", "(paused)")
             await press(tab, "Try it now", "c: up")
-            await _apply(tab, "Resume", 3)
+            await press(tab, "Resume", "Notified when it is down")
+            await press(tab, "Configuration", "Revision 3")
             await press(tab, "Back to revision 2", "~ services.checkout")
             await _apply(tab, "Apply", 4)
             await check_page(tab)
-            await press(tab, "checkout", "(paused)")
+            await press(tab, "checkout", "checkout paused")
+            await press(tab, "Edit", "(paused)")
             await press(tab, "Remove", "- services.checkout")
-            await _apply(tab, "Remove checkout", 5)
+            await press(tab, "Remove checkout", "Services 1")
+            await press(tab, "Configuration", "Revision 5")
             await press(tab, "All changes", "- services.checkout")
             await check_page(tab)
             await press(tab, "History", "Revision 4")
@@ -107,8 +116,8 @@ def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Ta
             assert "Interval" not in await tab.evaluate("document.body.innerText")
             await tab.evaluate("document.querySelector('[name=alert][value=hook]').click()")
             await press(tab, "TCP port", "Interval")
-            await _apply(tab, "Save", 1, url=f"tcp://{target.url.split('/')[2]}")
-            await press(tab, "go to port", "team=web")
+            await press(tab, "Save", "Notified when it is down", url=f"tcp://{target.url.split('/')[2]}")
+            assert "team=web" in await tab.evaluate("document.body.innerText")
             assert cluster.get("b", "/api/v1/services/port")["told_by"] == "its own `alert:`"
             await tab.open(f"{url}/config/service?name=shop")
             await press(tab, "Remove", "port needs it")
@@ -127,7 +136,7 @@ def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Ta
             assert await tab.evaluate(count) == 0
             await press(tab, "Try it now", "HTTP 503 can count as up", expect="not body contains error")
             await check_page(tab)
-            await _apply(tab, "Save", 1)
+            await press(tab, "Save", "Notified when it is down")
             for path in ("/services/shop", "/config/service?name=shop"):
                 await tab.open(url + path)
                 assert await tab.evaluate(count) == 1

@@ -90,7 +90,7 @@ def test_services_are_paused_cloned_and_removed_where_they_are_shown(tmp_path: P
     with closing(Target()) as target:
         services = (
             f"shop: {{url: '{target.url}', title: Web shop, labels: {{team: web}}, formerly: old, "
-            "auth: {bearer: hunter2}}\n"
+            "auth: {bearer: hunter2}, expect: [status == 200, body contains up]}\n"
             f"db: {target.url}\nblog: {{url: '{target.url}', needs: db}}\n"
             f"broken: {{url: '{target.url}', expect: status == 204}}"
         )
@@ -104,4 +104,5 @@ def test_services_are_paused_cloned_and_removed_where_they_are_shown(tmp_path: P
             assert watchtower("config", "pull", "--config", file, **environ).returncode == 0
             assert "Nothing to change" in watchtower("apply", file, "--yes", **environ).stdout
             entry = cluster.get("b", "/api/v1/config/services/second-shop", token=ADMIN_TOKEN)
-            assert list(entry["keys"]) == ["url", "labels", "auth", "interval", "title"]
+            assert list(entry["keys"]) == ["url", "labels", "auth", "expect", "interval", "title"]
+            assert entry["keys"]["expect"] == ["status == 200", "body contains up"]

@@ -128,12 +128,12 @@ async def _add_in_browser(hosts, channel_url, blog_url):
         await tab.open(f"https://{NAME}/config/channel")
         await press(tab, "Save", "team is notified when any service", name="Team", url=channel_url)
         await press(tab, "Add a service", "What to watch")
-        await press(tab, "Save", "go to My Blog", name="My Blog", url=blog_url)
+        await press(tab, "Save", "Notified when it is down", name="My Blog", url=blog_url)
+        await press(tab, "Overview", "Add a service")
         await press(tab, "Add a service", "What to watch")
         await press(tab, "Heartbeat", "Period or schedule")
-        await press(
-            tab, "Save", "the ping address of Job", name="Job", heartbeat="10s", grace=f"{JOB_LIMIT_S - 10}s"
-        )
+        await press(tab, "Save", "Ping address", name="Job", heartbeat="10s", grace=f"{JOB_LIMIT_S - 10}s")
+        await press(tab, "Status pages", "Add a status page")
         await press(tab, "Add a status page", "What customers see")
         await tab.evaluate("document.querySelector('[name=services][value=my-blog]').click()")
         await press(tab, "Save", "open the public page", name="Public")

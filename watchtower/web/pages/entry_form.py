@@ -148,7 +148,7 @@ class EntryForm(ABC):
 
     def changes(self) -> ServiceKeys:
         """The keys to set or remove. Raises BadBody."""
-        keys: ServiceKeys = (self._written if self.original else {}) | dict.fromkeys(self.dropped, "")
+        keys: ServiceKeys = dict.fromkeys(self.dropped, "")
         for key in filter(self._is_changed, self.kind.keys.values()):
             if typed_secrets.HIDDEN in self._sent.get(key.name, ""):
                 raise BadBody(f"{key.name}: type the hidden part again, because it or the address changed")

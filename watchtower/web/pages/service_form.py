@@ -42,12 +42,14 @@ class ServiceForm(EntryForm):
         name: str,
         written: ServiceKeys,
         sent: Mapping[str, str],
+        *,
+        original: str = "",
     ) -> None:
         forms = [
             replace(one, keys=one.keys | {_CONTAINS: page_contains.KEY}) if one.kind == "http" else one
             for one in forms
         ]
-        super().__init__(forms, settings, name, written, sent)
+        super().__init__(forms, settings, name, written, sent, original=original)
 
     def add_need(self, name: str) -> None:
         """Tick `name` beside the needs that are written. Raises BadBody."""
@@ -100,7 +102,10 @@ class ServiceForm(EntryForm):
         return reserved | {name: one.title for name, one in services.items()}
 
     def changes(self) -> ServiceKeys:
-        """The keys to set or remove. Raises BadBody."""
+        """The keys to set or remove. A clone also sets those of its original. Raises BadBody."""
+        return (self._written if self.original else {}) | self._edits()
+
+    def _edits(self) -> ServiceKeys:
         keys = super().changes()
         text, others = self._expected()
         typed = keys.pop(_CONTAINS, None)
