@@ -1,4 +1,4 @@
-"""The wheels and the npm packages that `tests/run rest` fetches, so that no test needs the network."""
+"""The wheels, npm packages and servers that `tests/run rest` fetches, so that no test needs the network."""
 
 from __future__ import annotations
 

@@ -352,7 +352,16 @@ def has_plugin(url: str) -> bool:
 
 
 def _ours(plugin: type[NotifyBase]) -> type[NotifyBase]:
+    if plugin.__name__ == "NotifyMatrix":
+        return _matrix()
     return _OURS.get(plugin, plugin)
+
+
+@cache
+def _matrix() -> type[NotifyBase]:
+    with _importing:
+        from watchtower.notify.matrix import Matrix  # noqa: PLC0415 - plugins are loaded when they are used
+    return Matrix
 
 
 @cache

@@ -18,10 +18,6 @@ FUNCTIONS: Final = {
     "fcm.oauth": ("access_token",),
     "kakaotalk": ("login",),
     "mastodon": ("_whoami",),
-    "matrix.base": (
-        "server_discovery", "_login", "_register", "_whoami", "_joined_rooms", "_room_join", "_room_id",
-        "_dm_room_find_or_create", "_e2ee_setup", "_e2ee_room_encrypted", "_e2ee_share_room_key", "_logout",
-    ),
     "mattermost": ("_channel_lookup",),
     "nextcloud": ("users_by_group", "all_users"),
     "office365": ("authenticate",),

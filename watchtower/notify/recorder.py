@@ -33,6 +33,7 @@ from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
 from watchtower.notify import providers
 from watchtower.notify.failures import Fenced, is_internal, is_raised_in, own_fault, phrase
+from watchtower.notify.shortening import cut
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import at_last_known
 from watchtower.outbound.names import SLOW as SLOW_RESOLVER
@@ -70,6 +71,12 @@ class Ending(Struct, frozen=True, kw_only=True):
     is_about_content: bool = False
     retry_after_s: float = 0.0
     receipt: str = ""
+
+
+def with_remedy(why: str, remedy: str, beside: str = "") -> str:
+    """Join the reason and the remedy so that they fit into a detail `beside` a text. `why` is shortened."""
+    room = DETAIL_MAX - len(beside) - len(remedy) - 2
+    return f"{cut(why.rstrip('. '), room)}; {remedy}" if remedy else why
 
 
 class Proof(StrEnum):
@@ -300,9 +307,9 @@ class Recorder:
     def _deciding_failure(self) -> Exchange:
         """The exchange that explains why the attempt has failed.
 
-        It need not be the last one: some plugins end with a logout, and Matrix tries to register after a
-        transient failure of its login. So the message's own exchanges come first, then a login or lookup
-        that has failed temporarily, then any other. Within each of these, the latest counts.
+        It need not be the last one: some plugins end with a logout, or go on after a failed lookup. So the
+        message's own exchanges come first, then a login or lookup that has failed temporarily, then any
+        other. Within each of these, the latest counts.
         """
         failures = [exchange for exchange in reversed(self.exchanges) if not exchange.is_good]
         of_message = [exchange for exchange in failures if not exchange.is_preparation]

@@ -13,19 +13,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.model import Outcome
-from watchtower.notify.recorder import DETAIL_MAX, Ending
-from watchtower.notify.shortening import cut
+from watchtower.notify.recorder import Ending, with_remedy
 
 USE_GRAPH: Final = "for Microsoft 365 use o365://, which needs no password"
 SET_EHLO: Final = "set the EHLO name with ehlo=host.example.com in the URL"
 _CHECK_LOGIN: Final = "check the user and the password in the URL"
 _SET_SENDER: Final = "set from= to an address that this server allows"
 _CHECK_RECIPIENT: Final = "check the recipient"
-
-
-def with_remedy(why: str, remedy: str) -> str:
-    """Join the reason and the remedy within the length of a detail. Only `why` is shortened."""
-    return f"{cut(why.rstrip('. '), DETAIL_MAX - len(remedy) - 2)}; {remedy}" if remedy else why
 
 
 # SMTP

@@ -24,8 +24,8 @@ from watchtower.core.secret import Secret
 from watchtower.notify.claims import CONNECT_TIMEOUT_S
 from watchtower.notify.failures import phrase
 from watchtower.notify.mail.addresses import ascii_domain
-from watchtower.notify.mail.errors import SET_EHLO, USE_GRAPH, Step, smtp_refusal, with_remedy
-from watchtower.notify.recorder import SLOW, Ending, Recorder
+from watchtower.notify.mail.errors import SET_EHLO, USE_GRAPH, Step, smtp_refusal
+from watchtower.notify.recorder import SLOW, Ending, Recorder, with_remedy
 from watchtower.outbound import files
 from watchtower.outbound.failures import is_timeout
 
