@@ -1,7 +1,7 @@
 """Validates channel URLs, builds an apprise plugin for each attempt, and redacts their secrets.
 
 apprise's own retries, throttling, tags and redirects are disabled: the replicated outbox makes those
-decisions. Error messages never contain any part of a URL.
+decisions. Error messages never contain a secret part of a URL.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import cache
+from contextvars import ContextVar
+from functools import cache, partial
 from typing import Any, Final
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import quote, quote_plus, unquote, urlsplit
 
 from apprise import AppriseAsset
 from apprise.exception import AppriseException
@@ -34,6 +35,7 @@ from watchtower.notify.failures import own_fault
 from watchtower.notify.mail.channel import Mail
 from watchtower.notify.mail.graph import Graph
 from watchtower.notify.mail.smtp import as_utf8
+from watchtower.notify.ntfy import Ntfy, login_in
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.placeholder import Placeholder
 from watchtower.notify.plugin import Plugin
@@ -109,7 +111,7 @@ _REFUSED_VALUES: Final = {
 }
 _OURS: Final[dict[type[NotifyBase], type[NotifyBase]]] = {
     ours.__bases__[-1]: ours
-    for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement, Sns, Twilio)
+    for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement, Sns, Twilio, Ntfy)
 }
 _CUSTOM_RECEIVERS: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
 """Custom receivers, whose response bodies cannot be interpreted."""
@@ -121,6 +123,7 @@ _importing: Final = threading.Lock()
 Only the first use of a plugin takes this lock, because an alert must not wait while other plugins are read
 from a slow disk.
 """
+_is_reading_url: Final = ContextVar("watchtower_reading_url", default=False)
 
 MASK: Final = "***"
 _PART_MIN: Final = 6
@@ -131,6 +134,9 @@ _PUBLIC: Final = re.compile(r"[\w.+'-]+@[\w-]+(\.[\w-]+)+|\+[0-9]{7,15}|[a-z]{2}
 _ADDRESSED: Final = frozenset(("brevo", "mailgun", "postmark", "resend", "sendgrid", "ses", "sns", "twilio"))
 """In these URLs, such a part is no secret, and a refusal names it as what must be corrected."""
 _SECRET_OPTION: Final = re.compile(r"token|pass|key|secret|^(auth|user|access|sig|signature|webhook)$")
+_IN_PARENTHESES: Final = re.compile(r"\(((?:[^()]|\([^()]*\))*)\)")
+_PLAIN_VALUE: Final = re.compile(r"[a-z_-]{0,12}|-?[0-9.]{1,5}")
+"""What somebody may have meant as the name of an option, or as one of its choices."""
 _CREDENTIALS: Final = re.compile(r"(?P<scheme>[a-z][a-z0-9+.-]*://)[^/\s@]{1,300}@", re.IGNORECASE)
 _SLASH: Final = r"(?:\\?/|%2f)"
 _ACTION_LINK: Final = re.compile(
@@ -150,8 +156,7 @@ _NOISY: Final = (
 
 def validate(channel: Channel) -> None:
     """Check a channel offline. Raises DeliveryError with the channel's name and what to change."""
-    with _unlogged():
-        plugin, arguments = _built(channel)
+    plugin, arguments = _built(channel)
     name = channel.name
     _check_options(name, plugin, arguments)
     if len(plugin) > 1:
@@ -183,17 +188,17 @@ def validate(channel: Channel) -> None:
 
 @contextmanager
 def _unlogged() -> Iterator[None]:
-    """Drop what apprise logs: it quotes a refused URL, which no Redactor knows yet."""
-    logger, thread = logging.getLogger("apprise"), threading.get_ident()
-
-    def is_from_elsewhere(record: logging.LogRecord) -> bool:
-        return record.thread != thread
-
-    logger.addFilter(is_from_elsewhere)
+    """Drop what apprise logs in this thread: it quotes the parts of a URL that it refuses or ignores."""
+    logging.getLogger("apprise").addFilter(_is_logged)  # it is added only once
+    before = _is_reading_url.set(True)
     try:
         yield
     finally:
-        logger.removeFilter(is_from_elsewhere)
+        _is_reading_url.reset(before)
+
+
+def _is_logged(_record: logging.LogRecord) -> bool:
+    return not _is_reading_url.get()
 
 
 def cautions(channel: Channel) -> Iterator[str]:
@@ -272,6 +277,7 @@ def warm(channels: Iterable[Channel]) -> dict[str, str]:
     return unusable
 
 
+@_unlogged()
 def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     try:
         found = parsed(channel.url.reveal())
@@ -296,7 +302,8 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
         made = unpaced(plugin)  # type: ignore[arg-type] # mypy takes __hash__ for that of objects
         instance: Any = made(**{**urgency.translated(plugin, arguments), "asset": _asset()})
     except (AppriseException, DeliveryError) as error:
-        reason = Redactor([channel]).redact(str(error)).strip()
+        reason = _without_values(str(error), channel.url.reveal())
+        reason = Redactor([channel]).redact(reason).strip()
         raise DeliveryError(f"channel {channel.name}: {reason}") from None
     except Exception as error:  # noqa: BLE001 - a constructor of any of 170 plugins may raise anything
         raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
@@ -429,11 +436,38 @@ def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> 
         if "@" in option or " " in option:
             hint = "; & and ; end an option: within an address or a name, write them as %26 and %3B"
         # The option's name is shown unless it may be a secret that was written in the wrong place.
-        shown = option if len(option) <= 20 and option.isidentifier() else "<unreadable>"
+        shown = option if near or (value and _PLAIN_VALUE.fullmatch(option)) else "<unreadable>"
         raise DeliveryError(f"channel {name}: {plugin.service_name} has no option {shown}={hint}")
 
 
 # Redaction
+
+
+def _without_values(error: str, url: str) -> str:
+    """A plugin's error without what it quotes of the URL, unless that is an address or a plain choice.
+
+    A plugin quotes a value as it has read it: decoded, in another case, or only in part. So no list of
+    secrets would find it.
+    """
+    address, _, query = url.partition("://")[2].partition("?")
+    options = [pair.partition("=") for pair in re.split("[&;]", query)]
+    secrets = [value for key, _, value in options if _is_secret_option(key)]
+    private = unquote(unquote(" ".join((address, *secrets)))).lower()
+
+    def shown(group: re.Match[str]) -> str:
+        value = group[1].lower()
+        is_choice = _PLAIN_VALUE.fullmatch(value) and not (value and value in private)
+        return group[0] if is_choice or _PUBLIC.fullmatch(value) else f"({MASK})"
+
+    # A parenthesis in the value would end the quotation early.
+    if "(" in error and re.search("[()]", unquote(unquote(url))):
+        return f"{error.partition('(')[0]}({MASK}){error.rpartition(')')[2]}"
+    return _IN_PARENTHESES.sub(shown, error)
+
+
+def _is_secret_option(key: str) -> bool:
+    """Whatever is put into a header or a payload may be a token; `to=ops@example.com` is an address."""
+    return key[:1] in "+:-" or _SECRET_OPTION.search(unquote(key).strip().lower()) is not None
 
 
 class Redactor(logging.Filter):
@@ -457,7 +491,7 @@ class Redactor(logging.Filter):
         parts = {part for channel in channels for part in _secret_parts(channel.url.reveal())}
         parts |= {channel.app_token.reveal() for channel in channels if channel.app_token}
         longest_first = sorted(parts, key=len, reverse=True)
-        self._pattern = re.compile("|".join(map(re.escape, longest_first))) if parts else None
+        self._pattern = re.compile("|".join(map(re.escape, longest_first)), re.IGNORECASE) if parts else None
 
     def redact(self, text: str, mask: str | Callable[[re.Match[str]], str] = MASK) -> str:
         """`text` without known secrets, `user:password@` in URLs, and the codes of action links."""
@@ -529,8 +563,14 @@ def _secret_values(settings: Settings) -> list[str]:
     return sorted((value for value in values if len(value) >= _PART_MIN), key=len, reverse=True)
 
 
+def _parts_of_auth(auth: str) -> list[str]:
+    """The secret in ntfy's `auth=`, by itself and as it is sent."""
+    user, secret = login_in(auth)
+    return [secret, base64.b64encode(f"{user}:{secret}".encode()).decode()]
+
+
 def _secret_parts(url: str) -> set[str]:
-    """The URL and every part that could be a token: as written, quoted and unquoted. Never raises."""
+    """The URL and every part that could be a token: as written, encoded and decoded. Never raises."""
     try:
         split = urlsplit(url)
     except ValueError:
@@ -547,15 +587,16 @@ def _secret_parts(url: str) -> set[str]:
     parts = [part for part in path.split("/") if len(part) >= _PART_MIN]
     # A plain word is masked only inside a URL: `incident` or `rejected` also occur in our own log.
     pieces += [f"/{part}" if _WORD.fullmatch(part) else part for part in parts]
-    for pair in split.query.split("&"):
+    for pair in (*split.query.split("&"), *re.split("[&;]", split.query)):
         key, _, value = pair.partition("=")
-        # Whatever is put into a header or a payload may be a token; `to=ops@example.com` is an address.
-        if key[:1] in "+:-" or _SECRET_OPTION.search(key.lower()):
+        if _is_secret_option(key):
             pieces += [value, *unquote(value).split()]
+        pieces += _parts_of_auth(unquote(value)) if key.lower() == "auth" else []
         pieces += value.split("/") if key == "webhook" else []
     if split.scheme in _ADDRESSED:
         # There, the user is the local part of the sender's address.
         sender = split.username if split.scheme in ("mailgun", "ses") else None
         pieces = [one for one in pieces if one != sender and not _PUBLIC.fullmatch(unquote(one))]
-    shapes = {shape for piece in pieces for shape in (piece, unquote(piece), quote(piece, safe=""))}
+    plain = {shape for piece in pieces for shape in (piece, unquote(piece), unquote(unquote(piece)))}
+    shapes = {encoded(one) for one in plain for encoded in (str, quote, quote_plus, partial(quote, safe=""))}
     return {shape for shape in shapes if len(shape) >= _PART_MIN}

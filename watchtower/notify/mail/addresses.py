@@ -264,6 +264,11 @@ def _chosen_recipient(valid: dict[str, Mailbox], guessed: list[Mailbox], *, has_
 
 
 def _quoted(option: str, text: str) -> str:
-    """Quote a value for a warning. An option after a mistyped `&` is masked, as it may be the password."""
+    """Quote a value for a warning, without what may be the password.
+
+    That is an option after a mistyped `&`, or a text that is neither a name nor a mistyped address.
+    """
     shown = re.sub(r"(?s)([?;, ]\w+=).*", r"\1***", text)
+    if "@" not in shown and re.search(r"\d|[a-z][A-Z]", shown):
+        shown = "***"
     return f"`{clean(shown, 80)}` in {option}="
