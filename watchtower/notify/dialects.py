@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 from urllib.parse import quote
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.notify.message import GROUP_NAME
 
@@ -28,6 +30,14 @@ _PARENTHESES: Final = re.compile(r"(\([^()]*\))|[()]")
 """Every parser takes a plain pair within the URL of a link. Any other parenthesis may end the link."""
 _NEEDS_CODE: Final = re.compile(rf"{CHAT_MARKUP.pattern}|\]\(|\\[(\[.#]|\|\||\$\$|^#", re.MULTILINE)
 """Also links, formulas, spoilers and headings."""
+_NEEDS_CODE_SPAN: Final = re.compile(rf"{_NEEDS_CODE.pattern}|\\|{_ENTITY}|\]:(?!\d)|@$", re.MULTILINE)
+"""Also escapes, entities, definitions of links, and what would begin Zulip's `@**name**`."""
+_WORD: Final = re.compile(r"\S+?(?:(?<=\])(?=\(|:(?!\d))|(?!\S))")
+"""Some parsers find the end of a link even within code, so a word ends there."""
+_SPECIAL_IN_TEAMS: Final = re.compile(
+    rf"[\\`*\[\]]|~(?=~)|<(?=\S)|^[#>]|{_UNDERSCORE}|{_ENTITY}", re.MULTILINE
+)
+"""Its cards have only emphasis, lists and links, so its apps may show the backslash before any other mark."""
 _BACKTICK_LOOKALIKE: Final = "\N{MODIFIER LETTER GRAVE ACCENT}"
 
 
@@ -42,6 +52,12 @@ class Dialect(Struct, frozen=True, kw_only=True):
     def bold(self, written: str) -> str:
         """Markdown, if there is any, in bold."""
         return written and f"{self.strong}{written}{self.strong}"
+
+    def unformatted(self) -> Dialect:
+        """The same Markdown without bold, and with each URL beside its label."""
+        return replace(
+            self, strong="", link=lambda label, url: f"{self.literal(label)}: {self.autolink(url)}"
+        )
 
 
 def backslashed(text: str, special: re.Pattern[str] = _SPECIAL) -> str:
@@ -68,15 +84,26 @@ def _without_mentions(url: str) -> str:
     return _EVERYBODY.sub("%40", url)
 
 
-def _marks_as_code(text: str) -> str:
+def _marks_as_code(text: str, special: re.Pattern[str] = _NEEDS_CODE) -> str:
     """`text` in which each word that could be formatted is code. Code cannot hold a backtick."""
 
     def shown(word: re.Match[str]) -> str:
         before = text[max(word.start() - 1, 0) : word.start()]
-        return f"`{word[0]}`" if _NEEDS_CODE.search(before + word[0]) else word[0]
+        return f"`{word[0]}`" if special.search(before + word[0]) else word[0]
 
-    # Rocket.Chat finds the end of a link even within code, so the code is interrupted there.
-    return re.sub(r"\S+?(?:(?<=\])(?=\()|(?!\S))", shown, text.replace("`", _BACKTICK_LOOKALIKE))
+    return _WORD.sub(shown, text.replace("`", _BACKTICK_LOOKALIKE))
+
+
+def _unescaped_link(label: str, url: str) -> str:
+    """The label loses what would be markup, and the URL has it percent-encoded."""
+    label = re.sub(r"[\[\]<>*`\\]", "", label)
+    target = re.sub(r"[()\\`*'\"]", lambda found: quote(found[0]), _without_mentions(url))
+    return f"[{label}]({target})"
+
+
+def _unescaped_autolink(url: str) -> str:
+    """Not every reader of such Markdown makes a link of a bare URL."""
+    return _unescaped_link(_without_mentions(url), url)
 
 
 def _angled_link(label: str, url: str) -> str:
@@ -96,6 +123,17 @@ def _rocket_autolink(url: str) -> str:
 
 
 COMMONMARK: Final = Dialect(strong="**", literal=_literal, link=_link, autolink=_autolink)
+TEAMS: Final = Dialect(
+    strong="**", literal=partial(backslashed, special=_SPECIAL_IN_TEAMS), link=_link, autolink=_autolink
+)
+# Zulip has no escapes (zulip/zulip#18202). Others keep them within a bare URL, or also show the source of the
+# Markdown, as in a push notification. Code is understood everywhere, and an ordinary alert needs none.
+WITHOUT_ESCAPES: Final = Dialect(
+    strong="**",
+    literal=partial(_marks_as_code, special=_NEEDS_CODE_SPAN),
+    link=_unescaped_link,
+    autolink=_unescaped_autolink,
+)
 GOOGLE_CHAT: Final = Dialect(strong="*", literal=_marks_as_code, link=_angled_link, autolink=str)
 # It shows most backslashes (RocketChat/fuselage#899), and may take `\[DOWN\]` for a formula. With Markdown's
 # links, its parser would take all from `[DOWN]` to the first of them for a label.

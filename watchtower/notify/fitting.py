@@ -19,7 +19,14 @@ from watchtower.notify.message import Message, marked
 from watchtower.notify.providers import Markup, provider_of, utf16_units
 from watchtower.notify.recorder import Exchange, Rewrite
 from watchtower.notify.shortening import cut, cut_until
-from watchtower.notify.text_formats import SHORT_MAX, defuser, markdown_within, plain_within, short
+from watchtower.notify.text_formats import (
+    SHORT_MAX,
+    defuser,
+    markdown_below_title,
+    markdown_within,
+    plain_within,
+    short,
+)
 
 _SHORT_BELOW: Final = 320
 """A channel that takes less than this is a text message, a pager or a display."""
@@ -28,6 +35,8 @@ _TITLE_GAP: Final = 16
 _FORM_REFUSED: Final = (400, 413, 422)
 _DIALECTS: Final = {
     Markup.MARKDOWN: dialects.COMMONMARK,
+    Markup.MARKDOWN_WITHOUT_ESCAPES: dialects.WITHOUT_ESCAPES,
+    Markup.TEAMS: dialects.TEAMS,
     Markup.GOOGLE_CHAT: dialects.GOOGLE_CHAT,
     Markup.ROCKET_CHAT: dialects.ROCKET_CHAT,
 }
@@ -51,11 +60,11 @@ def fit(plugin: NotifyBase, message: Message) -> Fit:
     """As much of `message` as the provider takes, in its markup."""
     provider = provider_of(plugin)
     limit = int(plugin.body_maxlen)
-    if 0 < limit < _SHORT_BELOW or provider.markup is Markup.SMS:
+    if _is_short(plugin):
         # The subject is the message: there is no title beside it.
-        return Fit(body=short(message, min(limit, SHORT_MAX)))
-    if provider.markup in _DIALECTS:
-        return _chat(plugin, message)
+        return _unescaped(plugin, short(message, min(limit, SHORT_MAX)))
+    if dialect := _dialect(plugin):
+        return _markdown(plugin, message, dialect)
     title = _title(plugin, message)
     if provider.markup is Markup.MAIL and plugin.resolve_format(NotifyFormat.HTML) == NotifyFormat.HTML:
         page = mail_parts(message, with_logo=False).html
@@ -69,18 +78,50 @@ def simpler_fit(plugin: NotifyBase, message: Message, refused: Exchange, first: 
         return None
     limit = int(plugin.body_maxlen)
     markup = provider_of(plugin).markup
-    # A server may take less than is documented, and these chats would show apprise's escapes of a text.
-    if markup in (Markup.GOOGLE_CHAT, Markup.ROCKET_CHAT) and utf16_units(first.body) > limit:
-        body = markdown_within(message, lambda text: utf16_units(text) <= limit, _DIALECTS[markup])
-        return replace(first, body=body)
+    if dialect := _dialect(plugin):
+        # A server may take less than is documented. Text is no way out: it would be read as Markdown too.
+        is_too_long = markup in (Markup.GOOGLE_CHAT, Markup.ROCKET_CHAT) and utf16_units(first.body) > limit
+        room, dialect = (limit, dialect) if is_too_long else (limit // 2, dialect.unformatted())
+        body = markdown_within(message, lambda text: utf16_units(text) <= room, dialect)
+        return None if body == first.body else replace(first, body=body)
     is_telegram = markup is Markup.TELEGRAM
-    if first.format is not NotifyFormat.TEXT and not is_telegram:
+    if first.format is NotifyFormat.HTML and not is_telegram:
         return _text(plugin, message, limit // 2)
     subject = (
         short(message, limit) if message.is_unconfirmed else cut(defuser(message)(message.subject), limit)
     )
-    barest = _telegram(subject, "") if is_telegram else Fit(body=subject)
+    barest = _telegram(subject, "") if is_telegram else _unescaped(plugin, subject)
     return None if barest.body == first.body and not first.rewrite else barest
+
+
+def _is_short(plugin: NotifyBase) -> bool:
+    return 0 < int(plugin.body_maxlen) < _SHORT_BELOW or provider_of(plugin).markup is Markup.SMS
+
+
+def _wants_markdown(plugin: NotifyBase) -> bool:
+    """True if apprise would put a backslash before each punctuation mark of a text, also within links."""
+    return bool(plugin.resolve_format(NotifyFormat.TEXT) == NotifyFormat.MARKDOWN)
+
+
+def _unescaped(plugin: NotifyBase, line: str) -> Fit:
+    """A line for a channel that shows no Markdown, whatever its URL says."""
+    return Fit(body=line, format=NotifyFormat.MARKDOWN if _wants_markdown(plugin) else NotifyFormat.TEXT)
+
+
+def _dialect(plugin: NotifyBase) -> dialects.Dialect | None:
+    """The kind of Markdown that the channel gets, by its provider or by `format=` in its URL."""
+    provider = provider_of(plugin)
+    if _is_short(plugin) or ("webex" in provider.schemes and not _wants_markdown(plugin)):
+        return None
+    if provider.markup in _DIALECTS:
+        return _DIALECTS[provider.markup]
+    if provider.markup not in (Markup.TEXT, Markup.MAIL):
+        return None
+    if provider.limits:  # the body is final, so only the plugin's own setting makes it Markdown
+        return dialects.WITHOUT_ESCAPES if plugin.notify_format == NotifyFormat.MARKDOWN else None
+    # Some plugins, such as those for WhatsApp, take the escapes out again.
+    is_escaped = _wants_markdown(plugin) and "\\" in plugin.dialect_convert(r"\.\|", NotifyFormat.MARKDOWN)
+    return dialects.WITHOUT_ESCAPES if is_escaped else None
 
 
 def _within_known_limits(plugin: NotifyBase, message: Message, title: str) -> Fit:
@@ -92,9 +133,6 @@ def _within_known_limits(plugin: NotifyBase, message: Message, title: str) -> Fi
         return Fit(body=summary, is_final=True, rewrite=partial(pagerduty.completed, message, fits))
     if provider.markup is Markup.TELEGRAM:
         return _telegram(title, plain_within(message, fits, keeps_tags=True))
-    if plugin.notify_format == NotifyFormat.MARKDOWN:  # the URL asks ntfy or Gotify to render it
-        body = markdown_within(message, fits)
-        return Fit(title=title, body=body, format=NotifyFormat.MARKDOWN, is_final=True)
     return Fit(title=title, body=plain_within(message, fits), is_final=True)
 
 
@@ -104,13 +142,28 @@ def _telegram(title: str, text: str) -> Fit:
     return Fit(body=body.rstrip(), format=NotifyFormat.HTML, is_final=True)
 
 
-def _chat(plugin: NotifyBase, message: Message) -> Fit:
-    """Markdown with the subject in its first line. A title would be Markdown that nobody has escaped."""
+def _markdown(plugin: NotifyBase, message: Message, dialect: dialects.Dialect) -> Fit:
+    """A chat has the subject in the first line, since its title would be Markdown that nobody has escaped."""
     provider = provider_of(plugin)
+    has_title = provider.markup not in _DIALECTS and int(plugin.title_maxlen) > 0
+    title = _title(plugin, message) if has_title else ""
     pings = _pin_pings(plugin)
-    takes = provider.takes if provider.limits else _uncut(plugin, NotifyFormat.MARKDOWN, plugin.body_maxlen)
-    body = markdown_within(message, lambda text: takes(text + pings), _DIALECTS[provider.markup])
-    return Fit(body=body, format=NotifyFormat.MARKDOWN, is_final=bool(provider.limits))
+    limit = int(plugin.body_maxlen) - (
+        len(title) + _TITLE_GAP if title and plugin.overflow_amalgamate_title else 0
+    )
+    takes = (
+        partial(provider.takes, title=title)
+        if provider.limits
+        else _uncut(plugin, NotifyFormat.MARKDOWN, limit)
+    )
+
+    def fits(text: str) -> bool:
+        return takes(text + pings)
+
+    # The body has the subject if the title is cut, or if apprise would send nothing for lack of a body.
+    body = markdown_below_title(message, fits, dialect) if len(title) >= len(message.subject) else ""
+    body = body or markdown_within(message, fits, dialect)
+    return Fit(title=title, body=body, format=NotifyFormat.MARKDOWN, is_final=bool(provider.limits))
 
 
 def _pin_pings(plugin: Any) -> str:

@@ -41,6 +41,8 @@ class Markup(Enum):
 
     TEXT = auto()
     MARKDOWN = auto()
+    MARKDOWN_WITHOUT_ESCAPES = auto()
+    TEAMS = auto()
     GOOGLE_CHAT = auto()
     ROCKET_CHAT = auto()
     TELEGRAM = auto()
@@ -140,7 +142,7 @@ PROVIDERS: Final = (
     ),
     Provider(
         name="Microsoft Teams",
-        markup=Markup.MARKDOWN,
+        markup=Markup.TEAMS,
         # 28 KB with the card around it, measured in UTF-16: https://stackoverflow.com/q/78034694
         limits=(Limit(26_500, _json_bytes), Limit(26_500, _utf16_json_bytes)),
         source="https://learn.microsoft.com/microsoftteams/platform/webhooks-and-connectors/how-to/connectors-using",
@@ -337,8 +339,9 @@ _FAMILIES: Final = (
     Provider(
         name="other chats",
         markup=Markup.MARKDOWN,
-        schemes=("revolt", "webex", "zulip"),
+        schemes=("revolt", "webex"),
     ),
+    Provider(name="Zulip", markup=Markup.MARKDOWN_WITHOUT_ESCAPES, schemes=("zulip",)),
     Provider(
         name="services that accept long text but split it into several SMS",
         markup=Markup.SMS,

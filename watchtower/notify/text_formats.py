@@ -183,6 +183,11 @@ def markdown_within(message: Message, fits: Callable[[str], bool], dialect: Dial
     return shortened(_below_subject(message), write, fits)
 
 
+def markdown_below_title(message: Message, fits: Callable[[str], bool], dialect: Dialect) -> str:
+    """Like `markdown_within`, for a channel that shows the subject as a title of its own."""
+    return shortened(_below_subject(message), partial(_markdown, message, dialect=dialect), fits)
+
+
 def _below_subject(message: Message) -> Layout:
     """The layout without what the subject says. That replaces the headline, as there is no other preview."""
     layout = layout_of(message)

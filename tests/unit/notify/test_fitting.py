@@ -53,7 +53,7 @@ def test_what_shows_markdown_gets_markdown_with_its_subject_in_bold(name: str) -
     """The title of such a plugin would be Markdown that nobody has escaped, so there is none."""
     what, limit, _ = fitted(MARKDOWN[name])
     assert (what.title, what.format) == ("", NotifyFormat.MARKDOWN)
-    assert what.body.startswith(r"**\[DIGEST\] 502 alerts")
+    assert what.body.startswith("**[DIGEST] 502 alerts" if name == "zulip" else r"**\[DIGEST\] 502 alerts")
     assert len(what.body) <= {"mattermost": 16_383, "teams": 14_000}.get(name, limit)
 
 
@@ -77,8 +77,7 @@ def test_only_a_refusal_of_the_form_is_answered_with_another(status: int, is_tri
     second = simpler_fit(plugin, storms.storm(), Exchange(status=status), first)
     assert (second is not None) is is_tried
     if second is not None:
-        assert second.format is NotifyFormat.TEXT
-        third = simpler_fit(plugin, storms.storm(), Exchange(status=status), second)
-        assert third is not None
-        assert third.body == storms.storm().subject
-        assert simpler_fit(plugin, storms.storm(), Exchange(status=status), third) is None
+        assert second.body.startswith(r"\[DIGEST\] 502 alerts")
+        assert "**" not in second.body
+        assert "](" not in second.body
+        assert simpler_fit(plugin, storms.storm(), Exchange(status=status), second) is None

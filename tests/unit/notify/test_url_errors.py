@@ -33,7 +33,9 @@ def faulty_urls(plugin):
             yield from (url, f"{url}?nonsense=1")
     if url := usable_url(plugin):
         # A warning names the recipient and the sender that are used.
-        options = [one for one in plugin.template_args if one not in ("to", "from")]
+        options = [
+            one for one in plugin.template_args if one not in ("to", "channel", "channels", "from", "sender")
+        ]
         for secret in SECRETS[:3]:
             yield from (f"{url}?{secret}", f"{url}?{secret}=", f"{url}?{secret}=1")
             yield from (f"{url}?{option}={secret}" for option in options)
