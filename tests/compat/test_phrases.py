@@ -33,6 +33,7 @@ WRITTEN = {
     "UNANSWERED": "no answer",
     "UNSEEN": "; no other copy is seen",
     "OWN_FAULT": "watchtower itself failed",
+    "NOT_DELIVERED_TO": "not delivered to ",
     "FOREIGN_DATA": "its volume holds another peer's data: ",
     "SLOW_DISK": "the disk is slow: ",
     "NETWORK_DOWN": "its own network may be down",

@@ -39,7 +39,7 @@ from watchtower.cli.output import (
     time_text,
 )
 from watchtower.core import phrases
-from watchtower.core.formatting import clean, kind_text, stage_called, stage_word
+from watchtower.core.formatting import clean, delivery_text, kind_text, stage_called, stage_word
 from watchtower.core.model import Stage
 
 TEST_TIMEOUT_S: Final = 150.0
@@ -137,7 +137,7 @@ def _response(item: dict[str, Any]) -> str:
     """The provider's response to a notification, or why there is none."""
     last = item["attempts"][-1] if item["attempts"] else {"detail": "", "outcome": ""}
     if item["stage"] == "delivered":
-        return str(item["receipt"] or last["detail"])
+        return delivery_text(item["receipt"], last["detail"])
     reason = item["dropped"] or item["waits"] or ("part of a digest" if item["digest"] else "")
     cause = phrases.attempt_cause(last["detail"])
     is_said = last["outcome"] == item["stage"] or cause.is_refused or cause.is_deferred
@@ -190,6 +190,8 @@ def channels(*, client: Client, as_json: bool) -> None:
 
 def _channel_row(channel: dict[str, Any]) -> Row:
     state = Cell("ok", "good")  # the last state that applies is shown
+    if channel.get("last_refusal"):  # older releases do not send this field
+        state = Cell(f"last message {channel['last_refusal']}", "warn")
     if channel["waiting"]:
         state = Cell("sending", "warn")
     if channel["paths"]:
@@ -298,6 +300,8 @@ def _test_result(test: dict[str, Any], item: dict[str, Any] | None) -> dict[str,
     if item is None:
         return {**test, "outcome": "no answer", "seconds": None, "answer": "not known"}
     outcome = _OUTCOMES.get(item["stage"], "no answer yet")
+    if phrases.is_partial(_response(item)):
+        outcome = "partial"
     seconds = _elapsed_s(item["created_at"], item["settled_at"])
     return {**test, "outcome": outcome, "seconds": seconds, "answer": _response(item)}
 

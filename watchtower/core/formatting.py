@@ -16,6 +16,7 @@ from typing import Final
 from urllib.parse import unquote
 from zoneinfo import ZoneInfo
 
+from watchtower.core import phrases
 from watchtower.core.model import EVIDENCE_TEXT_MAX
 
 _BLANK_GLYPHS: Final = "\u034f\u115f\u1160\u2800\u3164\ufe0e\ufe0f\uffa0"
@@ -130,6 +131,13 @@ def vote_text(opinion: str, text: str, *, is_suspect: bool) -> str:
         return f"{opinion}, but the latest probe failed: {text}"
     line = f"{opinion}: {text}" if text else opinion
     return f"{line} (probing again)" if is_suspect else line
+
+
+def delivery_text(receipt: str, detail: str) -> str:
+    """What is shown of a delivered notification: the channel's receipt or answer."""
+    if phrases.is_mail_id(receipt):
+        return detail if phrases.is_partial(detail) else "accepted by the mail server"
+    return receipt or detail
 
 
 def kind_text(kind: str) -> str:

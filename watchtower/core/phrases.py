@@ -25,8 +25,9 @@ TOO_LATE: Final = "its time to send had run out"
 UNANSWERED: Final = "no answer"
 UNSEEN: Final = "; no other copy is seen"
 OWN_FAULT: Final = "watchtower itself failed"
+NOT_DELIVERED_TO: Final = "not delivered to "
 _BAD_GATEWAY: Final = "HTTP 502"
-_ATTEMPT_PHRASES: Final = re.compile(f"{TOO_LATE}|{UNANSWERED}|{OWN_FAULT}|{_BAD_GATEWAY}")
+_ATTEMPT_PHRASES: Final = re.compile(f"{NOT_DELIVERED_TO}|{TOO_LATE}|{UNANSWERED}|{OWN_FAULT}|{_BAD_GATEWAY}")
 
 
 class AttemptCause(Struct, frozen=True, kw_only=True):
@@ -64,6 +65,16 @@ def attempt_cause(detail: str) -> AttemptCause:
         is_only_copy=detail.endswith(UNSEEN),
         is_own_fault=OWN_FAULT in detail,
     )
+
+
+def is_partial(detail: str) -> bool:
+    """True if an accepted mail has not reached all of its recipients. Nothing but displays depends on it."""
+    return detail.startswith(NOT_DELIVERED_TO)
+
+
+def is_mail_id(receipt: str) -> bool:
+    """True if a receipt is the Message-ID of a mail, which people would take for an address."""
+    return receipt.startswith("<") and receipt.endswith(".invalid>")
 
 
 def is_within_phrase(detail: str, start: int, end: int) -> bool:

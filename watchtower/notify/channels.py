@@ -93,7 +93,7 @@ _REFUSED: Final = {
     "optional": "it would count an undelivered alert as delivered",
     "cto": "watchtower sets the timeouts: set `timeout:` next to the channel's `url:`",
     "rto": "watchtower sets the timeouts: set `timeout:` next to the channel's `url:`",
-    "cc": "make one channel per recipient and list the channels in `alert:`",
+    "cc": "list the recipients of SMTP and o365:// in to=; otherwise make one channel per recipient",
     "bcc": "make one channel per recipient and list the channels in `alert:`",
     "pgp": "watchtower cannot sign or encrypt mail",
     "wkd": "watchtower cannot sign or encrypt mail",
@@ -434,7 +434,7 @@ def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> 
         near = difflib.get_close_matches(option, known, n=1)
         hint = f"; did you mean {near[0]}=?" if near else ""
         if "@" in option or " " in option:
-            hint = "; & and ; end an option: within an address or a name, write them as %26 and %3B"
+            hint = "; & and ; end an option: use commas between recipients, and %26 and %3B within them"
         # The option's name is shown unless it may be a secret that was written in the wrong place.
         shown = option if near or (value and _PLAIN_VALUE.fullmatch(option)) else "<unreadable>"
         raise DeliveryError(f"channel {name}: {plugin.service_name} has no option {shown}={hint}")

@@ -285,7 +285,8 @@ class Dispatcher:
             return _message(order, state, settings, now_wall, notified)
 
     def _log(self, order: Sending, outcome: Outcome, ending: Ending) -> None:
-        level = logging.INFO if outcome is Outcome.ACCEPTED else logging.WARNING
+        is_whole = outcome is Outcome.ACCEPTED and not phrases.is_partial(ending.detail)
+        level = logging.INFO if is_whole else logging.WARNING
         log.log(
             level,
             "notification %s to %s%s %s%s: %s",
@@ -430,6 +431,8 @@ class Dispatcher:
         """Send a notice outside the ledger to test a channel. Returns "" if accepted, else the reason."""
         notice = self._notice(title, lines)
         ending = await self._send_unclaimed(channel, lambda: notice)
+        if phrases.is_partial(ending.detail):
+            return ending.detail
         return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
 
     async def send_test(self, channel: Channel) -> ChannelTest:

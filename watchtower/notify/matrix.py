@@ -48,6 +48,7 @@ class Matrix(NotifyMatrix):  # type: ignore[no-untyped-call] # apprise is untype
 
     access_token: Any
     transaction_id: Any
+    user_id: Any
     _e2ee_account: Any
 
     def __init__(self, **arguments: Any) -> None:
@@ -57,7 +58,7 @@ class Matrix(NotifyMatrix):  # type: ignore[no-untyped-call] # apprise is untype
             raise DeliveryError(f"the URL names no room; {_NO_ROOM}")
         # A verification would wait for a person for longer than an attempt may take.
         super().__init__(**arguments | {"autoverify": False})  # type: ignore[no-untyped-call] # apprise is untyped
-        self._must_encrypt = bool(arguments.get("e2ee") or arguments.get("autoverify")) and self.e2ee
+        self._must_encrypt = bool(self.e2ee and (arguments.get("e2ee") or arguments.get("autoverify")))
         self._is_downgraded = False
 
     def __del__(self) -> None:

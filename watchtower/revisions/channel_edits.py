@@ -23,7 +23,7 @@ from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.notify import channels
-from watchtower.notify.mail.addresses import mailbox
+from watchtower.notify.mail.addresses import RECIPIENTS_MAX, entries, mailbox
 from watchtower.outbound.proxies import is_loopback
 from watchtower.revisions.service_edits import Content
 
@@ -103,9 +103,9 @@ def mail_url(old: str, changed: Mapping[str, str]) -> str:
     if password and mode == "insecure" and not is_loopback(host):
         raise ConfigError("encryption: the password would be sent unencrypted; choose STARTTLS or TLS")
     fields["from"] = fields["from"] or user
-    for key in ("to", "from"):
-        if mailbox(fields[key]) is None:
-            raise ConfigError(f"{key}: write one mail address, like ops@example.com")
+    fields["to"] = _recipients(fields["to"])
+    if mailbox(fields["from"]) is None:
+        raise ConfigError("from: write one mail address, like ops@example.com")
     login = f"{quote(user, safe='')}:{quote(password, safe='')}@" if user else ""
     server = (f"[{host}]" if ":" in host else host) + (f":{port}" if port else "")
     # Without `smtp`, apprise would choose the server by the domain of the user.
@@ -113,6 +113,19 @@ def mail_url(old: str, changed: Mapping[str, str]) -> str:
         f"{'mailto' if mode == 'insecure' else 'mailtos'}://{login}{server}/"
         f"?from={quote(fields['from'], safe='@')}&to={quote(fields['to'], safe='@')}&mode={mode}&smtp={host}"
     )
+
+
+def _recipients(text: str) -> str:
+    """The typed recipients, separated by commas. Raises ConfigError."""
+    typed = list(dict.fromkeys(entries(text))) if len(text) <= _URL_MAX else []
+    if len(text) > _URL_MAX or len(typed) > RECIPIENTS_MAX:
+        limits = f"{RECIPIENTS_MAX} recipients in {_URL_MAX:,} characters"
+        raise ConfigError(f"to: at most {limits} fit; use a mailing list")
+    for number, entry in enumerate(typed or [""], 1):
+        if mailbox(entry) is None:
+            which = f"recipient {number} is not valid; " if len(typed) > 1 else ""
+            raise ConfigError(f"to: {which}write one mail address for each recipient, like ops@example.com")
+    return ", ".join(typed)
 
 
 def _server(server: str, port: str) -> tuple[str, int]:

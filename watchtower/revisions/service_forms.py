@@ -30,7 +30,7 @@ _MAIL: Final = (
     FormKey(name="encryption", doc="", default="STARTTLS, on port 465 TLS", choices=tuple(MAIL_MODES)),
     FormKey(name="user", doc="leave it empty if the server needs no login"),
     FormKey(name="password", doc="type it as it is, without escapes. It is not shown again", is_secret=True),
-    FormKey(name="to", doc="one address. For several people, use a mailing list or a channel for each"),
+    FormKey(name="to", doc="one or several addresses, separated by commas or on lines of their own"),
     FormKey(name="from", doc="an address that this server lets you send from", default="the user"),
 )
 

@@ -28,6 +28,46 @@ def send(port: int, options: str = "", to: str = "ops@x.test", **more: object) -
     return transport.attempt(channel, MESSAGE, Recorder(lambda: True))
 
 
+THREE = ("ann@x.test", "bob@x.test", "cy@x.test")
+
+
+def test_several_recipients_get_one_mail():
+    with MailSink() as sink:
+        ending = send(sink.port, to="ann@x.test, Bob <bob@x.test> cy@x.test")
+    assert (ending.outcome, ending.detail) == (Outcome.ACCEPTED, "accepted")
+    assert [one.path for one in sink.received] == [",".join(THREE)]
+    assert sink.mails[0]["To"] == "ann@x.test, Bob <bob@x.test>, cy@x.test"
+
+
+@pytest.mark.parametrize("who", THREE)
+@pytest.mark.parametrize("reply", ["550 no such user", "450 later", "550 go away!", "554 Message rejected"])
+def test_a_refused_recipient_is_named_and_the_others_get_the_mail_once(who, reply):
+    with MailSink() as sink:
+        if reply.startswith("554"):
+            sink.unverified = who
+        else:
+            sink.refused[who] = reply
+        ending = send(sink.port, to=",".join(THREE))
+    assert ending.outcome is Outcome.ACCEPTED
+    assert ending.detail.startswith(f"not delivered to {who}: SMTP {reply[:3]}: {reply[4:].rstrip('!')}")
+    assert [one.path for one in sink.received] == [",".join(one for one in THREE if one != who)]
+
+
+@pytest.mark.parametrize(("last", "is_permanent"), [("550 no such user", True), ("450 later", False)])
+def test_a_mail_that_nobody_gets_is_rejected(last, is_permanent):
+    with MailSink() as sink:
+        sink.refused = dict.fromkeys(THREE, "550 no such user") | {THREE[-1]: last}
+        ending = send(sink.port, to=",".join(THREE))
+    assert (ending.outcome, ending.is_permanent, sink.received) == (Outcome.REJECTED, is_permanent, [])
+
+
+def test_an_address_that_needs_smtputf8_does_not_stop_the_others():
+    with scripted({"EHLO": "250 mail.test"}) as (port, heard):
+        ending = send(port, to="jörg@x.test,ann@x.test")
+    assert ending.detail == "not delivered to jörg@x.test: the server does not offer SMTPUTF8"
+    assert [line.strip() for line in heard if line.startswith("RCPT")] == ["RCPT TO:<ann@x.test>"]
+
+
 @pytest.mark.parametrize("end", ["", "!"], ids=["stays", "hangs-up"])
 @pytest.mark.parametrize("code", [421, 450, 554])
 @pytest.mark.parametrize("step", ["", "EHLO", "STARTTLS", "AUTH", "MAIL", "RCPT", "DATA", "."])

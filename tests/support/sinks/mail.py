@@ -45,6 +45,10 @@ class MailSink:
         self.late_s = LATE_S
         self.spam = b""
         """A mail that contains this is refused."""
+        self.refused: dict[str, str] = {}
+        """The reply to RCPT for some addresses. After one that ends in "!" the server hangs up."""
+        self.unverified = ""
+        """A mail to this address is refused at its end, as at Amazon."""
         self.port = port or free_port()
         self._tls = tls
         self._is_implicit = implicit
@@ -131,6 +135,10 @@ class MailSink:
             return "530 Authentication required"
         if self.mode == "550":
             return "550 no such user"
+        if reply := self.refused.get(address):
+            if reply.endswith("!") and server.transport is not None:
+                asyncio.get_running_loop().call_soon(server.transport.close)
+            return reply.removesuffix("!")
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
@@ -141,6 +149,8 @@ class MailSink:
         raw, at_wall = envelope.original_content or b"", time.time()
         if self.spam and self.spam in raw:
             return "554 looks like spam"
+        if self.unverified in envelope.rcpt_tos:
+            return f"554 Message rejected: these identities failed the check: {self.unverified}"
         self.memory.take(str(message_from_bytes(raw, policy=policy.default)["Message-ID"] or ""), at_wall)
         self.log.add(
             Received(

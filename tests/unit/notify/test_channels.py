@@ -76,7 +76,6 @@ def test_usable_urls_are_accepted(url: str) -> None:
         (f"{WEBHOOK}/?server=chat", ["server=", "https://"]),
         (f"{WEBHOOK}/#ops/#dev", ["2 recipients", "one channel per recipient"]),
         (f"{BOT}/#ops/#dev", ["2 recipients", "one channel per recipient"]),
-        (f"{MAIL}/?to=a@example.com,b@example.com", ["2 recipients", "one channel per recipient"]),
         (f"{MAIL}/?to=a@example.com&cc=b@example.com", ["cc=", "one channel per recipient"]),
         (f"{MAIL}/?to=a@example.com&pgp=encrypt", ["pgp=", "encrypt"]),
         (f"{MAIL}/?to=nobody", ["recipient"]),

@@ -1,4 +1,4 @@
-"""The recipient, the sender and the reply addresses of a mail channel, read from its URL as they are written.
+"""The recipients, the sender and the reply addresses of a mail channel, read as its URL has them.
 
 apprise searches a text for anything that resembles an address, and so finds `neill@` in `pat.o'neill@`. Its
 result is used only if the text is not a valid address, and then with a warning.
@@ -18,12 +18,15 @@ from apprise.utils.parse import is_email, parse_emails
 from msgspec import Struct
 from yarl import URL
 
-from watchtower.core.formatting import clean
+from watchtower.core.formatting import clean, listed
 from watchtower.errors import DeliveryError
 
 ADDRESS_MAX: Final = 254
 """The maximum length in bytes (RFC 5321 section 4.5.3.1.3)."""
 NAME_MAX: Final = 200
+RECIPIENTS_MAX: Final = 50
+"""Amazon SES takes no more in one mail. Other servers must take 100 (RFC 5321 section 4.5.3.1.8)."""
+_SHOWN_MAX: Final = 5
 _QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
 _ATOM: Final = r'[^\s"(),.:;<>@\[\\\]]+'
 _ADDRESS: Final = rf"(?P<local>{_ATOM}(?:\.{_ATOM})*|{_QUOTED})@(?P<domain>[^\s<>@()]+)"
@@ -34,6 +37,7 @@ _FORMS: Final = (
 )
 _ENTRY: Final = re.compile(rf"(?:[^,;@.\"<>]+,(?=[^,;@\"<>]*\w[. ]*<))?(?:{_QUOTED}|[^,;])+")
 """One entry of a list. The comma of `Doe, Jane <jane@example.com>` does not end it."""
+_UP_TO_ADDRESS: Final = re.compile(rf'(?:{_QUOTED}|[^"@])*@[^\s<>]*(?: *>| *\([^()@]*\))?|.+')
 _DOMAIN: Final = re.compile(r"[\w-]{1,63}(?:\.[\w-]{1,63})*|\[(?i:IPv6:[0-9a-f:.]+|[0-9.]+)\]", re.ASCII)
 _ESCAPES: Final = re.compile(r"(?:%[0-9A-Fa-f]{2})+")
 _FORM: Final = "write ops@example.com or Name <ops@example.com>"
@@ -78,8 +82,15 @@ def _name(text: str) -> str:
 
 
 def entries(text: str) -> list[str]:
-    """The entries of a list of mailboxes."""
-    return [entry.strip() for entry in _ENTRY.findall(text) if entry.strip()]
+    """The entries of a list of mailboxes, between commas, semicolons, line breaks or blanks."""
+    found = (entry.strip() for line in text.splitlines() for entry in _ENTRY.findall(line))
+    return [one for entry in found if entry for one in _split_at_blanks(entry)]
+
+
+def _split_at_blanks(entry: str) -> list[str]:
+    """The mailboxes in `a@example.com Bob <b@example.com>`. Any other text stays whole."""
+    parts = [part.strip() for part in _UP_TO_ADDRESS.findall(entry)]
+    return parts if all(map(mailbox, parts)) else [entry]
 
 
 def guesses(texts: str | Sequence[str]) -> list[Mailbox]:
@@ -137,25 +148,22 @@ def _key(option: str) -> str:
 class Addresses:
     """The addresses in a URL. Any that the URL omits are empty. Raises DeliveryError.
 
-    `targets` are the recipients as apprise's `parse_url` returns them. `count` is greater than 1 if the URL
-    must be refused for having several recipients. A URL in which apprise finds only one of several recipients
-    has always been accepted, so it only causes a warning, and that recipient still gets the mail.
-    `is_unreadable` means that the URL names recipients, but none is a valid address.
+    `targets` are the recipients as apprise's `parse_url` returns them. `is_unreadable` means that the URL
+    names recipients, but none is a valid address.
     """
 
     def __init__(self, url: MailUrl, targets: Sequence[str], reply_option: str) -> None:
         self._url = url
         self.cautions: list[str] = []
-        self.count = 1
         self.sender = self._sender()
-        self.recipient = self._recipient(guesses(targets))
-        self.is_unreadable = not self.recipient.address and bool(parse_emails(targets))  # type: ignore[no-untyped-call] # apprise is untyped
+        self.recipients = self._recipients(guesses(targets))
+        self.is_unreadable = not self.recipients and bool(parse_emails(targets))  # type: ignore[no-untyped-call] # apprise is untyped
         self.reply_to = self._reply_to(reply_option)
 
     def default_to_sender(self) -> None:
         """Let the sender get the mail if the URL names no recipient."""
-        if not self.recipient.address and not self.is_unreadable:
-            self.recipient = Mailbox(self.sender.address)
+        if not self.recipients and not self.is_unreadable:
+            self.recipients = [Mailbox(self.sender.address)] if self.sender.address else []
             who = "only the sender" if self.sender.address else "nobody"
             self.cautions.append(
                 f"the URL names no recipient, so {who} gets the mail; add to=ops@example.com"
@@ -168,7 +176,7 @@ class Addresses:
             address = sender if sender and one.address == self.sender.address else one.address
             return f"{one.name} <{address}>" if one.name else address
 
-        to = shown(self.recipient) if self.recipient.address else "nobody"
+        to = " and ".join(map(shown, self.recipients)) or "nobody"
         replies = f", replies to {' and '.join(map(shown, self.reply_to))}" if self.reply_to else ""
         return f"to {to}, from {shown(self.sender)}{replies}"
 
@@ -206,26 +214,23 @@ class Addresses:
             self.cautions.append(f"only the last {option}= of the URL is used; remove the others")
         return values[-1].strip(" ,") if values else ""
 
-    def _recipient(self, guessed: list[Mailbox]) -> Mailbox:
-        """The one recipient, with a warning for each other entry. apprise has found the `guessed` ones."""
-        valid: dict[str, Mailbox] = {}
-        unreadable = []
-        for text, label in self._written_recipients().items():
-            if recipient := mailbox(text):
-                valid[recipient.address] = recipient
-            else:
-                unreadable.append(label)
-        chosen = _chosen_recipient(valid, guessed, has_unreadable=bool(unreadable))
-        if len(guessed) > 1 and (unreadable or len(valid) > 1):
-            self.count = len(guessed)
-        outcome = f"mail goes only to {chosen.address}" if chosen.address else "is ignored"
+    def _recipients(self, guessed: list[Mailbox]) -> list[Mailbox]:
+        """Each recipient once, with a warning for each other entry. apprise has found the `guessed` ones."""
+        written = self._written_recipients()
+        found = list(filter(None, map(mailbox, written)))
+        unreadable = [label for text, label in written.items() if mailbox(text) is None]
+        if unreadable or not found:
+            # apprise reports `pat.o'neill@` as `neill@`.
+            found += [
+                guess for guess in guessed if not any(one.address.endswith(guess.address) for one in found)
+            ]
+        recipients = _distinct(found)
+        if len(recipients) > RECIPIENTS_MAX:
+            raise DeliveryError(f"the URL has more than {RECIPIENTS_MAX} recipients; use a mailing list")
+        names = listed([one.address for one in recipients], _SHOWN_MAX)
+        outcome = f"mail goes only to {names}" if recipients else "is ignored"
         self.cautions += [f"{label} is not a mail address, and {outcome}; {_FORM}" for label in unreadable]
-        if others := [address for address in valid if address != chosen.address]:
-            self.cautions.append(
-                f"{outcome}, not to {', '.join(others)}; make one channel per recipient and list the "
-                "channels in `alert:`"
-            )
-        return chosen
+        return recipients
 
     def _written_recipients(self) -> dict[str, str]:
         """Each entry of the path and of `to=`, with the words for it in a warning."""
@@ -250,17 +255,12 @@ class Addresses:
         return list(dict.fromkeys(found))
 
 
-def _chosen_recipient(valid: dict[str, Mailbox], guessed: list[Mailbox], *, has_unreadable: bool) -> Mailbox:
-    """The recipient that apprise would choose, in the spelling of the URL if it is valid there."""
-    # apprise reports `pat.o'neill@` as `neill@`.
-    meant = []
-    for guess in guessed:
-        meant += [recipient for address, recipient in valid.items() if address.endswith(guess.address)]
-    if meant:
-        return min(meant, key=lambda recipient: len(recipient.address))
-    if guessed and (has_unreadable or not valid):
-        return guessed[0]
-    return next(iter(valid.values()), Mailbox())
+def _distinct(mailboxes: Sequence[Mailbox]) -> list[Mailbox]:
+    """The first mailbox with each address."""
+    by_address: dict[str, Mailbox] = {}
+    for one in mailboxes:
+        by_address.setdefault(one.address.lower(), one)
+    return list(by_address.values())
 
 
 def _quoted(option: str, text: str) -> str:

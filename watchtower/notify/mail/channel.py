@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from email.message import EmailMessage
 from email.policy import SMTP
+from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
@@ -45,7 +46,7 @@ _NO_SERVER: Final = "the URL names no server; write mailtos://user:password@smtp
 
 
 class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
-    """One mailbox that receives one Message."""
+    """Sends one Message as one mail to all recipients."""
 
     own_options = ("ehlo",)
     ended: Ending | None = None
@@ -122,11 +123,15 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
                 addresses.cautions.append("+Reply-To= is ignored, since the URL has reply=; remove one")
 
     def __len__(self) -> int:
-        return self.addresses.count
+        return 1  # one mail, whatever the number of recipients
 
     @property
     def _needs_utf8(self) -> bool:
-        return not (self.addresses.sender.address + self.addresses.recipient.address).isascii()
+        """True if a server without SMTPUTF8 can deliver to nobody."""
+        addresses = self.addresses
+        return not (
+            addresses.sender.address.isascii() and any(one.address.isascii() for one in addresses.recipients)
+        )
 
     @property
     def is_plaintext(self) -> bool:
@@ -152,7 +157,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
             return
         yield from self.addresses.cautions
         if any(name.lower() in ("cc", "bcc") for name in self.headers):
-            yield "the Cc and Bcc headers do not send a copy; make one channel per recipient"
+            yield "the Cc and Bcc headers do not send a copy; add the recipients to to="
         is_ssl = self.secure_mode == SMTPSecureMode.SSL
         if self.port == TLS_PORT and not is_ssl:
             yield ADD_SSL
@@ -190,7 +195,10 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
             password=Secret(self.password or ""),
         )
         self.ended = Session(server, recorder).deliver(
-            addresses.sender.address, addresses.recipient.address, compose(message, self), message_id(message)
+            addresses.sender.address,
+            addresses.recipients,
+            partial(compose, message, self),
+            message_id(message),
         )
         return self.ended.outcome is Outcome.ACCEPTED
 
@@ -199,8 +207,8 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
         return self.ended or super().ending(recorder, is_accepted=is_accepted, proof=proof)
 
 
-def compose(message: Message, plugin: Mail) -> bytes:
-    """The mail itself: our headers, those of the URL, a text and an HTML part."""
+def compose(message: Message, plugin: Mail, to: Sequence[Mailbox] = ()) -> bytes:
+    """The mail itself: our headers, those of the URL, a text and an HTML part. `to` defaults to all."""
     parts = mail_parts(message)
     mail = EmailMessage(policy=_POLICY)
     for name, value in plugin.headers.items():
@@ -210,7 +218,10 @@ def compose(message: Message, plugin: Mail) -> bytes:
     mail.add_alternative(_encodable(parts.html), subtype="html", cte="quoted-printable")
     if parts.logo and (html := mail.get_body(("html",))):
         html.add_related(parts.logo, "image", parts.logo_subtype, cid=f"<{LOGO_ID}>")
-    return header_lines(message, parts.subject, plugin.addresses) + mail.as_bytes()
+    return (
+        header_lines(message, parts.subject, plugin.addresses, to or plugin.addresses.recipients)
+        + mail.as_bytes()
+    )
 
 
 def _encodable(text: str) -> str:

@@ -1,7 +1,7 @@
 """Classifies rejections by SMTP servers and Microsoft Graph: their scope, permanence and remedy.
 
-A channel has one recipient, so a problem with that recipient is a problem of the channel. Only the rejection
-of a single message is distinguished, by `Ending.is_about_content`.
+A refusal of all recipients is a problem of the channel. Only the rejection of a single message is
+distinguished, by `Ending.is_about_content`.
 """
 
 from __future__ import annotations

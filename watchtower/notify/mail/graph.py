@@ -36,7 +36,7 @@ _TRACE_ID: Final = "Trace ID:"
 
 
 class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise is untyped
-    """One mailbox that receives one Message."""
+    """Sends one Message as one mail to all recipients."""
 
     own_options = ("from", "name")
 
@@ -68,7 +68,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
         addresses.default_to_sender()
 
     def __len__(self) -> int:
-        return self.addresses.count
+        return 1  # one mail, whatever the number of recipients
 
     def cautions(self) -> Iterator[str]:
         """Warn about settings that are not used as written."""
@@ -89,7 +89,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
         """Log in and send. Failures of the server or the network never raise."""
         recorder = current()
         message = self.message
-        if message is None or recorder is None or not self.addresses.recipient.address:
+        if message is None or recorder is None or not self.addresses.recipients:
             return False
         mail = self._mail(message)
         with recorder.preparing():
@@ -104,7 +104,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
 
     def ending(self, recorder: Recorder, *, is_accepted: bool, proof: Proof) -> Ending:
         """The result, with Microsoft's own words for a refusal."""
-        if not self.addresses.recipient.address:
+        if not self.addresses.recipients:
             detail = "the URL names no recipient; add to=ops@example.com"
             return Ending(outcome=Outcome.REJECTED, detail=detail, is_permanent=True)
         ending = recorder.ending(is_accepted=is_accepted, proof=proof)
@@ -136,7 +136,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
         mail: dict[str, Any] = {
             "subject": mail_headers.clean_subject(parts.subject, message),
             "body": {"contentType": kind, "content": content.encode(errors="replace").decode()},
-            "toRecipients": [_recipient(addresses.recipient)],
+            "toRecipients": [_recipient(one) for one in addresses.recipients],
         }
         if addresses.sender.address:
             mail["from"] = _recipient(mail_headers.sender_of(message, addresses))

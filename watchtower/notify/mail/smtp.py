@@ -2,6 +2,9 @@
 
 The fence is checked after DATA is granted, since a server discards an unterminated message. An error reply is
 a rejection, no reply after the message is ambiguous, and any earlier failure is "not sent".
+
+A mail that one recipient gets is accepted, and its detail names those who were refused. It is not repeated
+for them: the outbox knows only whole messages, so the others would get it again with each attempt.
 """
 
 from __future__ import annotations
@@ -13,19 +16,23 @@ import smtplib
 import socket
 import ssl
 import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import phrases
+from watchtower.core.formatting import listed
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.notify.claims import CONNECT_TIMEOUT_S
 from watchtower.notify.failures import phrase
-from watchtower.notify.mail.addresses import ascii_domain
+from watchtower.notify.mail.addresses import Mailbox, ascii_domain
 from watchtower.notify.mail.errors import SET_EHLO, USE_GRAPH, Step, smtp_refusal
-from watchtower.notify.recorder import SLOW, Ending, Recorder, with_remedy
+from watchtower.notify.recorder import DETAIL_MAX, SLOW, Ending, Recorder, with_remedy
+from watchtower.notify.shortening import cut
 from watchtower.outbound import files
 from watchtower.outbound.failures import is_timeout
 
@@ -46,6 +53,12 @@ _BY_VERIFY_CODE: Final = {
 _CLOSING: Final = 421
 _NOT_ABOUT_LOGIN: Final = (_CLOSING, 500, 501, 502, 504)
 """Replies to AUTH that are less informative than an earlier reply to another method."""
+_NO_UTF8: Final = "the server does not offer SMTPUTF8"
+_ADDRESS: Final = re.compile(r"[^\s<>(),;:@]{1,64}@[\w.-]{0,253}\w")
+_NAMED_MAX: Final = 3
+
+Compose = Callable[[Sequence[Mailbox]], bytes]
+"""Writes the mail for these recipients."""
 
 
 class Server(Struct, frozen=True, kw_only=True):
@@ -97,16 +110,17 @@ class Session(smtplib.SMTP):
         self._host = server.host.strip("[]")  # what smtplib verifies after STARTTLS
         self.user, self.password = Utf8(server.user), Utf8(server.password.reveal())
         self.command_encoding = "utf-8"
+        self._left_out: dict[str, str] = {}
 
-    def deliver(self, sender: str, recipient: str, mail: bytes, receipt: str) -> Ending:
+    def deliver(self, sender: str, recipients: Sequence[Mailbox], compose: Compose, receipt: str) -> Ending:
         """Connect, send and disconnect. Failures of the server or the network never raise."""
         self._recorder.begin()
         began_s = time.monotonic()
         with contextlib.closing(self):
             try:
                 self._open()
-                self._hand_over(sender, recipient, mail)
-                ending = Ending(outcome=Outcome.ACCEPTED, detail="accepted", receipt=receipt)
+                self._hand_over(sender, recipients, compose)
+                ending = Ending(outcome=Outcome.ACCEPTED, detail=self._acceptance(), receipt=receipt)
                 self._recorder.settled = ending  # however long QUIT takes
             except smtplib.SMTPResponseException as error:
                 ending = self._refused(error)
@@ -190,19 +204,78 @@ class Session(smtplib.SMTP):
         why = f"the server offers a login only by {self._recorder.shown(offered.encode())}"
         return _UnusableError(why, remedy, is_permanent=True)
 
-    def _hand_over(self, sender: str, recipient: str, mail: bytes) -> None:
+    def _hand_over(self, sender: str, recipients: Sequence[Mailbox], compose: Compose) -> None:
+        """Send the mail to those of the recipients whom the server takes."""
+        if not self.has_extn("smtputf8") and any(one.address.isascii() for one in recipients):
+            self._left_out |= {one.address: _NO_UTF8 for one in recipients if not one.address.isascii()}
+        while True:  # each round leaves out somebody
+            remaining = self._remaining(recipients)
+            try:
+                return self._transact(sender, remaining, compose)
+            except OSError as error:
+                if self._leave_out_blamed(error, sender, self._remaining(recipients)):
+                    self._recorder.last.has_left = False
+                elif not (self._is_hang_up(error) and 0 < len(self._remaining(recipients)) < len(remaining)):
+                    raise
+            self.close()
+            self._step = Step.CONNECT
+            self._open()
+
+    def _is_hang_up(self, error: OSError) -> bool:
+        """True if the server has left before the message, as some do after a refused recipient."""
+        is_closing = isinstance(error, smtplib.SMTPResponseException) and error.smtp_code == _CLOSING
+        has_closed = is_closing or isinstance(error, smtplib.SMTPServerDisconnected | ConnectionError)
+        return has_closed and self._step in (Step.RCPT, Step.DATA)
+
+    def _leave_out_blamed(self, error: OSError, sender: str, recipients: Sequence[Mailbox]) -> bool:
+        """True if the whole mail was refused at its end for only some recipients, as Amazon does."""
+        if not isinstance(error, smtplib.SMTPResponseException) or self._step is not Step.MESSAGE:
+            return False
+        named = _ADDRESS.findall(_text_of(error).decode(errors="replace").lower())
+        blamed = [one.address for one in recipients if one.address.lower() in named and one.address != sender]
+        if error.smtp_code < 500 or not 0 < len(blamed) < len(recipients):
+            return False
+        self._left_out |= dict.fromkeys(blamed, self._refused(error).detail)
+        return True
+
+    def _remaining(self, recipients: Sequence[Mailbox]) -> list[Mailbox]:
+        return [one for one in recipients if one.address not in self._left_out]
+
+    def _acceptance(self) -> str:
+        """The detail of a delivery: who did not get it, and why the first of them did not."""
+        if not self._left_out:
+            return "accepted"
+        why = next(iter(self._left_out.values()))
+        return cut(f"{phrases.NOT_DELIVERED_TO}{listed([*self._left_out], _NAMED_MAX)}: {why}", DETAIL_MAX)
+
+    def _name_recipients(self, recipients: Sequence[Mailbox]) -> None:
+        """RCPT for each. Raises if the server takes none, with a temporary refusal if there is one."""
+        refusals = []
+        for recipient in recipients:
+            try:
+                _expect(2, self.docmd(f"RCPT TO:<{recipient.address}>"))
+            except smtplib.SMTPResponseException as error:
+                if error.smtp_code == _CLOSING:
+                    raise
+                refusals.append(error)
+                self._left_out[recipient.address] = self._refused(error).detail
+        if len(refusals) == len(recipients):
+            raise min(refusals, key=lambda refusal: refusal.smtp_code // 100)
+
+    def _transact(self, sender: str, recipients: Sequence[Mailbox], compose: Compose) -> None:
         """MAIL, RCPT, DATA and the message (RFC 5321 section 3.3)."""
+        mail = compose(recipients)
         options = ""
         if not mail.isascii():
             if not self.has_extn("smtputf8"):
                 remedy = "use addresses that have only ASCII before the @"
-                raise _UnusableError("the server does not offer SMTPUTF8", remedy, is_permanent=True)
+                raise _UnusableError(_NO_UTF8, remedy, is_permanent=True)
             options = " SMTPUTF8 BODY=8BITMIME" if self.has_extn("8bitmime") else " SMTPUTF8"
         # smtplib's own commands would parse the addresses again.
         self._step = Step.MAIL
         _expect(2, self.docmd(f"MAIL FROM:<{sender}>{options}"))
         self._step = Step.RCPT
-        _expect(2, self.docmd(f"RCPT TO:<{recipient}>"))
+        self._name_recipients(recipients)
         self._step = Step.DATA
         _expect(3, self.docmd("DATA"))
         self._step = Step.MESSAGE
@@ -258,7 +331,7 @@ class Session(smtplib.SMTP):
         return self._recorder.shown(re.sub(rb"\n[245]\.[0-9]+\.[0-9]+", b" ", text))
 
     def _refused(self, error: smtplib.SMTPResponseException) -> Ending:
-        text = error.smtp_error if isinstance(error.smtp_error, bytes) else error.smtp_error.encode()
+        text = _text_of(error)
         return smtp_refusal(self._step, error.smtp_code, text.decode(errors="replace"), self._shown(text))
 
     def _failed(self, error: OSError, took_s: float) -> Ending:
@@ -291,6 +364,10 @@ class Session(smtplib.SMTP):
         if self._step is Step.EHLO and isinstance(error, smtplib.SMTPServerDisconnected | ConnectionError):
             return with_remedy(f"{why} after EHLO {self.local_hostname}", SET_EHLO)
         return ""
+
+
+def _text_of(error: smtplib.SMTPResponseException) -> bytes:
+    return error.smtp_error if isinstance(error.smtp_error, bytes) else error.smtp_error.encode()
 
 
 def _reason(error: OSError) -> str:

@@ -26,6 +26,7 @@ _MAIL_ADVICE: Final = {
     r"\b(from|to)=(?!\w)": r'the field "\1"',
 }
 """The errors of a mail channel speak of its URL, which this form does not show."""
+_WIDGETS: Final = {"password": "password", "to": "document"}
 _DEFAULT: Final = "(default)"
 
 
@@ -111,7 +112,7 @@ class ChannelForm(EntryForm):
         return dict.fromkeys((*settings.channels, *settings.escalations, *settings.rotations), "")
 
     def _typed(self, key: FormKey) -> Any:
-        return self._sent[key.name] if key.name == "password" else super()._typed(key)
+        return self._sent[key.name] if key.name in ("password", "to") else super()._typed(key)
 
     def _field(self, key: FormKey) -> Field:
         if key.name == "fallback":
@@ -119,4 +120,4 @@ class ChannelForm(EntryForm):
                 key, choices=tuple(one for one in self._settings.alert_channels if one != self.name)
             )
         field = super()._field(key)
-        return replace(field, widget="password") if key.name == "password" else field
+        return replace(field, widget=_WIDGETS.get(key.name, field.widget))

@@ -62,6 +62,24 @@ def test_a_recipient_is_used_as_written(form, written, meant, caplog):
     assert getattr(channels.build(one), "secret", "CANARY") == "CANARY"
 
 
+@pytest.mark.parametrize("form", [RELAY + "&to={}", GRAPH + "?to={}"])
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("a@x.test,root@box,", "a@x.test and root@box"),
+        ("joann@x.test&TO=ann@x.test", "joann@x.test and ann@x.test"),
+        ("a+1@x.test b+2@x.test%3Bpat.o'neill@x.test", "a+1@x.test and b+2@x.test and pat.o'neill@x.test"),
+        ("a@x.test Bob <b@x.test> c@x.test (Cy)", "a@x.test and Bob <b@x.test> and Cy <c@x.test>"),
+        ('"Doe, J." <j@x.test>, Roe, Ann <a@x.test>', "Doe, J. <j@x.test> and Roe, Ann <a@x.test>"),
+        ("a@x.test, A@X.test", "a@x.test"),
+    ],
+)
+def test_several_recipients_are_used_as_written(form, written, meant):
+    one = channel(form.format(written))
+    assert channels.addressing(one).startswith(f"to {meant}, from wt@x.test")
+    assert list(channels.cautions(one)) == []
+
+
 @pytest.mark.parametrize(
     ("url", "sender", "login"),
     [
@@ -90,9 +108,6 @@ def test_sender_server_and_login(url, sender, login):
 @pytest.mark.parametrize(
     ("url", "recipient", "words"),
     [
-        (f"{RELAY}&to=ann@x.test&to=bob@x.test", "bob@x.test", "not to ann@x.test"),
-        (f"{RELAY}&to=joann@x.test&TO=ann@x.test", "ann@x.test", "not to joann@x.test"),
-        (f"{RELAY}&to=ann@x.test,root@box", "ann@x.test", "not to root@box"),
         (f"{RELAY}&to=ann@x.test,bob.x.test", "ann@x.test", "`bob.x.test` in to="),
         (f"{RELAY}&to=ann lee@x.test", "ann <lee@x.test>", "only to lee@x.test"),
         (f"{RELAY}&to=ann@x.test.", "ann@x.test", "is not a mail address"),
@@ -111,7 +126,6 @@ def test_sender_server_and_login(url, sender, login):
         (f"{RELAY}&to=ann@x.test”", "ann@x.test", "is not a mail address"),
         (f"{GRAPH}?to=,", "wt@x.test", "add to="),
         (GRAPH, "wt@x.test", "add to="),
-        (f"{GRAPH}?to=ann@x.test&to=bob@x.test", "bob@x.test", "not to ann@x.test"),
         (f"{GRAPH}?to=ann", "nobody", "`ann` in to="),
         (f"{GRAPH}/ann@x.test/bob.x.test", "ann@x.test", "a part of the path"),
         (f"{GRAPH}/bob.x.test/ann@x.test", "ann@x.test", "a recipient after it"),
@@ -129,11 +143,10 @@ def test_what_has_always_loaded_gets_a_warning(url, recipient, words):
     [
         (f"{RELAY}&to=r&d@x.test", "recipient"),
         (f"{RELAY}&to=a@x.test;b@x.test", "%3B"),
-        (f"{RELAY}&to=a@x.test b@x.test", "2 recipients"),
+        (f"{RELAY}&to={','.join(f'a{n}@x.test' for n in range(51))}", "more than 50 recipients"),
         (f"{RELAY},b@x.test", "from="),
         (f"{RELAY}&ehlo=a%0D%0ARSET", "ehlo="),
         ("mailto://relay.test?to=a@x.test", "add from="),
-        (f"{GRAPH}/a@x.test/b@x.test", "2 recipients"),
     ],
 )
 def test_an_invalid_mail_url_is_refused_with_a_remedy(url, words):
