@@ -67,7 +67,26 @@ async def _add_mail(tab: Tab, sink: MailSink) -> None:
     await _press(tab, "Test", "was accepted", to="other@example.com")
     await _press(tab, "Test", "type it again", server="localhost")
     assert [one.path for one in sink.received] == ["ops+a@example.com", "other@example.com"]
-    await _press(tab, "Cancel", "Channels")
+    await _press(tab, "Cancel", "Where alerts are sent")
+    await _add_recipients(tab, sink)
+
+
+async def _add_recipients(tab: Tab, sink: MailSink) -> None:
+    sink.refused["gone@example.com"] = "550 no such user"
+    await _press(tab, "Change", "your only channel")
+    await _press(tab, "Test", "ecipient 2 is not valid", to="ops+a@example.com, jane")
+    typed = "ops+a@example.com; Doe, Jane <jane@example.com>\ngone@example.com b@example.com"
+    await _press(tab, "Test", "did not reach everybody", to=typed)
+    await _press(tab, "Save", "ops-mail is notified when any service")
+    await _press(tab, "Test", "last message not delivered to gone@example.com")
+    assert sink.received[-1].path == "ops+a@example.com,jane@example.com,b@example.com"
+    await check_page(tab)
+    await _press(tab, "Change", "your only channel")
+    assert await tab.evaluate("document.getElementById('to').value") == (
+        "ops+a@example.com, Doe, Jane <jane@example.com>, gone@example.com, b@example.com"
+    )
+    await tab.open(await tab.evaluate("location.origin") + "/notifications#channels")
+    await tab.wait("location.pathname == '/channels' && document.readyState == 'complete'", WITHIN_S)
 
 
 async def _add_webhook(tab: Tab, sink: HttpSink, folder: Path) -> None:
@@ -92,6 +111,7 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
             await _press(tab, "Log in", "Next steps", token=(tmp_path / "watchtower.admin-token").read_text())
             await _add_mail(tab, mail)
             await _add_webhook(tab, hook, tmp_path)
+            await tab.open(f"{url}/config")
             await _press(tab, "Add a service", "What to watch")
             await _press(tab, "Try it now", "a: up", name="My Blog", url=blog.url, interval="2s")
             await _press(tab, "Save", "Notified when it is down")
@@ -117,7 +137,7 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
             await _press(tab, "Silence", "service=my-blog")
             await tab.open(f"{url}/config/channel?name=hook")
             await _press(tab, "Remove", "- notify.hook")
-            await _press(tab, "Remove hook", "Revision 5 overrides")
+            await _press(tab, "Remove hook", "Revision 6 overrides")
             await _press(tab, "All changes", "- notify.hook")
 
     ca = make_ca(tmp_path)

@@ -66,6 +66,7 @@ from watchtower.web.filtering import ignored
 from watchtower.web.metrics.scrape import Metrics
 from watchtower.web.pages.action_links import ActionLinks
 from watchtower.web.pages.certificates import CertificatesPage
+from watchtower.web.pages.channels import ChannelsPage
 from watchtower.web.pages.chaos import ExperimentsPage
 from watchtower.web.pages.cluster import ClusterPage
 from watchtower.web.pages.map import MapPage
@@ -179,6 +180,7 @@ class WebServer:
         oncall = OnCallApi(snapshot, control)
         config = ConfigApi(snapshot, control)
         edits = EditQueue(snapshot, control, config, self._access)
+        notifications = NotificationsApi(snapshot, control)
         self._heartbeats = Heartbeats(snapshot, control.submit, self._access)
         self._resources = (
             self._health,
@@ -194,7 +196,7 @@ class WebServer:
             UptimeApi(snapshot, control),
             self._exchange,
             incidents,
-            NotificationsApi(snapshot, control),
+            notifications,
             silences,
             AlertmanagerApi(snapshot, control),
             AlertmanagerListings(snapshot, control),
@@ -214,6 +216,7 @@ class WebServer:
             ServicePage(snapshot, templates),
             UptimePage(snapshot, templates),
             CertificatesPage(templates),
+            ChannelsPage(snapshot, templates, notifications, config),
             ClusterPage(templates),
             MapPage(snapshot, templates, control.infer),
             ExperimentsPage(snapshot, templates),

@@ -276,6 +276,7 @@ def test_text_from_users_and_providers_is_escaped_on_every_page() -> None:
         "/",
         "/incidents/17",
         "/incidents",
+        "/channels",
         "/notifications",
         f"/notifications/{key}",
         "/silences",
@@ -313,6 +314,16 @@ def test_what_explains_a_stage_comes_before_a_long_answer() -> None:
     words = " ".join(_page(made, "/notifications").words.split())
     assert "withdrawn: acknowledged by Jane; rejected: HTTP 404: xxx" in words
     assert "withdrawn: acknowledged by Joe " in words
+
+
+def test_a_delivered_mail_shows_its_message_id_only_under_that_name() -> None:
+    """In a list, it would read like a wrong recipient."""
+    made, receipt = _troubled(), "<1f@prod.watchtower.invalid>"
+    made.notify(17, Stage.DELIVERED, "mail", receipt=receipt)
+    (key,) = (one.id for one in made.snap.state.notifications.values() if one.receipt == receipt)
+    listed = _page(made, "/notifications").words
+    assert ("accepted by the mail server" in listed, receipt in listed) == (True, False)
+    assert f"Message-ID{receipt}" in "".join(_page(made, f"/notifications/{key}").words.split())
 
 
 def test_a_resolved_incident_of_several_levels_says_that_it_shows_the_worst() -> None:

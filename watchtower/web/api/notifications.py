@@ -17,6 +17,7 @@ from aiohttp import web
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
+from watchtower.core import phrases
 from watchtower.core.alerting import digest_waits, groups
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
@@ -152,6 +153,7 @@ class ChannelDoc(Struct, frozen=True, kw_only=True):
 
     `trouble` says why it rejects every message. `paths` lists the peers that cannot reach it, with the
     reasons. At its hourly limit it gets no messages (`full_until`) or fewer messages (`slowed_until`).
+    `last_refusal` names the recipients whom its last mail did not reach, and why.
     """
 
     name: str
@@ -169,6 +171,7 @@ class ChannelDoc(Struct, frozen=True, kw_only=True):
     waiting: int
     waiting_since: datetime | None
     paths: dict[str, str]
+    last_refusal: str
 
 
 class ChannelList(Struct, frozen=True, omit_defaults=True):
@@ -337,7 +340,11 @@ class NotificationsApi(Resource):
         The body is like `{"channels": ["chat"], "peers": ["b"]}`. By default, all channels except those of
         status pages are tested. At most 200 tests may be pending.
         """
-        body, snap = await json_body(request, TestBody), self._snapshot()
+        return await self.start_tests(request, await json_body(request, TestBody))
+
+    async def start_tests(self, request: web.Request, body: TestBody) -> TestStarted:
+        """Queue the test messages in the name of the caller. Raises HttpError."""
+        snap = self._snapshot()
         named = [
             oncall.channel_of(one, snap.settings, snap.state.swaps, snap.now.wall) for one in body.channels
         ]
@@ -545,10 +552,16 @@ def _attempt_doc(attempt: Attempt) -> AttemptDoc:
 
 def channel_docs(snap: Snapshot) -> list[ChannelDoc]:
     """All configured channels, in the order of the file."""
-    return [_channel_doc(snap, channel) for channel in snap.settings.channels.values()]
+    delivered = (
+        one for one in snap.state.notifications.values() if one.stage is Stage.DELIVERED and one.attempts
+    )
+    details = {
+        one.channel: one.attempts[-1].detail for one in sorted(delivered, key=lambda one: one.settled_wall)
+    }
+    return [_channel_doc(snap, one, details.get(one.name, "")) for one in snap.settings.channels.values()]
 
 
-def _channel_doc(snap: Snapshot, channel: Channel) -> ChannelDoc:
+def _channel_doc(snap: Snapshot, channel: Channel, last_detail: str) -> ChannelDoc:
     state, now_wall = snap.state, snap.now.wall
     row = state.channels.get(channel.name, ChannelRow())
     waiting = [item for item in state.queued() if item.channel == channel.name]
@@ -573,6 +586,7 @@ def _channel_doc(snap: Snapshot, channel: Channel) -> ChannelDoc:
         paths={
             name: peer.paths[channel.name] for name, peer in state.peers.items() if channel.name in peer.paths
         },
+        last_refusal=last_detail if phrases.is_partial(last_detail) else "",
     )
 
 

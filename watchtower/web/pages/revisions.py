@@ -214,7 +214,8 @@ class ConfigPages:
 
     async def _apply(self, request: web.Request, change: ChangeBody, query: str = "") -> web.Response:
         await self._api.propose(request, change)
-        return self._templates.redirect("/config" + (query and f"?{query}"))
+        page = "/channels" if query.startswith("channel=") else "/config"
+        return self._templates.redirect(page + (query and f"?{query}"))
 
     async def _apply_and_return(self, request: web.Request, change: ChangeBody, back: str) -> web.Response:
         """Go `back` once this peer runs the revision. If that takes long, the history shows why."""

@@ -23,6 +23,7 @@ from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
+    delivery_text,
     duration,
     kind_text,
     lifetime,
@@ -45,7 +46,6 @@ from watchtower.web.api.incidents import (
 )
 from watchtower.web.api.names import incident_number
 from watchtower.web.api.notifications import (
-    channel_docs,
     notification_detail,
     notification_list,
 )
@@ -99,8 +99,8 @@ _STATIC: Final = {
 }
 _ORIGIN: Final = re.compile(r"^https?://[^/]*")
 _OWN_PATH: Final = re.compile(
-    r"/(?:(?:certificates|cluster|config|experiments|incidents|map|notifications|oncall|silences|services"
-    r"|status-pages|uptime)[a-zA-Z0-9/._-]{0,200})?"
+    r"/(?:(?:certificates|channels|cluster|config|experiments|incidents|map|notifications|oncall|silences"
+    r"|services|status-pages|uptime)[a-zA-Z0-9/._-]{0,200})?"
     r"(?:\?[a-zA-Z0-9/._~%&=+:,;@!$'()*?-]{0,2000})?(?:#[a-zA-Z0-9._-]{1,200})?"
 )
 
@@ -211,7 +211,7 @@ class Pages:
 
     @route("GET", "/notifications", Scope.READ, HTML)
     async def notifications(self, request: web.Request) -> web.Response:
-        """Notifications, with the filters of `/api/v1/notifications`, and the health of each channel."""
+        """Notifications, with the filters of `/api/v1/notifications`."""
         snap, wanted = self._snapshot(), _filled_in(request)
         try:
             found = notification_list(snap, wanted)
@@ -221,7 +221,6 @@ class Pages:
             "notifications.html",
             request,
             items=found.notifications,
-            channels=channel_docs(snap),
             following=found.next,
             hint=found.hint,
             wanted=wanted,
@@ -444,6 +443,9 @@ class Templates:
             vote_text=vote_text,
             stage_word=stage_word,
             kind_text=kind_text,
+            delivery_text=delivery_text,
+            is_partial=phrases.is_partial,
+            is_mail_id=phrases.is_mail_id,
             service_path=self._service_path,
             cause=urgency.symptom,
             is_disputed=urgency.is_disputed,

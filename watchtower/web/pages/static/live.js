@@ -97,6 +97,10 @@
     for (const box of boxes) box.checked = isTicked;
   });
 
+  // A link to a section that has become a page of its own.
+  const anchor = byId(location.hash.slice(1));
+  if (anchor?.hasAttribute("data-moved")) location.replace(anchor.href);
+
   const state = byId("link-state");
   if (!live.dataset.source || !state) return;
 
