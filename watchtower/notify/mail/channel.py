@@ -218,10 +218,7 @@ def compose(message: Message, plugin: Mail, to: Sequence[Mailbox] = ()) -> bytes
     mail.add_alternative(_encodable(parts.html), subtype="html", cte="quoted-printable")
     if parts.logo and (html := mail.get_body(("html",))):
         html.add_related(parts.logo, "image", parts.logo_subtype, cid=f"<{LOGO_ID}>")
-    return (
-        header_lines(message, parts.subject, plugin.addresses, to or plugin.addresses.recipients)
-        + mail.as_bytes()
-    )
+    return header_lines(message, parts.subject, plugin.addresses, to) + mail.as_bytes()
 
 
 def _encodable(text: str) -> str:

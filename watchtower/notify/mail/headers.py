@@ -35,12 +35,12 @@ _ATOM: Final = re.compile(r"[A-Za-z0-9!#$%&'*+/=?^_`{|}~-]+")
 _LABEL_MAX: Final = 63
 
 
-def header_lines(message: Message, subject: str, addresses: Addresses, to: Sequence[Mailbox]) -> bytes:
+def header_lines(message: Message, subject: str, addresses: Addresses, to: Sequence[Mailbox] = ()) -> bytes:
     """All headers but those of MIME. They are ASCII unless an address is not (RFC 6532)."""
     headers = {
         "Subject": _words(clean_subject(subject, message), _is_plain_word),
         "From": _mailboxes([sender_of(message, addresses)]),
-        "To": _mailboxes(to),
+        "To": _mailboxes(to or addresses.recipients),
         **({"Reply-To": _mailboxes(addresses.reply_to)} if addresses.reply_to else {}),
         "Date": [formatdate(message.at_wall or None, usegmt=True)],
         "Message-ID": [message_id(message)],
