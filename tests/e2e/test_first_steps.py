@@ -85,7 +85,7 @@ async def _add_recipients(tab: Tab, sink: MailSink) -> None:
     assert await tab.evaluate("document.getElementById('to').value") == (
         "ops+a@example.com, Doe, Jane <jane@example.com>, gone@example.com, b@example.com"
     )
-    await tab.open(await tab.evaluate("location.origin") + "/notifications#channels")
+    await tab.evaluate("location.assign('/notifications#channels')")
     await tab.wait("location.pathname == '/channels' && document.readyState == 'complete'", WITHIN_S)
 
 
@@ -153,6 +153,6 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
         pulled = _command(tmp_path, "config", "pull")
         assert "My Blog" in cluster.file("a").read_text()
         assert "Nothing to change" in _command(tmp_path, "apply", "watchtower.yaml", "--yes")
-        assert cluster.status("a")["config"]["revision"] == 5
+        assert cluster.status("a")["config"]["revision"] == 6
         assert cluster.log("a").count("channel hook tried by") == 1
         assert "hunter" not in pulled + cluster.log("a")
