@@ -54,8 +54,9 @@ def test_days_have_every_behaviour_and_some_have_one_fault_of_a_peer() -> None:
 
 @pytest.fixture(scope="module")
 def edited() -> History:
-    """Three services are down for long. One is paused meanwhile, and one renamed."""
+    """Three services are down for long. One is paused meanwhile, and one renamed. Maintenance precedes it."""
     lines = "30 trouble errs shop blog wiki for 200\n80 edit pause:blog\n90 edit rename\n"
+    lines = "10 maintenance shop for 10\n" + lines
     with outcome.simulated(plans.parse(f"{HEAD}lasts 240\n{lines}")) as (history, replay):
         assert outcome.violations(history, replay) == []
     return history

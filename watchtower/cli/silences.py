@@ -18,7 +18,7 @@ from watchtower.cli.command_groups import Group
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import combine, matchers_of, timestamp
 from watchtower.cli.output import Cell, Row, note, period_text, print_json, print_table, time_text
-from watchtower.core.formatting import clean, listed, local_time, plural
+from watchtower.core.formatting import clean, listed, local_time, one_line, plural
 
 NAMES_SHOWN_MAX: Final = 12
 DURATION: Final = "1h"
@@ -39,6 +39,7 @@ _add_options = combine(
     author_option,
     client_options,
 )
+_public_text_option = click.option("--public-text", help="A text for customers, which status pages show.")
 
 
 @click.group(cls=Group, default="list")
@@ -95,6 +96,7 @@ def maintenance() -> None:
 
 
 @maintenance.command("add")
+@_public_text_option
 @_add_options
 def add_maintenance(**options: Any) -> None:
     """Start maintenance for everything that matches all MATCHERS. Shows what they match now.
@@ -102,6 +104,43 @@ def add_maintenance(**options: Any) -> None:
     Matchers are written as in `watchtower silence add`. Needs a token of scope write.
     """
     _add("maintenance", "Maintenance", **options)
+
+
+@maintenance.command("extend")
+@click.argument("id_", metavar="ID|SERVICE")
+@click.argument("extend", metavar="DURATION")
+@author_option
+@client_options
+def extend_maintenance(**options: Any) -> None:
+    """Let maintenance end later, by a DURATION such as 30m.
+
+    The id of an active window extends that occurrence. Needs a token of scope write.
+    """
+    _change(**options)
+
+
+@maintenance.command("edit")
+@click.argument("id_", metavar="ID|SERVICE")
+@click.argument("matchers", nargs=-1)
+@click.option("--for", "for", help="New duration, from its start or, if it has begun, from now.")
+@click.option("--until", help="New end, e.g. '18:00' or '2026-11-01 18:00 Europe/Berlin'.")
+@click.option("--starts", help="New start, unless it has begun. Given alone, it moves the end too.")
+@click.option("--reason", help="Shown with every muted incident.")
+@_public_text_option
+@author_option
+@client_options
+def edit_maintenance(*, matchers: tuple[str, ...], **options: Any) -> None:
+    """Change maintenance without interrupting it. What is not given is kept.
+
+    MATCHERS replace its matchers. Needs a token of scope write.
+    """
+    if options["for"] and options["until"]:
+        raise click.UsageError("give either --for DURATION, e.g. --for 2h, or --until TIME")
+    if not matchers and all(
+        options[key] is None for key in ("for", "until", "starts", "reason", "public_text")
+    ):
+        raise click.UsageError("give what to change, e.g. --until 18:00")
+    _change(matchers=matchers_of(matchers) if matchers else None, **options)
 
 
 @maintenance.command("list")
@@ -149,16 +188,38 @@ def _add(
         body["starts"] = timestamp(starts, "--starts", timezone)
     if not body["reason"]:
         click.echo("No reason given. Add one with --reason.", err=True)
+    if not body.get("public_text"):
+        body.pop("public_text", None)  # an earlier release would refuse the key
     doc = client.write(f"/api/v1/{resource}", body)
     if as_json:
         print_json(doc)
-        return
+    else:
+        _print_saved(noun, doc, timezone)
+
+
+def _change(*, id_: str, client: Client, as_json: bool, **options: Any) -> None:
+    body = {key: value for key, value in options.items() if value is not None}
+    times = [key for key in ("until", "starts") if key in body]
+    for key in times:
+        timestamp(body[key], f"--{key}", "UTC")  # a typo is reported even if no peer answers
+    timezone = InForce(client, client.writer).timezone()
+    body |= {key: timestamp(body[key], f"--{key}", timezone) for key in times}
+    doc = client.write(f"/api/v1/maintenance/{quote(id_, safe='')}", body, method="PATCH")
+    if as_json:
+        print_json(doc)
+    else:
+        _print_saved("Maintenance", doc, timezone)
+
+
+def _print_saved(noun: str, doc: dict[str, Any], timezone: str) -> None:
     created = doc["silence"]
     start, end = (datetime.fromisoformat(created[key]).timestamp() for key in ("starts_at", "ends_at"))
     period = f"from {local_time(start, timezone).removesuffix(timezone)}until {local_time(end, timezone)}"
     in_utc = "" if timezone == "UTC" else f" ({period_text(created['starts_at'], created['ends_at'])})"
     click.echo(f"{noun} {created['id']} {period}{in_utc}.")
     _print_matches(doc["hits"])
+    if created.get("public_text"):
+        click.echo(f"For customers: {one_line(created['public_text'])}")
     click.echo(f"To end it earlier: watchtower {noun.lower()} end {created['id']}")
 
 
@@ -219,12 +280,12 @@ def _row(entry: dict[str, Any]) -> Row:
 
 
 def _window_row(window: dict[str, Any]) -> Row:
-    """A window of the configuration: it has no id, because it cannot be ended here."""
+    """A window of the configuration: while it is active, its key serves to extend it."""
     until = time_text(window["open_until"]) if window["active"] else ""
     upcoming = period_text(window["starts_at"], window["ends_at"])
     state = "active" if window["active"] else "waits" if upcoming else "over"
     return [
-        Cell("config", "dim"),
+        Cell(str(window.get("key", "config")) if window["active"] else "config", "dim"),
         str(window["text"]),
         _STATES[state],
         until or upcoming,

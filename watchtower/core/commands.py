@@ -39,7 +39,7 @@ from watchtower.core.records.oncall import Swap
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.records.revisions import Handovers, PeerAnswer, Share
 from watchtower.core.records.statuspage import Impact, Post, PostStatus
-from watchtower.core.records.statuspage_rows import Announcement
+from watchtower.core.records.statuspage_rows import Announcement, HeldMaintenance
 
 ENTRY_BYTES_MAX: Final = 65_536
 _encoder = msgspec.json.Encoder(order="deterministic")
@@ -518,6 +518,7 @@ class RecordPage(Struct, frozen=True, kw_only=True, tag="record_page"):
     row_ids: dict[str, str | None] = {}
     announcements: dict[str, Announcement | None] = {}
     forgotten: tuple[str, ...] = ()
+    history: dict[str, HeldMaintenance | None] | UnsetType = UNSET
 
 
 class EditPost(Struct, frozen=True, kw_only=True, tag="edit_post"):

@@ -28,7 +28,7 @@ from watchtower.core.records.revisions import Revision
 from watchtower.core.records.statuspage import Post
 from watchtower.core.records.statuspage_rows import PageRecord
 from watchtower.core.tables import select
-from watchtower.core.versions import ORIGINAL_LABELS_SINCE
+from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE, ORIGINAL_LABELS_SINCE
 
 _RUN: Final = "/"
 """Separates a service from the id of a run. It cannot occur in a service name."""
@@ -40,6 +40,7 @@ POSTED_MATCHERS_MAX: Final = 110
 """The silence forms of karma and Grafana start out with a matcher for each label of an alert."""
 AUTHOR_MAX: Final = 60
 REASON_MAX: Final = 200
+PUBLIC_TEXT_MAX: Final = 500
 NOTES_MAX: Final = 100
 RECENT_KEPT: Final = 20
 HOUR_S: Final = 3_600.0
@@ -54,7 +55,7 @@ OF_THE_PROBE: Final = "probe"
 """The condition that stands for the warnings that a kind of probe gives by itself."""
 DOWN_FOR_SOME: Final = "down"
 """The condition of a warning that stands for a minority of peers which see the service down."""
-COMMAND_VERSION: Final = 21
+COMMAND_VERSION: Final = 22
 
 
 class Instant(Struct, frozen=True, kw_only=True):
@@ -329,7 +330,10 @@ class SilenceDetails(Struct, frozen=True, kw_only=True):
 
 
 class Silence(Struct, frozen=True, kw_only=True):
-    """Mutes the incidents that match all `matchers`, from `starts_wall` until `ends_wall`."""
+    """Mutes the incidents that match all `matchers`, from `starts_wall` until `ends_wall`.
+
+    Only maintenance has a `public_text`, which status pages show, and the time of its last edit.
+    """
 
     id: str
     kind: SilenceKind
@@ -340,10 +344,18 @@ class Silence(Struct, frozen=True, kw_only=True):
     ends_wall: float
     created_wall: float
     details: SilenceDetails | UnsetType = UNSET
+    public_text: str | UnsetType = UNSET
+    edited_wall: float | UnsetType = UNSET
+
+    def with_public_text(self, text: str) -> Silence:
+        """A copy with this text. An empty one is not stored, so that older peers can read the silence."""
+        return replace(self, public_text=text[:PUBLIC_TEXT_MAX] or UNSET)
 
     @property
     def needs_version(self) -> int:
         """The first command version that can store it."""
+        if self.public_text is not UNSET or self.edited_wall is not UNSET:
+            return MAINTENANCE_HISTORY_SINCE
         is_new = self.details or any(one.syntax for one in self.matchers)
         return ORIGINAL_LABELS_SINCE if is_new else 1
 

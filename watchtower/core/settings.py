@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import duration_text
 from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section, Value
-from watchtower.core.model import Matcher, Severity
+from watchtower.core.model import PUBLIC_TEXT_MAX, Matcher, Severity
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.records.oncall import Rotation
 from watchtower.core.records.prometheus import is_posted
@@ -513,6 +513,7 @@ class Window(Struct, frozen=True, kw_only=True):
         str, Key(TIMEZONE, "time zone of these times", name="tz", unset="that of `alerting`")
     ] = "UTC"
     reason: Annotated[str, Key(line(), "shown with muted incidents, as in `nightly upgrade`")] = ""
+    public_text: Annotated[str, Key(line(PUBLIC_TEXT_MAX), "shown to customers on status pages")] = ""
 
 
 class Slo(Struct, frozen=True):

@@ -137,3 +137,6 @@ CERTIFICATES_SINCE: Final = 21
 """The ledger holds the certificates that expire soon."""
 INTERNAL_WARNINGS_SINCE: Final = 21
 """Every peer can read the layer INTERNAL of the uptime history. `apply` does not depend on this."""
+
+MAINTENANCE_HISTORY_SINCE: Final = 22
+"""Maintenance has a text for customers and the time of its last edit. Status pages record its history."""

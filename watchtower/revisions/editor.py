@@ -81,6 +81,7 @@ from watchtower.revisions.service_edits import (
     unmasked,
     with_entries,
     with_services,
+    with_windows,
 )
 from watchtower.revisions.service_forms import channel_forms, kind_forms, page_forms
 from watchtower.revisions.texts import MissingTextError, RevisionTexts
@@ -306,6 +307,11 @@ class ConfigEditor:
         return await self._edited(
             lambda content: content | {"alerting": (content.get("alerting") or {}) | {"timezone": name}}
         )
+
+    async def with_windows(self, index: int | None, entries: list[ServiceKeys]) -> ServiceDraft:
+        """The current text with new maintenance windows, or with these changes of the one at `index`."""
+        text = await self._edited(partial(with_windows, index=index, entries=entries))
+        return await self._draft(await self._text(), text)
 
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""

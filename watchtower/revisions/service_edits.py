@@ -13,6 +13,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from difflib import SequenceMatcher
 from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
@@ -29,7 +30,7 @@ from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.sources import normalized
 from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.keys import KeyPath
-from watchtower.core.revisions.editing import SERVICES, ServiceEntry, ServiceKeys
+from watchtower.core.revisions.editing import MAINTENANCE, SERVICES, ServiceEntry, ServiceKeys
 from watchtower.core.settings import SERVICES_MAX
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_ordered
@@ -38,6 +39,7 @@ from watchtower.revisions.page_rows import with_new_titles
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")
 _COMMENT: Final = re.compile(r"(?<!\S)#.*")
 _COMMA: Final = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
+_DASH: Final = re.compile(r"^( *)-(?=\s)", re.MULTILINE)
 _SECTIONS: Final = ("services", "notify", "status_pages", "defaults")
 _REFUSAL: Final = "this entry cannot be changed on its own as it is written: edit the whole file"
 
@@ -146,6 +148,18 @@ def with_entries(content: Content, section: str, edits: Edits) -> Content:
         merged = {key: one for key, one in (as_keys(old or {}) | keys).items() if keys.get(key) != ""}
         entries[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
     return content | {section: entries}
+
+
+def with_windows(content: Content, index: int | None, entries: list[ServiceKeys]) -> Content:
+    """`content` with `entries` in place of the maintenance window at `index`, or after all others.
+
+    Each of them keeps the keys of that window which it does not set.
+    """
+    windows = list(content.get(MAINTENANCE) or ())
+    at, old = (len(windows), {}) if index is None else (index, windows[index])
+    merged = ({key: one for key, one in (old | keys).items() if keys.get(key) != ""} for keys in entries)
+    windows[at : at + 1] = merged
+    return content | {MAINTENANCE: windows}
 
 
 def edited(
@@ -291,10 +305,7 @@ def _mapping_edits(text: str, node: _Node, wanted: dict[str, Any], changed: list
         if new is None:
             yield _removal(text, key, value, is_flow=node.is_flow)
         elif new != value.content:
-            inner = _inner_mappings(key.content, value, new)
-            for mapping, one in inner:
-                yield from _mapping_edits(text, mapping, one, changed)
-            yield from () if inner else _replacement(text, key, value, new, is_flow=node.is_flow)
+            yield from _value_edits(text, (key, value), new, changed, is_flow=node.is_flow)
     added = {name: value for name, value in wanted.items() if name not in node.content}
     if node.is_flow:
         kept = [value for key, value in pairs if key.content in wanted]
@@ -309,10 +320,62 @@ def _mapping_edits(text: str, node: _Node, wanted: dict[str, Any], changed: list
         yield at, at, as_yaml(added, _indent(text, pairs[0][0]) if pairs else "")
 
 
+def _value_edits(
+    text: str, pair: tuple[_Node, _Node], new: Any, changed: list[_Node], *, is_flow: bool
+) -> Iterator[_Edit]:
+    key, value = pair
+    if _is_window_list(key.content, new) and value.children and not value.is_flow:
+        changed.append(value)
+        yield from _item_edits(text, key, value, new, changed)
+    elif inner := _inner_mappings(key.content, value, new):
+        for mapping, one in inner:
+            yield from _mapping_edits(text, mapping, one, changed)
+    else:
+        yield from _replacement(text, key, value, new, is_flow=is_flow)
+
+
+def _is_window_list(key: str, value: Any) -> bool:
+    """True for maintenance windows, which are written and edited one to a line."""
+    return key == MAINTENANCE and isinstance(value, list) and {*map(type, value)} == {dict}
+
+
+def _item_edits(
+    text: str, key: _Node, node: _Node, wanted: list[Any], changed: list[_Node]
+) -> Iterator[_Edit]:
+    """The edits of a list of mappings in block style. The comments between its items stay."""
+    items, ends = node.children, [key.end, *(item.end for item in node.children)]
+    dashes = [_DASH.search(text, end, item.start + 1) for end, item in zip(ends, items, strict=False)]
+    if not isinstance(node.content, list) or dashes[0] is None or None in dashes:
+        raise ConfigError(_REFUSAL)
+    starts, indent = [dash.start() for dash in dashes if dash], dashes[0][1]
+    matcher = SequenceMatcher(a=list(map(repr, node.content)), b=list(map(repr, wanted)), autojunk=False)
+    for _, first, last, start, end in (one for one in matcher.get_opcodes() if one[0] != "equal"):
+        new = wanted[start:end]
+        for item, item_start in zip(items[first:last], starts[first:last], strict=True):
+            instead = new.pop(0) if new else None
+            # The first key shares its line with the dash.
+            if instead and item.children and (item.is_flow or item.children[0].content in instead):
+                yield from _mapping_edits(text, item, instead, changed)
+                continue
+            kept = _comments(text, item.start, item, _next_line(text, item.end), indent) if instead else ""
+            yield (
+                item_start,
+                _next_line(text, item.end),
+                kept + _as_items([instead] if instead else [], indent),
+            )
+        if new:
+            at = _next_line(text, ends[last])
+            yield at, at, _as_items(new, indent)
+
+
+def _as_items(items: list[Any], indent: str) -> str:
+    return "".join(f"{indent}- {_flow(item)}\n" for item in items)
+
+
 def _inner_mappings(key: str, value: _Node, new: Any) -> list[tuple[_Node, Any]]:
     """The mappings of `value` that are edited in place, with their new content; none if it is replaced."""
     pairs = [(value, new)]
-    if key == "routes" and isinstance(new, list) and len(new) == len(value.children):
+    if key in ("routes", MAINTENANCE) and isinstance(new, list) and len(new) == len(value.children):
         pairs = list(zip(value.children, new, strict=True))
     # A block without entries is null, which only for these sections means the same as `{}`.
     can_edit = all(
@@ -334,18 +397,24 @@ def _removal(text: str, key: _Node, value: _Node, *, is_flow: bool) -> _Edit:
 
 def _replacement(text: str, key: _Node, value: _Node, new: Any, *, is_flow: bool) -> Iterator[_Edit]:
     """Comments inside the old value move above its key."""
-    bounds = [key.end, *(at for leaf in value.leaves() for at in (leaf.start, leaf.end)), value.end]
-    gaps = [text[start:end] for start, end in zip(bounds[::2], bounds[1::2], strict=True)]
-    headers = (BLOCK_COMMENT.match(text, leaf.start, leaf.end) for leaf in value.leaves())
-    gaps += (header[1] for header in headers if header)
     indent, above = _indent(text, key), _line_start(text, key)
-    yield above, above, "".join(f"{indent}{one}\n" for gap in gaps for one in _COMMENT.findall(gap))
-    if new and isinstance(new, dict) and not value.content and not is_flow:
+    yield above, above, _comments(text, key.end, value, value.end, indent)
+    is_list = _is_window_list(key.content, new)
+    if (is_list or (new and isinstance(new, dict) and not value.content)) and not is_flow:
         below = _next_line(text, value.end)
         yield key.end, value.end, ":"
-        yield below, below, as_yaml(new, indent + "  ")
+        yield below, below, (_as_items if is_list else as_yaml)(new, indent + "  ")
     else:
         yield key.end, value.end, f": {_flow(new)}"
+
+
+def _comments(text: str, start: int, value: _Node, end: int, indent: str) -> str:
+    """The comments within and around `value`, each on a line."""
+    bounds = [start, *(at for leaf in value.leaves() for at in (leaf.start, leaf.end)), end]
+    gaps = [text[low:high] for low, high in zip(bounds[::2], bounds[1::2], strict=True)]
+    headers = (BLOCK_COMMENT.match(text, leaf.start, leaf.end) for leaf in value.leaves())
+    gaps += (header[1] for header in headers if header)
+    return "".join(f"{indent}{one}\n" for gap in gaps for one in _COMMENT.findall(gap))
 
 
 def _line_start(text: str, node: _Node) -> int:
@@ -367,6 +436,8 @@ def as_yaml(mapping: dict[str, Any], indent: str = "") -> str:
         + (
             f"\n{as_yaml(value, indent + '  ')}"
             if value and isinstance(value, dict)
+            else f"\n{_as_items(value, indent + '  ')}"
+            if _is_window_list(key, value)
             else f" {_flow(value)}\n"
         )
         for key, value in mapping.items()

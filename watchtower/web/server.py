@@ -44,6 +44,7 @@ from watchtower.web.api.health import Health
 from watchtower.web.api.heartbeat import Heartbeats
 from watchtower.web.api.in_force import InForceApi
 from watchtower.web.api.incidents import IncidentsApi
+from watchtower.web.api.maintenance import MaintenanceApi
 from watchtower.web.api.notifications import NotificationsApi
 from watchtower.web.api.oncall import OnCallApi
 from watchtower.web.api.openapi import SchemaApi
@@ -74,6 +75,7 @@ from watchtower.web.pages.oncall import OnCallPage
 from watchtower.web.pages.revisions import ConfigPages
 from watchtower.web.pages.service import ServicePage
 from watchtower.web.pages.service_actions import ServiceActions
+from watchtower.web.pages.silences import SilencesPage
 from watchtower.web.pages.statuspage import PostForms
 from watchtower.web.pages.timezone import TimezonePage
 from watchtower.web.pages.uptime import UptimePage
@@ -176,6 +178,7 @@ class WebServer:
         self._doctor = DoctorExchange(snapshot, control)
         self._metrics = Metrics(snapshot, stream, self._counters)
         self._login = Login(templates, self._access)
+        maintenance = MaintenanceApi(snapshot, control, silences)
         posts = PostsApi(snapshot, control)
         oncall = OnCallApi(snapshot, control)
         config = ConfigApi(snapshot, control)
@@ -198,6 +201,7 @@ class WebServer:
             incidents,
             notifications,
             silences,
+            maintenance,
             AlertmanagerApi(snapshot, control),
             AlertmanagerListings(snapshot, control),
             AlertmanagerSilences(snapshot, control),
@@ -212,7 +216,15 @@ class WebServer:
             SchemaApi(snapshot, self.routes, self._base_path),
             stream,
             self._metrics,
-            Pages(snapshot, templates, incidents, silences),
+            Pages(snapshot, templates, incidents),
+            SilencesPage(
+                snapshot,
+                templates,
+                silences=silences,
+                maintenance=maintenance,
+                config=config,
+                queue=edits,
+            ),
             ServicePage(snapshot, templates),
             UptimePage(snapshot, templates),
             CertificatesPage(templates),

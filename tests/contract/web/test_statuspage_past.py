@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree as ET
@@ -26,8 +27,9 @@ from watchtower.core.ledger.batches import BATCH_BYTES_MAX
 from watchtower.core.ledger.statuspage import record_page
 from watchtower.core.model import ConfigInForce, Muted, MuteReason, Silence, SilenceKind
 from watchtower.core.rules.matching import read_text
+from watchtower.core.statuspage import history
 from watchtower.core.statuspage.recording import page_records, record_of
-from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
+from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE, STATUSPAGE_ROWS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage
@@ -185,6 +187,101 @@ def test_changed_maintenance_is_told(
         seen |= site.feed()
     assert found[:2] == [["Planned maintenance"], news]
     assert "Planned maintenance" in found[2]
+
+
+class Past(Site):
+    """A site that records the history of its rows Europe and America."""
+
+    def __init__(self, folder: Path, gate: int = MAINTENANCE_HISTORY_SINCE) -> None:
+        super().__init__(folder, gate)
+        self.reconfigure(None)
+
+    def reconfigure(self, work: tuple[int, int] | None) -> None:
+        """Put a file with this maintenance of `eu` in force."""
+        self.configure(work=work, services={"eu": "Europe", "us": "America"})
+
+    def at(self, seconds: float, **changes: Any) -> None:
+        """Go to this time, and edit the maintenance of `plan`."""
+        self.turn(now=replace(self.snap.now, wall=NOW + seconds))
+        silences = self.snap.state.silences
+        if changes:
+            silences = {"1": replace(silences["1"], edited_wall=NOW + seconds, **changes)}
+        self.record(silences=silences)
+
+    def past(self) -> list[tuple[str, int, int]]:
+        """The rows, start and end of each entry, to the nearest 10 s."""
+
+        def seconds(at: datetime) -> int:
+            return round(int(at.timestamp() - NOW), -1)
+
+        entries = self.doc().past_maintenance
+        return [(" ".join(one.components), seconds(one.starts_at), seconds(one.ends_at)) for one in entries]
+
+
+@pytest.mark.parametrize(
+    ("edits", "past"),
+    [
+        ({700: {}}, [("Europe", 600, 900)]),
+        ({}, [("Europe", 600, 900)]),
+        ({100: {"ends_wall": NOW + 100}}, []),
+        ({650: {}, 700: {"ends_wall": NOW + 700}}, [("Europe", 600, 700)]),
+        ({650: {}, 700: {"ends_wall": NOW + 1500}}, [("Europe", 600, 1500)]),
+        (
+            {650: {}, 700: {"matchers": read_text("service=us")}, 800: {"matchers": read_text("service=eu")}},
+            [("Europe", 800, 900), ("America", 700, 800), ("Europe", 600, 700)],
+        ),
+    ],
+    ids=["held", "no peer ran", "cancelled", "ended early", "extended", "other services"],
+)
+def test_the_history_has_what_took_place(tmp_path: Path, edits: Any, past: Any) -> None:
+    site = Past(tmp_path)
+    site.plan(600, 900)
+    for seconds, changes in edits.items():
+        site.at(seconds, **changes)
+    site.at(2_000)
+    site.record(silences={})
+    assert site.past() == past
+    site.at(history.KEPT_S + 2_000)
+    assert site.past() == []
+
+
+def test_a_changed_window_neither_rewrites_nor_invents_history(tmp_path: Path) -> None:
+    site = Past(tmp_path)
+    site.reconfigure((600, 900))
+    for seconds, work in ((700, (600, 900)), (1_000, (100, 500)), (1_200, (100, 2_000)), (1_300, None)):
+        site.at(seconds)
+        site.reconfigure(work)
+    site.at(3_000)
+    assert site.past() == [("Europe", 1_200, 1_300), ("Europe", 600, 900)]
+    site.configure(services={"us": "America"})
+    assert site.past() == []
+
+
+def test_the_history_is_bounded(tmp_path: Path) -> None:
+    site = Past(tmp_path)
+    for start in range(100, 100 * (history.KEPT_MAX + 5), 100):
+        site.at(start)
+        site.plan(start, start + 50)
+    site.at(DAY_S)
+    assert (len(site.past()), site.past()[0][1]) == (history.KEPT_MAX, 100 * (history.KEPT_MAX + 4))
+
+
+def test_the_text_for_customers_stays_text(tmp_path: Path) -> None:
+    site, text = Past(tmp_path), "<b>New</b> & {start}"
+    site.plan(600, 900)
+    for seconds, changes in ((10, {"public_text": text, "reason": "internal"}), (700, {}), (1_000, {})):
+        site.at(seconds, **changes)
+        assert b"&lt;b&gt;New&lt;/b&gt; &amp; {start}" in render.html(site.doc(), "")
+        assert [one.splitlines()[-1] for one in site.feed("content").values()] == [text]
+    assert list(site.feed().values()) == ["Maintenance completed: Europe"]
+
+
+def test_nothing_is_recorded_that_an_older_peer_would_drop(tmp_path: Path) -> None:
+    site = Past(tmp_path, MAINTENANCE_HISTORY_SINCE - 1)
+    site.plan(-60, 900)
+    site.at(10, public_text="Disks")
+    stored = msgspec.json.encode(site.snap.state.page_records)
+    assert (b"history" in stored, b"Disks" in stored) == (False, False)
 
 
 def test_the_entry_of_a_paused_outage_outlasts_its_incident_in_the_ledger(site: Site) -> None:

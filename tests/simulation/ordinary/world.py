@@ -14,15 +14,16 @@ from simulation.injector import Injector
 from simulation.ordinary import certificates, file
 from simulation.plans import Fault, Plan
 
-from watchtower.core.commands import ProposeRevision
+from watchtower.core.commands import ProposeRevision, SetSilence
 from watchtower.core.history.spans import Spans
 from watchtower.core.history.uptime import Uptime
 from watchtower.core.records.revisions import base_of, pending
 from watchtower.history.recording import Recorder
-from watchtower.web.statuspage.document import PublicStatus
+from watchtower.web.statuspage.document import PublicPage, PublicStatus
 from watchtower.web.statuspage.publish import Publisher
 
 RETRY_S: Final = 5.0
+SKEW_S: Final = 10.0
 
 
 class Life(Injector):
@@ -51,6 +52,19 @@ class Life(Injector):
         successor = certificates.issued(renewed + 89 * certificates.DAY_S)
         self._world.time.at(renewed, shown.update, dict.fromkeys(file.SITES, successor))
         return ""
+
+    def maintenance(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """Halfway through, somebody adds a text for customers. That must not interrupt it."""
+        self._world.time.after(fault.for_s / 2, self._explain, f"{fault.kind}-{who[0]}-{fault.at}")
+        return self.silence(fault, who)
+
+    def _explain(self, id_: str) -> None:
+        process = self._desk()
+        if process is not None and (known := process.state.silences.get(id_)):
+            edited = replace(
+                known, public_text="We are upgrading.", edited_wall=process.host.clock.now().wall
+            )
+            process.propose(SetSilence(silence=edited))
 
     def edit(self, fault: Fault, who: tuple[str, ...]) -> str:
         """Somebody applies an edit of file.py as a revision. With `for`, they take it back later."""
@@ -126,6 +140,7 @@ class OrdinaryWorld(IdealWorld):
         snap = self.newest().peer.snapshot()
         uptime = Uptime(self._spans, snap.now.wall, former_names=snap.settings.former_names)
         page = snap.settings.status_pages["public"]
+        self._check_past_maintenance(Publisher(page).document(replace(snap, uptime=uptime)))
         for name, title in page.services:
             # A page of its own, because a page lists only its latest outages.
             document = Publisher(replace(page, services=((name, title),))).document(
@@ -141,3 +156,19 @@ class OrdinaryWorld(IdealWorld):
             )
             down_s = uptime.window(name, self.time.now).down_s
             self.history.published[name] = Published(outages=outages, down_s=down_s)
+
+    def _check_past_maintenance(self, document: PublicPage) -> None:
+        """The page lists the maintenance that has ended, and no other."""
+        listed = [
+            (one.starts_at.timestamp() - WALL_S, one.ends_at.timestamp() - WALL_S)
+            for one in document.past_maintenance
+        ]
+        known = self.newest().state.silences
+        names = {name for name, _ in self.newest().peer.settings().status_pages["public"].services}
+        spells = [one for one in self.history.spells if one.what == "maintenance" and one.id in known]
+        for since, until in listed:
+            if not any(one.since - SKEW_S < since and until < one.until + SKEW_S for one in spells):
+                self.history.problem(f"the page invents maintenance from {since:.0f} to {until:.0f}")
+        for one in (one for one in spells if one.who in names and one.until < self.time.now - SKEW_S):
+            if not any(abs(until - one.until) < SKEW_S for _, until in listed):
+                self.history.problem(f"the page lacks the maintenance {one.id}")

@@ -45,7 +45,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/-/reload", f"/api/v1/services/{NAME}/probe",
         "/api/v1/incidents/{number}/ack", "/api/v1/silences", "/api/v1/silences/{id}", "/api/v1/maintenance",
         "/api/v1/maintenance/{id}", "/api/v1/channels/test", "/channels", "/api/v1/drills",
-        "/incidents/{number}/ack", "/silences", "/silences/{id}/end",
+        "/incidents/{number}/ack", "/silences", "/silences/{id}/end", "/silences/{id}/extend",
         "/api/v1/incidents/{number}/notes", "/incidents/{number}/notes",
         "/api/v1/status-pages/{page}/posts", "/api/v1/status-pages/{page}/posts/{id}",
         "/status-pages/{page}/posts", "/status-pages/{page}/posts/{id}/delete",

@@ -141,6 +141,7 @@ def set_silence(state: State, command: c.SetSilence) -> Applied:
     if refusal:
         return state, refuse(refusal)
     silence = replace(silence, author=silence.author[:AUTHOR_MAX], reason=silence.reason[:REASON_MAX])
+    silence = silence.with_public_text(silence.public_text or "")
     return _policy_changed(replace(state, silences={**kept, silence.id: silence})), DONE
 
 
@@ -153,10 +154,8 @@ def _with_room(silences: dict[str, Silence], now_wall: float) -> dict[str, Silen
 
 
 def _silence_refusal(silence: Silence, known: Silence | None, gate: int) -> str:
-    if known == silence:
-        return "this silence is set already"
-    if known is not None and known.kind is not silence.kind:
-        return f"{known.id} is a {known.kind}, not a {silence.kind}"
+    if known is not None and (refusal := _replacement_refusal(silence, known)):
+        return refusal
     most = POSTED_MATCHERS_MAX if silence.details else MATCHERS_MAX
     if not 1 <= len(silence.matchers) <= most:
         return f"a silence has 1 to {most} matchers"
@@ -165,6 +164,15 @@ def _silence_refusal(silence: Silence, known: Silence | None, gate: int) -> str:
     if not silence.id or silence.ends_wall <= silence.starts_wall:
         return "a silence has an id, and ends after it starts"
     return ""
+
+
+def _replacement_refusal(silence: Silence, known: Silence) -> str:
+    if known == silence:
+        return "this silence is set already"
+    if known.kind is not silence.kind:
+        return f"{known.id} is a {known.kind}, not a {silence.kind}"
+    # An edit that crosses its end must not revive it.
+    return "it has ended already" if silence.edited_wall and known.ends_wall <= silence.edited_wall else ""
 
 
 def end_silence(state: State, command: c.EndSilence) -> Applied:

@@ -21,7 +21,12 @@ from watchtower.core.records.statuspage import (
     by_incident,
 )
 from watchtower.core.records.statuspage_rows import PageRecord
-from watchtower.core.versions import POST_EDITS_SINCE, POSTS_SINCE, STATUSPAGE_ROWS_SINCE
+from watchtower.core.versions import (
+    MAINTENANCE_HISTORY_SINCE,
+    POST_EDITS_SINCE,
+    POSTS_SINCE,
+    STATUSPAGE_ROWS_SINCE,
+)
 
 PAGE_POSTS_MAX: Final = 100
 POSTS_MAX: Final = 300
@@ -139,10 +144,13 @@ def record_page(state: State, command: c.RecordPage) -> Applied:
     """Change the record of a page."""
     if state.gate < STATUSPAGE_ROWS_SINCE:
         return state, refuse(f"command version {STATUSPAGE_ROWS_SINCE} is not in force")
+    if command.history and state.gate < MAINTENANCE_HISTORY_SINCE:
+        return state, refuse(f"command version {MAINTENANCE_HISTORY_SINCE} is not in force")
     if command.gen != state.config.gen:
         return state, refuse("the config in force has changed")
     records = {name: one for name, one in (state.page_records or {}).items() if name not in command.forgotten}
     before = records.get(command.page, PageRecord())
+    history = {**(before.history or {}), **(command.history or {})}
     records[command.page] = PageRecord(
         basis=command.basis,
         feed_base=command.feed_base,
@@ -150,6 +158,7 @@ def record_page(state: State, command: c.RecordPage) -> Applied:
         announcements={
             key: one for key, one in (before.announcements | command.announcements).items() if one
         },
+        history={key: one for key, one in history.items() if one} or UNSET,
     )
     if records == state.page_records:
         return state, refuse("nothing to change")

@@ -1,4 +1,4 @@
-"""What the ledger remembers of a status page, because readers keep it: ids, and announced maintenance."""
+"""What the ledger remembers of a status page, because readers keep it: ids, and its maintenance."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import uuid
 from enum import StrEnum
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 INDIRECT: Final = "~"
 """Precedes the key of a row that planned maintenance reaches only through a dependency.
@@ -32,11 +32,25 @@ class Announcement(Struct, frozen=True, kw_only=True):
     starts_wall: float
     ends_wall: float
     at_wall: float
+    text: str | UnsetType = UNSET
 
     @property
     def row_keys(self) -> list[str]:
         """`rows` without the prefix INDIRECT."""
         return [key.removeprefix(INDIRECT) for key in self.rows]
+
+
+class HeldMaintenance(Struct, frozen=True, kw_only=True):
+    """Maintenance that has begun. Until `ends_wall` has passed, that is the planned end.
+
+    `planned_wall` is the start of the work. `starts_wall` is later for rows that have joined it since.
+    """
+
+    rows: tuple[str, ...]
+    planned_wall: int
+    starts_wall: float
+    ends_wall: float
+    text: str
 
 
 class PageRecord(Struct, frozen=True, kw_only=True):
@@ -50,6 +64,7 @@ class PageRecord(Struct, frozen=True, kw_only=True):
     feed_base: str = ""
     row_ids: dict[str, str] = {}
     announcements: dict[str, Announcement] = {}
+    history: dict[str, HeldMaintenance] | UnsetType = UNSET
 
 
 def feed_id(base: str, name: str) -> str:

@@ -15,6 +15,7 @@ from watchtower.core.settings import Settings
 SERVICES: Final = "services"
 CHANNELS: Final = "notify"
 STATUS_PAGES: Final = "status_pages"
+MAINTENANCE: Final = "maintenance"
 MAIL_SERVER: Final = ("server", "port", "encryption")
 """The fields of a mail channel that decide who can read its password."""
 KEPT: Final = "__secret_kept__"
@@ -261,6 +262,9 @@ class Editor(Protocol):
 
     async def with_timezone(self, name: str) -> str:
         """The current text with this `alerting.timezone`."""
+
+    async def with_windows(self, index: int | None, entries: list[ServiceKeys]) -> ServiceDraft:
+        """The current text with new maintenance windows, or with these changes of the one at `index`."""
 
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
 from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, utc
 from watchtower.core.history.spans import DAY_S
-from watchtower.core.model import Level, Matcher, SilenceKind, State
+from watchtower.core.model import Level, Matcher, Silence, SilenceKind, State
 from watchtower.core.records.statuspage_rows import (
     INDIRECT,
     Announcement,
@@ -33,18 +33,21 @@ WITHDRAWN_S: Final = 30 * DAY_S
 """How long a feed says that it was withdrawn."""
 ENDING_S: Final = 5
 """This close to its end, maintenance counts as ended: the clock of the peer that ended it may be ahead."""
+_MINUTE_S: Final = 60
 SHOWN_MAX: Final = 10
 KEPT_MAX: Final = 50
 """The limit of current announcements, and separately of withdrawals."""
 
 
 class Work(Struct, frozen=True):
-    """One period of maintenance. Its reason is internal."""
+    """One period of maintenance. Its reason is internal, and its `text` is for customers."""
 
     starts_wall: float
     ends_wall: float
     matchers: tuple[Matcher, ...]
     created_wall: float
+    changed_wall: float
+    text: str
 
     @property
     def announced_wall(self) -> float:
@@ -70,18 +73,37 @@ Plans = Sequence[Plan]
 
 def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
     """What is in progress or announced, or was cancelled while it was announced; the earliest first."""
+    manual = [one for _, one in sorted(state.silences.items()) if one.kind is SilenceKind.MAINTENANCE]
     works = [
-        Work(one.starts_wall, one.ends_wall, matching.after_renames(one.matchers, settings), one.created_wall)
-        for _, one in sorted(state.silences.items())
-        if one.kind is SilenceKind.MAINTENANCE
+        Work(
+            one.starts_wall,
+            one.ends_wall,
+            matching.after_renames(one.matchers, settings),
+            one.created_wall,
+            one.edited_wall or one.created_wall,
+            one.public_text or "",
+        )
+        for one in manual
     ]
-    works += (
-        Work(*schedules.open_or_next(one, now_wall), one.match, state.config.at_wall)
-        for one in settings.maintenance
-    )
+    at_wall = state.config.at_wall
+    for window in settings.maintenance:
+        work = Work(
+            *schedules.open_or_next(window, now_wall), window.match, at_wall, at_wall, window.public_text
+        )
+        if not any(stands_for(one, window.match, work.starts_wall, work.ends_wall) for one in manual):
+            works.append(work)
     near = (one for one in works if min(now_wall, one.ends_wall) > one.starts_wall - ANNOUNCED_S)
     shown = (one for one in near if max(one.starts_wall, one.ends_wall) > now_wall)
     return sorted(shown, key=lambda work: (work.starts_wall, work.ends_wall))
+
+
+def stands_for(one: Silence, match: tuple[Matcher, ...], starts_wall: float, ends_wall: float) -> bool:
+    """True if one-time maintenance is this occurrence of a window: extended, or since made recurring."""
+    return (
+        0 <= one.starts_wall - starts_wall < _MINUTE_S
+        and one.ends_wall >= ends_wall
+        and one.matchers == match
+    )
 
 
 def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> Plans:
@@ -168,8 +190,14 @@ def announcements(
         withdrawn.setdefault(id_, replace(one, kind=AnnouncementKind.RESCHEDULED if is_moved else kind))
     withdrawn |= _cancelled_unrecorded(record, plans, [*(withdrawn | current | new).values()])
     latest = sorted(withdrawn.items(), key=lambda item: item[1].at_wall)[-KEPT_MAX:]
-    marked = {id_: _with_indirect_marked(one, live) for id_, one in (current | new).items()}
+    marked = {id_: _with_indirect_marked(_with_text(one, live), live) for id_, one in (current | new).items()}
     return {id_: one for id_, one in latest if now_wall - one.at_wall < WITHDRAWN_S} | marked
+
+
+def _with_text(one: Announcement, plans: Plans) -> Announcement:
+    keys, same = set(one.rows), (plan for plan in plans if plan.work.text and times(plan.work) == times(one))
+    texts = (plan.work.text for plan in same if any(row.key in keys for row in plan.rows))
+    return replace(one, text=next(texts, UNSET))
 
 
 def _with_indirect_marked(one: Announcement, plans: Plans) -> Announcement:

@@ -7,20 +7,23 @@ from collections.abc import Iterator, Mapping
 from typing import Final, TypeVar
 
 import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, RecordPage
 from watchtower.core.model import State
-from watchtower.core.records.statuspage_rows import INDIRECT, PageRecord
+from watchtower.core.records.statuspage_rows import INDIRECT, HeldMaintenance, PageRecord
 from watchtower.core.schema.statuspage import StatusPage
+from watchtower.core.statuspage.history import history
 from watchtower.core.statuspage.maintenance import announcements, plans_of, works_of
 from watchtower.core.statuspage.rows import remembered_ids, rows_of
-from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
+from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE, STATUSPAGE_ROWS_SINCE
 
 REMOVED_MAX: Final = 10
 """This many removed pages are remembered, and get their ids back if they return."""
 _IDS_BYTES_MAX: Final = 12_000
-_ANNOUNCEMENTS_BYTES_MAX: Final = 45_000
+_MAINTENANCE_BYTES_MAX: Final = 45_000
 """This fits an announcement with every row of the longest page. Both limits together fit into an entry."""
 _T = TypeVar("_T")
 
@@ -36,8 +39,11 @@ def page_records(context: Context) -> Iterator[Command]:
     state, settings, now_wall = context.state, context.settings, context.now.wall
     if state.gate < STATUSPAGE_ROWS_SINCE or not settings.status_pages:
         return
-    works = works_of(state, settings, now_wall)
-    basis = hashlib.sha256(msgspec.json.encode((state.config.hash, works))).hexdigest()[:16]
+    works, has_history = works_of(state, settings, now_wall), state.gate >= MAINTENANCE_HISTORY_SINCE
+    if not has_history:  # an older peer would drop the texts, and store a different record
+        works = [replace(work, text="") for work in works]
+    begun = [work.starts_wall <= now_wall for work in works if has_history]
+    basis = hashlib.sha256(msgspec.json.encode((state.config.hash, works, begun))).hexdigest()[:16]
     if works and (settings.graph.needs or settings.unpaused_needs):
         basis += INDIRECT  # a record that an older peer has made lacks such rows
     page = next((one for one in settings.status_pages.values() if record_of(state, one).basis != basis), None)
@@ -46,10 +52,15 @@ def page_records(context: Context) -> Iterator[Command]:
     record = record_of(state, page)
     rows = rows_of(page, settings, record.row_ids)
     ids, is_complete = _changes(record.row_ids, remembered_ids(rows, record.row_ids), _IDS_BYTES_MAX)
-    wanted = record.announcements
-    if is_complete:
-        wanted = announcements(record, plans_of(works, rows, settings), rows, now_wall)
-    news, has_all_news = _changes(record.announcements, wanted, _ANNOUNCEMENTS_BYTES_MAX)
+    plans = plans_of(works, rows, settings) if is_complete else ()
+    # The history comes first, because it reads the announcements that have expired.
+    held: dict[str, HeldMaintenance | None] = {}
+    if is_complete and has_history:
+        after = history(record, plans, rows, state.config.at_wall, now_wall)
+        held, is_complete = _changes(record.history or {}, after, _MAINTENANCE_BYTES_MAX)
+    wanted = announcements(record, plans, rows, now_wall) if is_complete else record.announcements
+    left_bytes = _MAINTENANCE_BYTES_MAX - len(msgspec.json.encode(held))
+    news, has_all_news = _changes(record.announcements, wanted, left_bytes)
     removed = sorted(name for name in state.page_records or () if name not in settings.status_pages)
     yield RecordPage(
         epoch=state.lease.epoch,
@@ -60,6 +71,7 @@ def page_records(context: Context) -> Iterator[Command]:
         row_ids=ids,
         announcements=news,
         forgotten=tuple(removed[REMOVED_MAX:]),
+        history=held or UNSET,
     )
 
 

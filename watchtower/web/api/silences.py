@@ -5,12 +5,13 @@ Maintenance that is started by hand is a silence of another kind. core/alerting/
 
 from __future__ import annotations
 
+import hashlib
 import math
 import re
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from itertools import product
+from itertools import islice, product, takewhile
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -26,6 +27,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.core.model import (
     AUTHOR_MAX,
     MATCHERS_MAX,
+    PUBLIC_TEXT_MAX,
     REASON_MAX,
     Matcher,
     Silence,
@@ -41,7 +43,9 @@ from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import Settings, Window
 from watchtower.core.status import Snapshot
+from watchtower.core.statuspage.post_text import clean_line
 from watchtower.core.values import parse_duration
+from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE
 from watchtower.web.api.incidents import IncidentDoc, incident_docs
 from watchtower.web.api.names import find_service
 from watchtower.web.auth import Scope, author
@@ -63,13 +67,15 @@ from watchtower.web.routes import (
 SILENCE_MAX_S: Final = 366 * 86_400.0
 STARTS_WITHIN_S: Final = 366 * 86_400.0
 SILENCE_BYTES_MAX: Final = 24_576
+WINDOW_PREFIX: Final = "config-"
 _TICKS_MAX: Final = 200
+_UPCOMING: Final = 3
 _WORD: Final = re.compile(r'\{.*\}|(?:"(?:\\.|[^"\\])*"|\S)+')
 """A space separates the matchers of a form, but not within quotes or braces."""
 _STATES: Final = ("active", "waits", "over")
 _PHASES: Final = ("active", "pending", "ended")
 """What filters and commands call the _STATES."""
-_Matchers = Annotated[list[LongText], Meta(max_length=MATCHERS_MAX, examples=[["service=shop"]])]
+Matchers = Annotated[list[LongText], Meta(max_length=MATCHERS_MAX, examples=[["service=shop"]])]
 
 
 class MatcherDoc(Struct, frozen=True, kw_only=True):
@@ -97,12 +103,14 @@ class SilenceDoc(Struct, frozen=True, kw_only=True):
     starts_at: datetime | None
     ends_at: datetime | None
     created_at: datetime | None
+    public_text: str
 
 
 class WindowDoc(Struct, frozen=True, kw_only=True):
     """Scheduled maintenance.
 
-    `open_until` is set while it is active. The other times belong to the next window.
+    `open_until` is set while it is active. The other times belong to the next window, and `upcoming` has the
+    next three starts. `key` changes with every edit of the entry.
     """
 
     text: str
@@ -114,6 +122,10 @@ class WindowDoc(Struct, frozen=True, kw_only=True):
     open_until: datetime | None
     starts_at: datetime | None
     ends_at: datetime | None
+    for_s: float
+    upcoming: list[datetime]
+    public_text: str
+    key: str
 
 
 class PreviewDoc(Struct, frozen=True, kw_only=True):
@@ -152,21 +164,25 @@ class SilenceSet(Struct, frozen=True):
 
 
 class SilenceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A silence, `for` a duration or `until` a time. `id` names one to replace."""
+    """A silence, `for` a duration or `until` a time. `id` names one to replace.
 
-    matchers: _Matchers
+    Only maintenance takes a `public_text`, which status pages show.
+    """
+
+    matchers: Matchers
     for_: Annotated[ShortText, Meta(examples=["2h"])] = field(name="for", default="")
     until: datetime | None = None
     starts: datetime | None = None
     reason: LongText = ""
     author: ShortText = ""
     id: ShortText = ""
+    public_text: LongText | None = None
 
 
 class PreviewBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Matchers to try."""
 
-    matchers: _Matchers
+    matchers: Matchers
 
 
 def _phase(entry: SilenceDoc | WindowDoc) -> str:
@@ -237,7 +253,7 @@ class SilencesApi(Resource):
     @route("GET", "/api/v1/silences/{id}", Scope.READ)
     async def get_silence(self, request: web.Request) -> SilenceDoc:
         """One silence."""
-        return silence_doc(self._snapshot(), self._find(request.match_info["id"], SilenceKind.SILENCE))
+        return silence_doc(self._snapshot(), self.find(request.match_info["id"], SilenceKind.SILENCE))
 
     @route("DELETE", "/api/v1/silences/{id}", Scope.WRITE, errors=(409,))
     async def end_silence(self, request: web.Request) -> SilenceDoc:
@@ -248,7 +264,7 @@ class SilencesApi(Resource):
     async def preview(self, request: web.Request) -> PreviewDoc:
         """What `{"matchers": [...]}` would mute now."""
         body, snap = await json_body(request, PreviewBody), self._snapshot()
-        return await preview_doc(snap, _parse_matchers(body.matchers, snap))
+        return await preview_doc(snap, parse_matchers(body.matchers, snap))
 
     @route("GET", "/api/v1/maintenance", Scope.READ, query=_ENTRIES.params)
     async def list_maintenance(self, request: web.Request) -> MaintenanceList:
@@ -268,7 +284,7 @@ class SilencesApi(Resource):
     @route("GET", "/api/v1/maintenance/{id}", Scope.READ)
     async def get_maintenance(self, request: web.Request) -> SilenceDoc:
         """One maintenance that was started by hand."""
-        return silence_doc(self._snapshot(), self._find(request.match_info["id"], SilenceKind.MAINTENANCE))
+        return silence_doc(self._snapshot(), self.find(request.match_info["id"], SilenceKind.MAINTENANCE))
 
     @route("DELETE", "/api/v1/maintenance/{id}", Scope.WRITE, errors=(409,))
     async def end_maintenance(self, request: web.Request) -> SilenceDoc:
@@ -280,14 +296,15 @@ class SilencesApi(Resource):
         await self._require_writable()
         # An older peer would drop the fields that it does not know, and store a different silence.
         if self._snapshot().state.gate < silence.needs_version:
-            raise HttpError(409, "not set", "write globs until every peer runs this release")
+            fix = "leave out the text for customers" if silence.public_text else "write globs"
+            raise HttpError(409, "not set", f"{fix} until every peer runs this release")
         if len(msgspec.json.encode(silence)) > SILENCE_BYTES_MAX:
             raise BadBody(f"a silence may have at most {SILENCE_BYTES_MAX} bytes")
         await self._propose(SetSilence(silence=silence), "not set")
 
     async def end(self, name: str, kind: SilenceKind, by: str) -> SilenceDoc:
         """End a silence now. Raises HttpError."""
-        silence = self._find(name, kind)
+        silence = self.find(name, kind)
         await self._propose(EndSilence(id=silence.id, by=by, at_wall=self._snapshot().now.wall), "not ended")
         snap = self._snapshot()
         return silence_doc(snap, snap.state.silences.get(silence.id, silence))
@@ -300,7 +317,8 @@ class SilencesApi(Resource):
         doc = SilenceSet(silence_doc(self._snapshot(), silence), hits)
         return json_response(doc, status=200 if body.id else 201)
 
-    def _find(self, name: str, kind: SilenceKind) -> Silence:
+    def find(self, name: str, kind: SilenceKind) -> Silence:
+        """The silence with this id, or the only active one of this service. Raises NotFound."""
         silences = self._snapshot().state.silences
         silence = silences.get(name)
         if silence is not None and silence.kind is kind:
@@ -329,10 +347,9 @@ def _only_one_of(name: str, kind: SilenceKind, snap: Snapshot) -> Silence:
     others = (other for other in SilenceKind if any(map(query.accepts, silence_docs(snap, other))))
     if other := next(others, None):
         raise NotFound(f"{name} has a {other}, not a {kind}")
-    is_planned = any(one.active and query.accepts(one) for one in window_docs(snap))
-    raise NotFound(
-        f"{name} is in a maintenance window of the configuration" if is_planned else f"{name} has no {kind}"
-    )
+    if key := next((one.key for one in window_docs(snap) if one.active and query.accepts(one)), ""):
+        raise NotFound(f"{name} is in a maintenance window of the configuration, which has the id {key}")
+    raise NotFound(f"{name} has no {kind}")
 
 
 def _is_only_for(name: str, silence: SilenceDoc, settings: Settings) -> bool:
@@ -361,6 +378,7 @@ def silence_doc(snap: Snapshot, silence: Silence) -> SilenceDoc:
         starts_at=to_datetime(silence.starts_wall),
         ends_at=to_datetime(silence.ends_wall),
         created_at=to_datetime(silence.created_wall),
+        public_text=silence.public_text or "",
     )
 
 
@@ -383,7 +401,7 @@ def _preview(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
 
 def window_docs(snap: Snapshot) -> list[WindowDoc]:
     """Scheduled maintenance, in the order of the configuration."""
-    return [_window_doc(window, snap.now.wall) for window in snap.settings.maintenance]
+    return [window_doc(window, snap.now.wall) for window in snap.settings.maintenance]
 
 
 def is_active(silence: Silence, now_wall: float) -> bool:
@@ -404,9 +422,16 @@ def _matcher_docs(matchers: Iterable[Matcher]) -> list[MatcherDoc]:
     ]
 
 
-def _window_doc(window: Window, now_wall: float) -> WindowDoc:
+def window_key(window: Window) -> str:
+    """A name for an entry of the configuration. Unlike its position, it never comes to mean another."""
+    return WINDOW_PREFIX + hashlib.sha256(msgspec.json.encode(window)).hexdigest()[:10]
+
+
+def window_doc(window: Window, now_wall: float) -> WindowDoc:
+    """A window as it is now."""
     open_until_wall = schedules.open_until(window, now_wall)
     starts_wall, ends_wall = _next_window(window, now_wall)
+    starts = schedules.due_between(window.cron, window.timezone, now_wall, math.inf) if window.cron else ()
     return WindowDoc(
         text=matching.shown(window.match),
         matchers=_matcher_docs(window.match),
@@ -417,6 +442,15 @@ def _window_doc(window: Window, now_wall: float) -> WindowDoc:
         open_until=to_datetime(open_until_wall),
         starts_at=to_datetime(starts_wall),
         ends_at=to_datetime(ends_wall),
+        for_s=window.for_s,
+        upcoming=list(
+            filter(
+                None,
+                map(to_datetime, [*islice(takewhile(math.isfinite, starts), _UPCOMING)] or [starts_wall]),
+            )
+        ),
+        public_text=window.public_text,
+        key=window_key(window),
     )
 
 
@@ -439,7 +473,7 @@ def parse_silence(body: SilenceBody, kind: SilenceKind, by: str, snap: Snapshot)
     known = snap.state.silences.get(body.id)
     if body.id and (known is None or known.kind is not kind):
         raise BadBody(f"id: no {kind} has that id; leave it out for a new one")
-    return timed_silence(body, _parse_matchers(body.matchers, snap), kind, by, snap)
+    return timed_silence(body, parse_matchers(body.matchers, snap), kind, by, snap)
 
 
 def timed_silence(
@@ -448,7 +482,7 @@ def timed_silence(
     """Like `parse_silence`, but with the given matchers instead of the body's."""
     now_wall, known = snap.now.wall, snap.state.silences.get(body.id)
     # Rounded up, "now" would be in the future, and the silence would be shown as planned.
-    starts_wall = _wall(body.starts, "starts") if body.starts else math.floor(now_wall * 1000) / 1000
+    starts_wall = wall_of(body.starts, "starts") if body.starts else math.floor(now_wall * 1000) / 1000
     if starts_wall > now_wall + STARTS_WITHIN_S:
         raise BadBody("starts: must be at most a year from now")
     ends_wall = _ends_wall(body, max(starts_wall, now_wall) if body.starts else starts_wall)
@@ -460,7 +494,9 @@ def timed_silence(
         raise BadBody(
             "a silence may last at most 366 days: to mute something permanently, change the configuration"
         )
-    return Silence(
+    if body.public_text and kind is not SilenceKind.MAINTENANCE:
+        raise BadBody("public_text: only maintenance is shown to customers")
+    silence = Silence(
         id=body.id or secrets.token_hex(6),
         kind=kind,
         matchers=matchers,
@@ -469,7 +505,22 @@ def timed_silence(
         starts_wall=round(starts_wall, 3),
         ends_wall=round(ends_wall, 3),
         created_wall=known.created_wall if known else now_wall,
-    )
+    ).with_public_text(clean_line(body.public_text or "", PUBLIC_TEXT_MAX))
+    if known is None or kind is not SilenceKind.MAINTENANCE:
+        return silence
+    if body.public_text is None:  # Alertmanager's clients do not know the field
+        silence = replace(silence, public_text=known.public_text)
+    return _in_place_of(known, silence, snap)
+
+
+def _in_place_of(known: Silence, silence: Silence, snap: Snapshot) -> Silence:
+    """Maintenance that replaces `known`. The public history takes nothing before this moment from it."""
+    now_wall = snap.now.wall
+    if known.ends_wall <= now_wall:
+        return replace(silence, created_wall=now_wall)
+    if is_active(known, now_wall) and is_active(silence, now_wall):
+        silence = replace(silence, starts_wall=known.starts_wall)
+    return replace(silence, edited_wall=now_wall) if snap.state.gate >= MAINTENANCE_HISTORY_SINCE else silence
 
 
 def for_services(body: SilenceBody, names: Sequence[str]) -> list[SilenceBody]:
@@ -482,11 +533,15 @@ def for_services(body: SilenceBody, names: Sequence[str]) -> list[SilenceBody]:
 
 def as_one(silences: Sequence[Silence]) -> Silence:
     """The silences of `for_services` together, for a preview."""
-    matchers = (
+    return replace(silences[0], matchers=together([one.matchers for one in silences]))
+
+
+def together(rows: Sequence[tuple[Matcher, ...]]) -> tuple[Matcher, ...]:
+    """One row of matchers for rows that differ only in their services."""
+    return tuple(
         replace(alike[0], patterns=tuple(dict.fromkeys(text for one in alike for text in one.patterns)))
-        for alike in zip(*(one.matchers for one in silences), strict=False)
+        for alike in zip(*rows, strict=False)
     )
-    return replace(silences[0], matchers=tuple(matchers))
 
 
 def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
@@ -495,24 +550,27 @@ def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
     if any(len(value) > REASON_MAX * 5 for value in text.values()):
         raise BadBody("one of the fields is too long")
     starts, until = text.get("starts", ""), text.get("until", "")
+    is_maintenance = text.get("kind") == SilenceKind.MAINTENANCE
     body = SilenceBody(
         matchers=_WORD.findall(text.get("matchers", ""))[: MATCHERS_MAX + 1],
         for_="" if until else text.get("for", ""),
-        until=_form_time(until, "until") if until else None,
-        starts=_form_time(starts, "starts") if starts else None,
+        until=form_time(until, "until") if until else None,
+        starts=form_time(starts, "starts") if starts else None,
         reason=text.get("reason", ""),
         author=text.get("author", "")[:AUTHOR_MAX],
+        public_text=text.get("public_text", "") if is_maintenance else None,
     )
     if body.starts is None:
         return body
     # The API counts a duration from now if the start is past. In a form, such a start is a mistyped day.
-    ends_wall = _ends_wall(body, _wall(body.starts, "starts"))
+    ends_wall = _ends_wall(body, wall_of(body.starts, "starts"))
     return replace(body, for_="", until=to_datetime(ends_wall))
 
 
-def _parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:
+def parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:
     """Raises BadBody for a matcher that is invalid or can match nothing in the configuration."""
     known = matching.known(snap.settings)
+    known["service"].update(snap.settings.paused_services)  # it may be resumed meanwhile
     # A built-in experiment can fail without being in the file.
     known["service"].update(one.service for one in snap.state.incidents.values() if one.is_open)
     for alert in (snap.state.alerts or {}).values():
@@ -542,7 +600,8 @@ def _with_titles_resolved(text: str, known: matching.Known, settings: Settings) 
     return "service=" + ",".join(word if word in known[label] else name_of(word) for word in words)
 
 
-def _form_time(text: str, key: str) -> datetime:
+def form_time(text: str, key: str) -> datetime:
+    """The time in a field of a form, by default in UTC. Raises BadBody."""
     try:
         at = datetime.fromisoformat(text)
     except ValueError:
@@ -554,15 +613,20 @@ def _ends_wall(body: SilenceBody, begins_wall: float) -> float:
     if bool(body.for_) is bool(body.until):
         raise BadBody("give a duration (for: 2h) or an end (until: 2026-11-01T18:00:00Z)")
     if body.until is not None:
-        return _wall(body.until, "until")
+        return wall_of(body.until, "until")
+    return begins_wall + parse_seconds(body.for_, "for")
+
+
+def parse_seconds(text: str, key: str) -> float:
+    """The duration in the field `key`. Raises BadBody."""
     try:
-        for_s = parse_duration(body.for_)
+        return parse_duration(text)
     except InvalidValue as error:
-        raise BadBody(f"for: {error.what}; {error.fix}") from None
-    return begins_wall + for_s
+        raise BadBody(f"{key}: {error.what}; {error.fix}") from None
 
 
-def _wall(at: datetime, key: str) -> float:
+def wall_of(at: datetime, key: str) -> float:
+    """The time in the field `key`, which must have a zone. Raises BadBody."""
     if at.tzinfo is None:
         raise BadBody(f"{key}: add the time zone, as in 2026-11-01T18:00:00Z or +01:00")
     return at.timestamp()

@@ -36,7 +36,6 @@ from watchtower.core.formatting import (
     vote_text,
 )
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
-from watchtower.core.model import MATCHERS_MAX, SilenceKind
 from watchtower.core.rules import urgency
 from watchtower.core.status import Snapshot
 from watchtower.web.api.incidents import (
@@ -49,18 +48,6 @@ from watchtower.web.api.notifications import (
     notification_detail,
     notification_list,
 )
-from watchtower.web.api.silences import (
-    PreviewDoc,
-    SilencesApi,
-    as_one,
-    for_services,
-    parse_silence,
-    preview_doc,
-    silence_doc,
-    silence_docs,
-    silence_from_form,
-    window_docs,
-)
 from watchtower.web.api.status import StatusCache, StatusDoc, freshness
 from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
 from watchtower.web.caching import in_thread_if_large
@@ -68,7 +55,6 @@ from watchtower.web.pages import trends
 from watchtower.web.pages.headline import headline, tab_icon
 from watchtower.web.pages.overview import overview
 from watchtower.web.pages.service_list import ROWS_MAX, Filter
-from watchtower.web.pages.service_picker import picker
 from watchtower.web.pages.timeline import timeline
 from watchtower.web.pages.trends import WINDOWS
 from watchtower.web.pages.unconfirmed import Unconfirmed
@@ -113,12 +99,10 @@ class Pages:
         snapshot: Callable[[], Snapshot],
         templates: Templates,
         incidents: IncidentsApi,
-        silences: SilencesApi,
     ) -> None:
         self._snapshot = snapshot
         self._templates = templates
         self._incidents = incidents
-        self._silences = silences
         self._rendered: tuple[object, int] = (None, 0)
         self._rendering = asyncio.Lock()
         self._fragments: dict[tuple[Filter, bool, bool], str] = {}
@@ -236,48 +220,6 @@ class Pages:
             return await self._templates.not_found(request, "Notification not found.")
         return await self._templates.page("notification.html", request, item=detail)
 
-    @route("GET", "/silences", Scope.READ, HTML)
-    async def silences(self, request: web.Request) -> web.Response:
-        """Silences, maintenance, and the form for a new one, filled in with `?matchers=` and `?kind=`."""
-        return await self._silences_page(
-            request, {key: request.query.get(key, "")[:500] for key in ("matchers", "kind")}
-        )
-
-    @route("POST", "/silences", Scope.WRITE, HTML)
-    async def set_silence(self, request: web.Request) -> web.Response:
-        """Show what a new silence would match, and create it after a confirmation."""
-        form, snap = await form_fields(request), self._snapshot()
-        form["services"] = " ".join(map(str, (await request.post()).getall("services", ())))
-        is_search = "pick" in form or ("was-find" in form and form["was-find"] != form.get("find"))
-        if "back" in form or is_search:
-            return await self._silences_page(request, form)
-        if not (form["services"] or form.get("matchers")):
-            error = f"Not set: tick a service, or write 1 to {MATCHERS_MAX} matchers like team=shop."
-            return await self._silences_page(request, form, status=400, error=error)
-        try:
-            bodies = for_services(silence_from_form(form | {"services": ""}), form["services"].split())
-            kind, by = _silence_kind(form), author(request, bodies[0].author)
-            silences = [parse_silence(body, kind, by, snap) for body in bodies]
-            if form.get("confirmed") == "yes":
-                for silence in silences:
-                    await self._silences.save(silence)
-                return self._templates.redirect("/silences")
-        except HttpError as error:
-            return await self._silences_page(request, form, status=error.status, error=f"Not set: {error}.")
-        silence = as_one(silences)
-        hits = await preview_doc(snap, silence.matchers)
-        return await self._silences_page(request, form, hits=hits, draft=silence_doc(snap, silence))
-
-    @route("POST", "/silences/{id}/end", Scope.WRITE, REDIRECT)
-    async def end_silence(self, request: web.Request) -> web.Response:
-        """End a silence or maintenance."""
-        kind = _silence_kind(await form_fields(request))
-        try:
-            await self._silences.end(request.match_info["id"], kind, author(request))
-        except HttpError as error:
-            return await self._silences_page(request, {}, status=error.status, error=f"Not ended: {error}.")
-        return self._templates.redirect("/silences")
-
     @route("GET", "/static/{file}", None, "file")
     async def static(self, request: web.Request) -> web.Response:
         """Style, script and icons. Nothing is loaded from other servers."""
@@ -338,24 +280,6 @@ class Pages:
             has_status_pages=bool(snap.settings.status_pages),
             has_sample=snap.uptime.sample_until_wall > 0,
             latest=notification_list(snap, {"limit": str(LATEST)}).notifications,
-        )
-
-    async def _silences_page(
-        self, request: web.Request, form: Mapping[str, str], hits: PreviewDoc | None = None, **values: Any
-    ) -> web.Response:
-        snap = self._snapshot()
-        if request.method == "POST":
-            values["path"] = f"{self._templates.base}/silences"
-        return await self._templates.page(
-            "silences.html",
-            request,
-            form=form,
-            hits=hits,
-            picker=picker(snap.settings, form.get("services", "").split(), form.get("find", "")),
-            silences=silence_docs(snap, SilenceKind.SILENCE),
-            maintenance=silence_docs(snap, SilenceKind.MAINTENANCE),
-            windows=window_docs(snap),
-            **values,
         )
 
 
@@ -530,10 +454,6 @@ class Templates:
 async def form_fields(request: web.Request) -> dict[str, str]:
     """The text fields of a form, without uploaded files."""
     return {key: value for key, value in (await request.post()).items() if isinstance(value, str)}
-
-
-def _silence_kind(form: Mapping[str, str]) -> SilenceKind:
-    return SilenceKind.MAINTENANCE if form.get("kind") == "maintenance" else SilenceKind.SILENCE
 
 
 def _filled_in(request: web.Request) -> Mapping[str, str]:

@@ -1,7 +1,7 @@
 """All that a status page says. Its HTML, feed, badges and export are made from this document alone.
 
 No field holds a service name, target, peer, probe result, reason or author. Every text is from the
-page's own settings, from a post, or is fixed wording.
+page's own settings, from a post, from the public text of maintenance, or is fixed wording.
 """
 
 from __future__ import annotations
@@ -142,13 +142,24 @@ class PublicOutage(Struct, frozen=True, kw_only=True):
 
 
 class PublicMaintenance(Struct, frozen=True, kw_only=True):
-    """Planned work."""
+    """Planned work. `text` was written for customers."""
 
     components: tuple[str, ...]
     state: Literal["scheduled", "in_progress"]
     announced_at: datetime
     starts_at: datetime
     ends_at: datetime
+    text: str = ""
+
+
+class PublicPastMaintenance(Struct, frozen=True, kw_only=True):
+    """Maintenance that has ended, with the times at which it really began and ended."""
+
+    id: _Slug
+    components: tuple[str, ...]
+    starts_at: datetime
+    ends_at: datetime
+    text: str
 
 
 class PublicAnnouncement(Struct, frozen=True, kw_only=True):
@@ -160,6 +171,7 @@ class PublicAnnouncement(Struct, frozen=True, kw_only=True):
     at: datetime
     starts_at: datetime
     ends_at: datetime
+    text: str = ""
 
 
 class PublicPage(Struct, frozen=True, kw_only=True):
@@ -188,6 +200,7 @@ class PublicPage(Struct, frozen=True, kw_only=True):
     feed_base: str = ""
     subscribe_url: _Link = ""
     timezone: str = ""
+    past_maintenance: tuple[PublicPastMaintenance, ...] = ()
 
     @property
     def colour(self) -> PublicStatus:

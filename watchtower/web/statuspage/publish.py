@@ -37,6 +37,7 @@ from watchtower.web.statuspage.document import (
     PublicMaintenance,
     PublicOutage,
     PublicPage,
+    PublicPastMaintenance,
     PublicStatus,
     PublicUpdate,
     is_partly_down,
@@ -147,6 +148,7 @@ class Publisher:
             incidents=incidents,
             outages=(*_newest_first(ongoing), *_folded(_latest(ended), incidents)),
             maintenance=tuple(islice(self._maintenance(record, snap), maintenance.SHOWN_MAX)),
+            past_maintenance=tuple(self._past_maintenance(record, now_wall)),
             announcements=tuple(self._announcements(record, now_wall)),
             feed_base=record.feed_base,
             subscribe_url=page.subscribe_url,
@@ -196,7 +198,24 @@ class Publisher:
                 announced_at=public_time(min(told, default=work.announced_wall)),
                 starts_at=public_time(work.starts_wall),
                 ends_at=public_time(work.ends_wall),
+                text=work.text,
             )
+
+    def _past_maintenance(self, record: PageRecord, now_wall: float) -> Iterator[PublicPastMaintenance]:
+        """The latest first. Rows that have left the page are not named."""
+        places = {row.id: at for at, row in enumerate(self._rows)} if record.history else {}
+        for id_, one in sorted(
+            (record.history or {}).items(), key=lambda item: (-item[1].ends_wall, item[0])
+        ):
+            shown = sorted({places[self._by_key[key].id] for key in one.rows if key in self._by_key})
+            if shown and 0 <= now_wall - one.ends_wall < DAYS * DAY_S:
+                yield PublicPastMaintenance(
+                    id=id_,
+                    components=tuple(self._rows[at].title for at in shown),
+                    starts_at=public_time(one.starts_wall),
+                    ends_at=public_time(one.ends_wall),
+                    text=one.text,
+                )
 
     def _announcements(self, record: PageRecord, now_wall: float) -> Iterator[PublicAnnouncement]:
         """The announcements. If a record exists, only recorded ones appear, so each can be withdrawn."""
@@ -214,6 +233,7 @@ class Publisher:
                     at=public_time(one.at_wall),
                     starts_at=public_time(one.starts_wall),
                     ends_at=public_time(one.ends_wall),
+                    text=(one.text or "") if is_planned else "",
                 )
 
 

@@ -22,9 +22,10 @@ from markupsafe import Markup
 from msgspec import Struct
 
 from watchtower.core.formatting import coarse_duration, listed, plural, rfc3339, utc, zoned_time
+from watchtower.core.history.spans import DAY_S
 from watchtower.core.records.statuspage_rows import AnnouncementKind, feed_id
 from watchtower.core.schema.statuspage import colour_on
-from watchtower.core.statuspage.maintenance import planned_name
+from watchtower.core.statuspage.maintenance import WITHDRAWN_S, planned_name
 from watchtower.core.statuspage.post_text import split_links
 from watchtower.web import charts
 from watchtower.web.statuspage import badges
@@ -269,6 +270,7 @@ def _entries(page: PublicPage) -> Iterator[_Entry]:
             yield _Entry(_urn(page, one.id), f"i{incident.id}", one.at, title, text, one.edited_at)
     yield from (_of_outage(page, outage) for outage in page.outages if not outage.incident)
     yield from map(_of_maintenance, page.announcements if page.feed_base else _announced_before(page))
+    yield from _of_past_maintenance(page)
 
 
 def _of_outage(page: PublicPage, outage: PublicOutage) -> _Entry:
@@ -291,7 +293,21 @@ def _of_outage(page: PublicPage, outage: PublicOutage) -> _Entry:
 def _of_maintenance(one: PublicAnnouncement) -> _Entry:
     heading, text = _ANNOUNCEMENTS[one.kind]
     text = text.format(start=_utc(one.starts_at), end=_utc(one.ends_at), at=_utc(one.at))
-    return _Entry(one.id, "current", one.at, f"{heading}: {listed(one.components, 6)}", text)
+    return _Entry(
+        one.id, "current", one.at, f"{heading}: {listed(one.components, 6)}", f"{text}\n{one.text}".strip()
+    )
+
+
+def _of_past_maintenance(page: PublicPage) -> Iterator[_Entry]:
+    """Maintenance that was ended early has an entry already."""
+    early = {one.at for one in page.announcements if one.kind is AnnouncementKind.ENDED_EARLY}
+    for one in page.past_maintenance:
+        # That entry is dropped after some weeks, and this one must not appear as news then.
+        is_recent = page.updated_at and (page.updated_at - one.ends_at).total_seconds() < WITHDRAWN_S - DAY_S
+        if is_recent and one.ends_at not in early:
+            title = f"Maintenance completed: {listed(one.components, 6)}"
+            text = f"From {_utc(one.starts_at)} to {_utc(one.ends_at)}.\n{one.text}".strip()
+            yield _Entry(_urn(page, f"maintenance/{one.id}"), f"m{one.id}", one.ends_at, title, text)
 
 
 def _announced_before(page: PublicPage) -> Iterator[PublicAnnouncement]:

@@ -21,6 +21,7 @@
 
   // Recorded sentences have their times as text: "until 19:31 UTC (20:31 Europe/Berlin)".
   const IN_TEXT = /(?:(\d{4}-\d\d-\d\d) |(?<=until |back by ))(\d\d:\d\d(:\d\d)?) UTC(?: \([\d :-]{5,16} [\w/+-]+\))?/;
+  const HAS_ZONE = /T.*(Z|[+-]\d\d:\d\d)$/;
   const DAY_MS = 86400000;
 
   function markTime(node) {
@@ -55,6 +56,22 @@
         /^([\d-]{10}) (\d\d:\d\d) UTC/, (_, day, time) => localTime(new Date(`${day}T${time}Z`), "%Y-%m-%d %H:%M"));
     }
     for (const zone of root.querySelectorAll("[data-zone]")) zone.textContent = zones.resolvedOptions().timeZone;
+    for (const input of root.querySelectorAll("[data-local-input]")) {
+      if (!HAS_ZONE.test(input.dataset.localInput)) continue;
+      input.defaultValue = localTime(new Date(input.dataset.localInput), "%Y-%m-%dT%H:%M").split(" ")[0];
+    }
+    for (const input of root.querySelectorAll("[data-own-zone]")) scheduleInOwnZone(input);
+  }
+
+  // A schedule that is filled in from a start must name the day and the time that this zone has then.
+  function scheduleInOwnZone(input) {
+    input.defaultValue = zones.resolvedOptions().timeZone;
+    if (!HAS_ZONE.test(input.dataset.ownZone)) return;
+    const start = new Date(input.dataset.ownZone);
+    const { at, days, month_day: monthDay } = input.form.elements;
+    at.defaultValue = `${two(start.getHours())}:${two(start.getMinutes())}`;
+    days.forEach((day, index) => { day.defaultChecked = index === (start.getDay() + 6) % 7; });
+    monthDay.value = start.getDate();
   }
 
   document.documentElement.classList.add("scripted");
@@ -62,6 +79,11 @@
   live.addEventListener("formdata", ({ target, formData }) => {
     for (const input of target.querySelectorAll("[data-local-input]")) {
       if (!input.value) continue;
+      // In the hour that autumn repeats, the field does not tell which of the two times it shows.
+      if (input.value === input.defaultValue && HAS_ZONE.test(input.dataset.localInput)) {
+        formData.set(input.name, input.dataset.localInput);
+        continue;
+      }
       const east = -new Date(input.value).getTimezoneOffset();
       const offset = `${east < 0 ? "-" : "+"}${two(Math.floor(Math.abs(east) / 60))}:${two(Math.abs(east) % 60)}`;
       formData.set(input.name, input.value + offset);
