@@ -103,7 +103,7 @@ class SilenceDoc(Struct, frozen=True, kw_only=True):
     starts_at: datetime | None
     ends_at: datetime | None
     created_at: datetime | None
-    public_text: str
+    public_text: str | UnsetType = UNSET
 
 
 class WindowDoc(Struct, frozen=True, kw_only=True):
@@ -378,7 +378,7 @@ def silence_doc(snap: Snapshot, silence: Silence) -> SilenceDoc:
         starts_at=to_datetime(silence.starts_wall),
         ends_at=to_datetime(silence.ends_wall),
         created_at=to_datetime(silence.created_wall),
-        public_text=silence.public_text or "",
+        public_text=silence.public_text,
     )
 
 
