@@ -28,7 +28,7 @@ def _scenes(count: int) -> list[tuple[World, list[str]]]:
     blind.lose_quorum()
     (sent,) = broken.snap.state.notifications
     paths = ["/", "/services/shop", "/incidents", "/incidents/1", "/notifications", f"/notifications/{sent}"]
-    paths += ["/channels"]
+    paths += ["/channels", "/uptime", "/?select=yes"]
     paths += ["/cluster", "/silences", "/login", f"/a/1/{action_links.code(broken.snap.settings, 1, '')}"]
     return [(broken, paths), (blind, ["/"]), (fleet(0), ["/"])]
 

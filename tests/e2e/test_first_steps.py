@@ -63,7 +63,7 @@ async def _add_mail(tab: Tab, sink: MailSink) -> None:
     await check_page(tab)
     await _press(tab, "Test", "was accepted", password=LOGIN[1])
     await _press(tab, "Save", "ops-mail is notified when any service")
-    await _press(tab, "Change it", "your only channel")
+    await _press(tab, "Edit it", "your only channel")
     await _press(tab, "Test", "was accepted", to="other@example.com")
     await _press(tab, "Test", "type it again", server="localhost")
     assert [one.path for one in sink.received] == ["ops+a@example.com", "other@example.com"]
@@ -73,7 +73,7 @@ async def _add_mail(tab: Tab, sink: MailSink) -> None:
 
 async def _add_recipients(tab: Tab, sink: MailSink) -> None:
     sink.refused["gone@example.com"] = "550 no such user"
-    await _press(tab, "Change", "your only channel")
+    await _press(tab, "Edit", "your only channel")
     await _press(tab, "Test", "ecipient 2 is not valid", to="ops+a@example.com, jane")
     typed = "ops+a@example.com; Doe, Jane <jane@example.com>\ngone@example.com b@example.com"
     await _press(tab, "Test", "did not reach everybody", to=typed)
@@ -81,7 +81,7 @@ async def _add_recipients(tab: Tab, sink: MailSink) -> None:
     await _press(tab, "Test", "last message not delivered to gone@example.com")
     assert sink.received[-1].path == "ops+a@example.com,jane@example.com,b@example.com"
     await check_page(tab)
-    await _press(tab, "Change", "your only channel")
+    await _press(tab, "Edit", "your only channel")
     assert await tab.evaluate("document.getElementById('to').value") == (
         "ops+a@example.com, Doe, Jane <jane@example.com>, gone@example.com, b@example.com"
     )
@@ -137,7 +137,8 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
             await _press(tab, "Silence", "service=my-blog")
             await tab.open(f"{url}/config/channel?name=hook")
             await _press(tab, "Remove", "- notify.hook")
-            await _press(tab, "Remove hook", "Revision 6 overrides")
+            await _press(tab, "Remove hook", "Where alerts are sent")
+            await _press(tab, "Configuration", "Revision 6 overrides")
             await _press(tab, "All changes", "- notify.hook")
 
     ca = make_ca(tmp_path)

@@ -127,6 +127,7 @@ async def _add_in_browser(hosts, channel_url, blog_url):
     async with _logged_in(hosts) as tab:
         await tab.open(f"https://{NAME}/config/channel")
         await press(tab, "Save", "team is notified when any service", name="Team", url=channel_url)
+        await press(tab, "Overview", "Add a service")
         await press(tab, "Add a service", "What to watch")
         await press(tab, "Save", "Notified when it is down", name="My Blog", url=blog_url)
         await press(tab, "Overview", "Add a service")

@@ -228,7 +228,7 @@ class WebServer:
             ServicePage(snapshot, templates),
             UptimePage(snapshot, templates),
             CertificatesPage(templates),
-            ChannelsPage(snapshot, templates, notifications, config),
+            ChannelsPage(snapshot, templates, notifications),
             ClusterPage(templates),
             MapPage(snapshot, templates, control.infer),
             ExperimentsPage(snapshot, templates),

@@ -18,7 +18,6 @@ from watchtower.web.api.notifications import (
     channel_docs,
     notification_docs,
 )
-from watchtower.web.api.revisions import ConfigApi
 from watchtower.web.auth import Scope
 from watchtower.web.pages.channel_form import reach
 from watchtower.web.pages.views import HTML, REDIRECT, Templates, form_fields
@@ -28,13 +27,10 @@ from watchtower.web.routes import HttpError, route
 class ChannelsPage:
     """Handlers of the page. Channels are added and changed in the form of the configuration."""
 
-    def __init__(
-        self, snapshot: Callable[[], Snapshot], templates: Templates, api: NotificationsApi, config: ConfigApi
-    ) -> None:
+    def __init__(self, snapshot: Callable[[], Snapshot], templates: Templates, api: NotificationsApi) -> None:
         self._snapshot = snapshot
         self._templates = templates
         self._api = api
-        self._config = config
 
     @route("GET", "/channels", Scope.READ, HTML)
     async def channels(self, request: web.Request, status: int = 200, error: str = "") -> web.Response:
@@ -42,7 +38,6 @@ class ChannelsPage:
         snap, _ = await self._templates.status(request)
         # Its reach takes a pass over all services, which a mere reader must not be able to cause.
         saved = request.query.get("channel", "") if self._templates.allows(request, Scope.ADMIN) else ""
-        revisions = (await self._config.list_revisions(request)).revisions if saved else []
         is_for_alerts = saved in snap.settings.alert_channels
         return await self._templates.page(
             "channels.html",
@@ -54,7 +49,6 @@ class ChannelsPage:
             test=_test(snap, request.query.get("test", "")),
             pagers=PAGERS,
             saved=saved,
-            revision=revisions[0] if revisions else None,
             reach=await to_thread(reach, saved, snap.settings, snap.now.wall) if is_for_alerts else None,
         )
 

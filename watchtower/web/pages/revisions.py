@@ -48,10 +48,8 @@ class ConfigPages:
 
     @route("GET", "/config", Scope.READ, HTML)
     async def history_page(self, request: web.Request) -> web.Response:
-        """The history of revisions, with a link to the saved `?service=`, `?channel=` or `?status-page=`."""
+        """The history of revisions, with a link to the saved `?service=` or `?status-page=`."""
         settings, query = self._snapshot().settings, request.query
-        # Its reach takes a pass over all services, which a mere reader must not be able to cause.
-        channel = query.get("channel", "") if self._templates.allows(request, Scope.ADMIN) else ""
         return await self._templates.page(
             "revisions.html",
             request,
@@ -59,8 +57,6 @@ class ConfigPages:
             plan=None,
             saved=settings.services.get(query.get("service", "")),
             saved_page=settings.status_pages.get(query.get("status-page", "")),
-            channel=channel,
-            reach=await self._reach(channel) if channel in settings.alert_channels else None,
         )
 
     @route("POST", "/config", Scope.ADMIN, HTML)
@@ -203,27 +199,29 @@ class ConfigPages:
         # A script that posts the fields of an earlier release is redirected as it was then.
         if "kind" not in sent:
             return await self._apply(request, change)
-        if isinstance(form, ServiceForm):
-            back = "/" if sent["act"] == "remove" else f"/services/{name}"
-            return await self._apply_and_return(request, change, back)
-        query = {form.noun.replace(" ", "-"): name} if sent["act"] == "save" else {}
-        return await self._apply(request, change, urlencode(query))
+        is_kept = sent["act"] != "remove"
+        query = f"?{urlencode({form.noun.replace(' ', '-'): name})}" if is_kept else ""
+        if isinstance(form, StatusPageForm):
+            return await self._apply(request, change, query)
+        page = f"/services/{name}" if is_kept else "/"
+        back = f"/channels{query}" if isinstance(form, ChannelForm) else page
+        is_running = await self._apply_and_wait(request, change)
+        # If it takes long, the history shows why.
+        return self._templates.redirect(back if is_running else f"/config{query}")
 
     def _base(self) -> int:
         return base_of(self._snapshot().state.revisions)
 
     async def _apply(self, request: web.Request, change: ChangeBody, query: str = "") -> web.Response:
         await self._api.propose(request, change)
-        page = "/channels" if query.startswith("channel=") else "/config"
-        return self._templates.redirect(page + (query and f"?{query}"))
+        return self._templates.redirect(f"/config{query}")
 
-    async def _apply_and_return(self, request: web.Request, change: ChangeBody, back: str) -> web.Response:
-        """Go `back` once this peer runs the revision. If that takes long, the history shows why."""
+    async def _apply_and_wait(self, request: web.Request, change: ChangeBody) -> bool:
+        """Whether this peer runs the revision in time. Raises HttpError if it is refused."""
         revision = await self._api.outcome(await self._api.propose(request, change), _SAVED_WITHIN_S)
         if revision.stage is RevisionStage.REFUSED:
             raise HttpError(409, "refused", revision.refusal)
-        is_done = revision.stage is RevisionStage.APPLIED and self._api.runs(revision)
-        return self._templates.redirect(back if is_done else "/config")
+        return revision.stage is RevisionStage.APPLIED and self._api.runs(revision)
 
     async def _form(
         self, request: web.Request, sort: type[EntryForm], sent: Mapping[str, str]
