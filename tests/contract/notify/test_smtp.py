@@ -61,6 +61,24 @@ def test_a_mail_that_nobody_gets_is_rejected(last, is_permanent):
     assert (ending.outcome, ending.is_permanent, sink.received) == (Outcome.REJECTED, is_permanent, [])
 
 
+@pytest.mark.parametrize(("limit", "mails"), [(1, THREE), (2, ("ann@x.test,bob@x.test", "cy@x.test"))])
+def test_recipients_over_the_servers_limit_get_a_further_mail(limit, mails):
+    with MailSink() as sink:
+        sink.recipients_max = limit
+        ending = send(sink.port, to=",".join(THREE))
+    assert (ending.outcome, ending.detail) == (Outcome.ACCEPTED, "accepted")
+    assert tuple(one.path for one in sink.received) == mails
+
+
+def test_a_further_mail_that_fails_leaves_the_first_accepted():
+    with MailSink() as sink:
+        sink.recipients_max, sink.unverified = 2, "cy@x.test"
+        ending = send(sink.port, to=",".join(THREE))
+    assert ending.outcome is Outcome.ACCEPTED
+    assert ending.detail.startswith("not delivered to cy@x.test: ")
+    assert [one.path for one in sink.received] == ["ann@x.test,bob@x.test"]
+
+
 def test_an_address_that_needs_smtputf8_does_not_stop_the_others():
     with scripted({"EHLO": "250 mail.test"}) as (port, heard):
         ending = send(port, to="jörg@x.test,ann@x.test")

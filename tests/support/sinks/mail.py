@@ -47,6 +47,7 @@ class MailSink:
         """A mail that contains this is refused."""
         self.refused: dict[str, str] = {}
         """The reply to RCPT for some addresses. After one that ends in "!" the server hangs up."""
+        self.recipients_max = 100
         self.unverified = ""
         """A mail to this address is refused at its end, as at Amazon."""
         self.port = port or free_port()
@@ -139,6 +140,8 @@ class MailSink:
             if reply.endswith("!") and server.transport is not None:
                 asyncio.get_running_loop().call_soon(server.transport.close)
             return reply.removesuffix("!")
+        if len(envelope.rcpt_tos) >= self.recipients_max:
+            return "452 too many recipients"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 

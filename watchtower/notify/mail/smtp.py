@@ -3,8 +3,9 @@
 The fence is checked after DATA is granted, since a server discards an unterminated message. An error reply is
 a rejection, no reply after the message is ambiguous, and any earlier failure is "not sent".
 
-A mail that one recipient gets is accepted, and its detail names those who were refused. It is not repeated
-for them: the outbox knows only whole messages, so the others would get it again with each attempt.
+A mail that one recipient gets is accepted, and its detail names those who were refused. Those refused for
+now are tried again in the same dialogue. The outbox does not retry for them: it knows only whole messages, so
+one full mailbox would hold back the later messages of the others, and repeat this one to them.
 """
 
 from __future__ import annotations
@@ -111,6 +112,7 @@ class Session(smtplib.SMTP):
         self.user, self.password = Utf8(server.user), Utf8(server.password.reveal())
         self.command_encoding = "utf-8"
         self._left_out: dict[str, str] = {}
+        self._deferred: list[Mailbox] = []
 
     def deliver(self, sender: str, recipients: Sequence[Mailbox], compose: Compose, receipt: str) -> Ending:
         """Connect, send and disconnect. Failures of the server or the network never raise."""
@@ -120,8 +122,11 @@ class Session(smtplib.SMTP):
             try:
                 self._open()
                 self._hand_over(sender, recipients, compose)
-                ending = Ending(outcome=Outcome.ACCEPTED, detail=self._acceptance(), receipt=receipt)
-                self._recorder.settled = ending  # however long QUIT takes
+                while True:  # each round reaches somebody, or is the last
+                    ending = Ending(outcome=Outcome.ACCEPTED, detail=self._acceptance(), receipt=receipt)
+                    self._recorder.settled = ending  # however long the rest takes
+                    if not (self._deferred and self._send_to_deferred(sender, compose)):
+                        break
             except smtplib.SMTPResponseException as error:
                 ending = self._refused(error)
             except OSError as error:
@@ -221,6 +226,18 @@ class Session(smtplib.SMTP):
             self._step = Step.CONNECT
             self._open()
 
+    def _send_to_deferred(self, sender: str, compose: Compose) -> bool:
+        """True if a further mail reaches some, as after "too many recipients" (RFC 5321 4.5.3.1.10)."""
+        waiting, self._deferred = self._deferred, []
+        for one in waiting:
+            del self._left_out[one.address]
+        try:
+            self._transact(sender, waiting, compose)
+        except OSError:
+            self.close()  # a partial message must never be terminated
+            return False
+        return True
+
     def _is_hang_up(self, error: OSError) -> bool:
         """True if the server has left before the message, as some do after a refused recipient."""
         is_closing = isinstance(error, smtplib.SMTPResponseException) and error.smtp_code == _CLOSING
@@ -259,6 +276,8 @@ class Session(smtplib.SMTP):
                     raise
                 refusals.append(error)
                 self._left_out[recipient.address] = self._refused(error).detail
+                if error.smtp_code < 500:
+                    self._deferred.append(recipient)
         if len(refusals) == len(recipients):
             raise min(refusals, key=lambda refusal: refusal.smtp_code // 100)
 
