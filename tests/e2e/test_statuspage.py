@@ -62,6 +62,28 @@ def test_an_outage_is_listed_on_the_day_of_its_bar(zone: str) -> None:
             assert (await tab.evaluate("document.querySelector('#past time').title")).endswith(f":10 {zone}")
             bars = await tab.evaluate("document.querySelector('#components').textContent")
             assert f"Sep {day} ({zone}): outage for 10 min" in bars
+            await tab.call("Emulation.setTimezoneOverride", timezoneId="America/Los_Angeles")
+            await tab.emulate(320)
+            await tab.open(f"{url}/")
+            await tab.wait("document.querySelector('#past time[title]') !== null")
+            assert await tab.evaluate("document.documentElement.scrollWidth") <= 320
+
+    asyncio.run(main())
+
+
+def test_an_update_keeps_open_the_list_that_was_open() -> None:
+    """Past incidents and past maintenance each have a list of earlier ones."""
+    update = """text => {
+        const next = main.cloneNode(true);
+        next.querySelector("#past").innerHTML = `<details id="a"></details><details id="b">${text}</details>`;
+        show(next);
+    }"""
+
+    async def main() -> None:
+        async with chromium() as tab, serving(published(1)) as (server, _):
+            await tab.open(f"http://127.0.0.1:{server.port}/status/customers")
+            await tab.evaluate(f"({update})('old'); byId('b').open = true; ({update})('new')")
+            assert await tab.evaluate("[byId('a').open, byId('b').open]") == [False, True]
 
     asyncio.run(main())
 

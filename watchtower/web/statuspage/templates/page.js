@@ -47,7 +47,8 @@ function show(next) {
   for (const part of [...next.children]) {
     if (served.get(part.id) === part.innerHTML) continue;
     served.set(part.id, part.innerHTML);
-    if (byId(part.id).querySelector("details[open]")) part.querySelector("details")?.setAttribute("open", "");
+    const lists = part.querySelectorAll("details");
+    byId(part.id).querySelectorAll("details").forEach((old, at) => lists[at]?.toggleAttribute("open", old.open));
     byId(part.id).replaceWith(part);
   }
   Object.assign(main.dataset, next.dataset);
