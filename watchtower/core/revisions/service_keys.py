@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from watchtower.core.formatting import joined, listed
 from watchtower.core.revisions.editing import ServiceKeys
+from watchtower.core.rules import matching
 from watchtower.core.settings import Settings
 
 SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
@@ -77,7 +78,14 @@ def removal_refusal(name: str, dependents: Sequence[str], settings: Settings) ->
     if dependents:
         return still_needed(dependents)
     pages = [one.title for one in settings.status_pages.values() if name in dict(one.services)]
-    return f"the status page {joined(pages)} shows it. Untick it there first." if pages else ""
+    if pages:
+        return f"the status page {joined(pages)} shows it. Untick it there first."
+    matchers = (one for window in settings.maintenance for one in window.match)
+    is_named = any(one.label == "service" and not one.syntax and name in one.patterns for one in matchers)
+    # If alerts may have any `service`, the window stays valid.
+    if is_named and matching.ANY not in matching.known(settings)["service"]:
+        return "maintenance in the configuration names it. Edit or remove that under Silences first."
+    return ""
 
 
 def still_needed(dependents: Sequence[str]) -> str:

@@ -13,7 +13,7 @@ from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import unmask
 from watchtower.core.probing.conditions import judge
-from watchtower.core.revisions.service_keys import still_needed
+from watchtower.core.revisions.service_keys import removal_refusal, still_needed
 from watchtower.probes import kinds
 from watchtower.revisions.service_edits import dependents, service_entry, with_services
 from watchtower.revisions.service_forms import kind_forms
@@ -254,6 +254,24 @@ def test_a_refused_removal_names_who_needs_it() -> None:
     """A paused service counts. One that is named in its own `needed_by` does not."""
     assert still_needed(dependents(FILE, "db")).startswith("shop and login need it.")
     assert still_needed(dependents(FILE, "job")).startswith("shop needs it.")
+
+
+@pytest.mark.parametrize(
+    ("match", "more", "is_refused"),
+    [
+        ("{service: [a, b]}", "", True),
+        ("{service: '!a'}", "", True),
+        ("{service: 'a*'}", "", False),
+        ("{service: b}", "", False),
+        ("{service: a}", "prometheus: {labels: [service]}", False),
+    ],
+)
+def test_a_refused_removal_names_maintenance(
+    tmp_path: Path, match: str, more: str, *, is_refused: bool
+) -> None:
+    services = "services: {a: 'tcp://a.test:1', b: 'tcp://b.test:1'}"
+    text = f"{services}\nmaintenance: [{{match: {match}, cron: 0 2 * * *, for: 1h}}]\n{more}\n"
+    assert ("maintenance" in removal_refusal("a", (), load_text(tmp_path, text))) == is_refused
 
 
 def test_the_default_channels_are_named() -> None:
