@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from datetime import datetime
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -25,6 +27,7 @@ from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE
 from watchtower.revisions.service_edits import edited, with_windows
 from watchtower.web.api.silences import window_doc, window_key
 from watchtower.web.pages.maintenance_form import fields_of, keys_of, windows_from
+from watchtower.web.pages.silences import SilencesPage
 
 SHOP = read_text("service=shop")
 MINUTE = NOW // 60 * 60
@@ -134,6 +137,51 @@ def test_a_double_click_extends_once(*, is_window: bool) -> None:
     (work,) = works_of(made.snap.state, made.snap.settings, made.snap.now.wall)
     assert (work.starts_wall, work.ends_wall, len(made.submitted)) == (MINUTE, MINUTE + 7200, 1)
     assert work.text == ("Nightly" if is_window else "")
+
+
+def _rename_shop(made: World) -> None:
+    settings, match = made.snap.settings, read_text("service=store")
+    services = {name: one for name, one in settings.services.items() if name != "shop"}
+    services["store"] = replace(settings.services["shop"], name="store", formerly=("shop",))
+    windows = tuple(replace(one, match=match) for one in settings.maintenance)
+    made.turn(settings=replace(settings, services=services, maintenance=windows))
+
+
+def test_maintenance_of_a_renamed_service_is_edited_under_its_new_name() -> None:
+    made = _world()
+    _rename_shop(made)
+    assert json.loads(_patch(made, extend="1h")[1])["hits"]["services"] == ["store"]
+    known = made.snap.state.silences["m"]
+    form = fields_of(known, made.snap.settings)
+    assert (form["services"], form["matchers"]) == ("store", "")
+    assert windows_from(form | DAILY, known, made.snap)[0].match == read_text("service=store")
+
+
+@pytest.mark.parametrize("change", ["reason", "name"])
+def test_an_extension_stays_that_of_its_changed_window(change: str) -> None:
+    made = _world(None, RUNNING)
+    _patch(made, window_key(RUNNING), extend="1h")
+    if change == "name":
+        _rename_shop(made)
+    else:
+        made.turn(settings=replace(made.snap.settings, maintenance=(replace(RUNNING, reason="new"),)))
+    key = window_key(made.snap.settings.maintenance[0])
+    assert f"{key}/extend" not in _send(made, "GET", "/silences")[1]
+    _patch(made, key, extend="1h")
+    (work,) = works_of(made.snap.state, made.snap.settings, made.snap.now.wall)
+    assert work.ends_wall == MINUTE + 3 * 3600
+
+
+def test_removing_a_window_does_not_promise_alerts_that_its_extension_mutes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(SilencesPage, "_check", AsyncMock())  # this world has no file
+    made = _world(None, RUNNING)
+    form = {"edit": window_key(RUNNING), "remove": "yes"}
+    assert "in progress ends now" in _send(made, "POST", "/silences", ADMIN, data=form)[1]
+    _patch(made, window_key(RUNNING), extend="1h")
+    text = _send(made, "POST", "/silences", ADMIN, data=form)[1]
+    assert utc(MINUTE + 7200, "%H:%M") in text.partition("in progress goes on until")[2][:200]
 
 
 def test_a_stale_form_changes_nothing() -> None:

@@ -133,6 +133,18 @@ def after_renames(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Ma
     return tuple(followed(one) if one.label == "service" else one for one in matchers)
 
 
+def with_current_names(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Matcher, ...]:
+    """Stored matchers as they would be written today: each former name among globs is replaced."""
+
+    def current(matcher: Matcher) -> Matcher:
+        names = (one.name if (one := settings.service_called(name)) else name for name in matcher.patterns)
+        return replace(matcher, patterns=tuple(names))
+
+    if not settings.former_names:
+        return matchers
+    return tuple(current(one) if one.label == "service" and not one.syntax else one for one in matchers)
+
+
 def misfit(matchers: Iterable[Matcher], found: Facts) -> Matcher | None:
     """The first matcher that does not match."""
     return next((matcher for matcher in matchers if not _fits(matcher, found)), None)

@@ -24,7 +24,7 @@ from watchtower.core.records.statuspage_rows import (
     feed_id,
 )
 from watchtower.core.rules import matching, schedules
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Settings, Window
 from watchtower.core.statuspage.rows import Row, by_key
 
 ANNOUNCED_S: Final = 14 * DAY_S
@@ -90,19 +90,21 @@ def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
         work = Work(
             *schedules.open_or_next(window, now_wall), window.match, at_wall, at_wall, window.public_text
         )
-        if not any(stands_for(one, window.match, work.starts_wall, work.ends_wall) for one in manual):
+        if not any(stands_for(one, window, work.starts_wall, work.ends_wall, settings) for one in manual):
             works.append(work)
     near = (one for one in works if min(now_wall, one.ends_wall) > one.starts_wall - ANNOUNCED_S)
     shown = (one for one in near if max(one.starts_wall, one.ends_wall) > now_wall)
     return sorted(shown, key=lambda work: (work.starts_wall, work.ends_wall))
 
 
-def stands_for(one: Silence, match: tuple[Matcher, ...], starts_wall: float, ends_wall: float) -> bool:
+def stands_for(
+    one: Silence, window: Window, starts_wall: float, ends_wall: float, settings: Settings
+) -> bool:
     """True if one-time maintenance is this occurrence of a window: extended, or since made recurring."""
     return (
         0 <= one.starts_wall - starts_wall < _MINUTE_S
         and one.ends_wall >= ends_wall
-        and one.matchers == match
+        and matching.with_current_names(one.matchers, settings) == window.match
     )
 
 

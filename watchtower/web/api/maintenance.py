@@ -16,6 +16,7 @@ from watchtower.core.model import Matcher, Silence, SilenceKind
 from watchtower.core.rules import schedules
 from watchtower.core.settings import Window
 from watchtower.core.status import Snapshot
+from watchtower.core.statuspage.maintenance import stands_for
 from watchtower.web.api.silences import (
     WINDOW_PREFIX,
     Matchers,
@@ -97,18 +98,26 @@ def window_called(snap: Snapshot, key: str) -> Window | None:
     return next((one for one in snap.settings.maintenance if window_key(one) == key), None)
 
 
+def extension_of(window: Window, snap: Snapshot) -> Silence | None:
+    """The one-time maintenance that stands for the active occurrence of a window, if any."""
+    if not schedules.open_until(window, snap.now.wall):
+        return None
+    period = schedules.open_or_next(window, snap.now.wall)
+    manual = (one for one in snap.state.silences.values() if one.kind is SilenceKind.MAINTENANCE)
+    found = (one for one in manual if stands_for(one, window, *period, snap.settings))
+    return max(found, key=lambda one: (one.ends_wall, one.id), default=None)
+
+
 def occurrence(window: Window, by: str, snap: Snapshot) -> Silence:
     """The active occurrence of a window as one-time maintenance, which can outlast it. Raises HttpError."""
     now_wall = snap.now.wall
     starts_wall, ends_wall = schedules.open_or_next(window, now_wall)
     if not starts_wall <= now_wall < ends_wall:
         raise HttpError(409, "not changed", "this window is not active: change it in the configuration")
-    id_ = hashlib.sha256(f"{window_key(window)} {starts_wall}".encode()).hexdigest()[:12]
-    known = snap.state.silences.get(id_)
-    if known is not None and known.ends_wall >= ends_wall and known.matchers == window.match:
+    if known := extension_of(window, snap):
         return known
     return Silence(
-        id=id_,
+        id=hashlib.sha256(f"{window_key(window)} {starts_wall}".encode()).hexdigest()[:12],
         kind=SilenceKind.MAINTENANCE,
         matchers=window.match,
         author=by,

@@ -388,7 +388,7 @@ async def preview_doc(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewD
 
 
 def _preview(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
-    found = muting.preview(snap.state, snap.settings, matchers)
+    found = muting.preview(snap.state, snap.settings, matching.after_renames(matchers, snap.settings))
     known = snap.settings.services
     return PreviewDoc(
         text=matching.shown(matchers),

@@ -48,7 +48,7 @@ Form = Mapping[str, str]
 
 def fields_of(known: Silence | Window, settings: Settings) -> dict[str, str]:
     """The form for editing `known`."""
-    names, others = _split(_matchers_of(known), settings)
+    names, others = _split(_matchers_of(known, settings), settings)
     fields = {
         "kind": SilenceKind.MAINTENANCE.value,
         "services": " ".join(names),
@@ -91,7 +91,7 @@ def version_of(known: Silence) -> str:
 
 def edited_silences(form: Form, known: Silence, by: str, snap: Snapshot) -> list[Silence]:
     """The maintenance after an edit, and then further ones if its services need them. Raises HttpError."""
-    first, *others = _matcher_rows(form, known.matchers, snap)
+    first, *others = _matcher_rows(form, _matchers_of(known, snap.settings), snap)
     body = silence_from_form({key: form.get(key, "") for key in ("kind", "reason", "public_text")})
     until = _edited_time(form, "until", known.ends_wall)
     if until is None and form.get("until"):  # a new start does not move the end that the form shows
@@ -133,7 +133,7 @@ def windows_from(form: Form, known: Silence | Window | None, snap: Snapshot) -> 
         is_new = (window.cron, for_s) != (old.cron, old.for_s)
         if is_new and for_s >= (pause_s := schedules.longest_pause_s(window.cron, "UTC")):
             raise BadBody(f"length: it recurs every {duration(pause_s)}, so it would never end; shorten it")
-    rows = _matcher_rows(form, _matchers_of(known) if known else (), snap)
+    rows = _matcher_rows(form, _matchers_of(known, snap.settings) if known else (), snap)
     return [replace(window, match=row) for row in rows]
 
 
@@ -178,8 +178,8 @@ def _timezone(form: Form, settings: Settings) -> str:
         raise BadBody(f"{error.what}; {error.fix}") from None
 
 
-def _matchers_of(known: Silence | Window) -> tuple[Matcher, ...]:
-    return known.match if isinstance(known, Window) else known.matchers
+def _matchers_of(known: Silence | Window, settings: Settings) -> tuple[Matcher, ...]:
+    return known.match if isinstance(known, Window) else matching.with_current_names(known.matchers, settings)
 
 
 def _split(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Sequence[str], tuple[Matcher, ...]]:

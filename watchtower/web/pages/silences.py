@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -25,6 +26,7 @@ from watchtower.web.api.maintenance import (
     MaintenanceApi,
     MaintenanceChange,
     changed,
+    extension_of,
     occurrence,
     window_called,
 )
@@ -44,6 +46,7 @@ from watchtower.web.api.silences import (
     together,
     window_doc,
     window_docs,
+    window_key,
 )
 from watchtower.web.auth import Scope, author
 from watchtower.web.pages.maintenance_form import (
@@ -221,7 +224,7 @@ class SilencesPage:
                 form,
                 hits=await preview_doc(snap, together([one.match for one in shown])),
                 window=window_doc(shown[0], snap.now.wall),
-                goes_on=goes_on,
+                goes_on_until=old and _one_time_end(old, windows, snap),
             )
         by = author(request, form.get("author", ""))
         if old and goes_on:
@@ -229,7 +232,7 @@ class SilencesPage:
             if running.id not in snap.state.silences or snap.state.silences[running.id] != running:
                 await self._silences.save(running)
         done = await self._queue.submit(request, edit, form.get("author", ""), dry_run=False)
-        if isinstance(known, Silence) and _is_superseded(known, windows[0], self._snapshot().now.wall):
+        if isinstance(known, Silence) and _is_superseded(known, windows[0], self._snapshot()):
             with suppress(HttpError):  # the revision is in force, and the list shows what is left
                 await self._silences.end(known.id, known.kind, by)
         return done
@@ -268,6 +271,7 @@ class SilencesPage:
             silences=silence_docs(snap, SilenceKind.SILENCE),
             maintenance=silence_docs(snap, SilenceKind.MAINTENANCE),
             windows=window_docs(snap),
+            extended={window_key(one) for one in snap.settings.maintenance if _is_extended(one, snap)},
             timezone=snap.settings.alerting.timezone,
             week=dict(zip(schedules.DAYS, recurrence.DAY_NAMES, strict=True)),
             month_days=recurrence.MONTH_DAYS,
@@ -298,12 +302,28 @@ def _is_cut_off(old: Window, windows: Sequence[Window], now_wall: float) -> bool
     return is_moved and schedules.open_until(windows[0], now_wall) < schedules.open_until(old, now_wall)
 
 
-def _is_superseded(known: Silence, window: Window, now_wall: float) -> bool:
+def _is_extended(window: Window, snap: Snapshot) -> bool:
+    extension = extension_of(window, snap)
+    return extension is not None and extension.ends_wall > schedules.open_until(window, snap.now.wall)
+
+
+def _one_time_end(old: Window, windows: Sequence[Window], snap: Snapshot) -> datetime | None:
+    """Until when the occurrence in progress outlasts this edit, as one-time maintenance."""
+    now_wall = snap.now.wall
+    if not (_is_cut_off(old, windows, now_wall) or extension_of(old, snap)):
+        return None
+    ends_wall = occurrence(old, "", snap).ends_wall
+    is_covered = any(schedules.open_until(one, now_wall) >= ends_wall for one in windows)
+    return None if is_covered else to_datetime(ends_wall)
+
+
+def _is_superseded(known: Silence, window: Window, snap: Snapshot) -> bool:
     """True if planned maintenance can be cancelled now that it recurs.
 
     If it is a later occurrence than the next, status pages would announce that it does not take place.
     """
-    if known.starts_wall <= now_wall:
+    if known.starts_wall <= snap.now.wall:
         return False
     then = schedules.open_or_next(window, known.starts_wall)
-    return then == schedules.open_or_next(window, now_wall) or not stands_for(known, window.match, *then)
+    is_next = then == schedules.open_or_next(window, snap.now.wall)
+    return is_next or not stands_for(known, window, *then, snap.settings)
