@@ -463,6 +463,8 @@ class SharedHistory(LatencyReader):
         asked = voters
         if known is not None and known.ranking:  # any peer may have been a substitute in this window
             voters, asked = placement.voters(snap.state, known), snap.settings.cluster.voter_names
+        if service in snap.settings.paused_services:
+            asked = snap.settings.cluster.voter_names
         series, now_wall = _series(service, snap.now.wall, window_s), snap.now.wall
         answers = await asyncio.gather(*(self._series_of(name, series, snap) for name in asked))
         replies = {name: reply for name, reply in zip(asked, answers, strict=True) if reply and reply.rollups}

@@ -174,6 +174,22 @@ def test_percentiles_are_of_all_probes_together(tmp_path: Path, window: str) -> 
     asyncio.run(main())
 
 
+def test_a_paused_service_keeps_its_latencies(tmp_path: Path) -> None:
+    async def main() -> None:
+        a, b = Side(tmp_path, "a"), Side(tmp_path, "b")
+        for side in (a, b):
+            side.stepped.probe("shop", duration_ms=10.0)
+            side.stepped.turn(10)
+            paused = {"shop": side.settings.services["shop"]}
+            settings = replace(side.settings, services={}, paused=("shop",), paused_services=paused)
+            side.made.snap = replace(side.made.snap, settings=settings)
+        async with serving(a, b):
+            _, doc = await a.ask("/api/v1/latency/shop")
+        assert [(one["peer"], one["samples"]) for one in doc["peers"]] == [("a", 1), ("b", 1)]
+
+    asyncio.run(main())
+
+
 def test_the_api_and_its_refusals(tmp_path: Path) -> None:
     """The list and the detail agree."""
 
