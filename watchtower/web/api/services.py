@@ -573,7 +573,7 @@ def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
         return incident.since_wall
     if held.level is Level.UP:
         return incident.closed_wall if incident else snap.archive.closed_wall(number)
-    seen_here_s = snap.now.boot - held.since_boot
+    seen_here_s = 0.0 if held is NO_VERDICT else snap.now.boot - held.since_boot
     return round(held.verdict.since_wall or snap.now.wall - seen_here_s)
 
 
