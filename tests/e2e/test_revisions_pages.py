@@ -151,6 +151,21 @@ def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Ta
     asyncio.run(browse())
 
 
+def test_an_error_names_the_field_by_its_label(cluster: Cluster) -> None:
+    async def browse() -> None:
+        async with chromium() as tab:
+            url = await _log_in(tab, cluster)
+            await tab.open(f"{url}/config/service?kind=tcp")
+            await press(tab, "Save", "Not applied", name="db", url="127.0.0.1")
+            banner = "document.querySelector('main [role=alert]').innerText"
+            assert 'Check the field "Host and port": the port is missing' in await tab.evaluate(banner)
+            await press(tab, "Save", "Not applied", name="shop")
+            assert 'Check the field "Name": a service' in await tab.evaluate(banner)
+            await press(tab, "Save", "Not applied: labels, line 1", name="db", url="127.0.0.1:1", labels="a")
+
+    asyncio.run(browse())
+
+
 def test_the_browser_suggests_its_time_zone(cluster: Cluster) -> None:
     async def browse() -> None:
         async with chromium() as tab:

@@ -182,8 +182,7 @@ class ConfigPages:
                 return await self._save(request, change if plan.is_needed else None, form, name, sent)
         except HttpError as error:
             key, _, what = str(error).partition(": ")
-            said = f'. Check the field "{key}": {what}' if key in ("name", *form.kind.keys) else f": {error}"
-            return await page(status=error.status, error=f"Not applied{said}.", errors={key: what})
+            return await page(status=error.status, error=f"Not applied: {error}.", errors={key: what})
         return await page(plan=plan, errors=_field_errors(plan, name, form))
 
     async def _save(
