@@ -186,6 +186,8 @@ def test_each_answer_is_checked_when_it_is_given(tmp_path: Path) -> None:
         ("shop.example.com:8443", "https://shop.example.com:8443"),
         ("shop.example.com:80", "http://shop.example.com:80"),
         ("db.example.com:5432", "tcp://db.example.com:5432"),
+        ("db.example.com:1433", "tcp://db.example.com:1433"),
+        ("mail.example.com:587", "tcp://mail.example.com:587"),
         ("2001:db8::1", "https://[2001:db8::1]"),
         ("dns:example.com", "dns:example.com"),
     ],

@@ -28,7 +28,8 @@ _PORTS: Final = _TLS_PORTS | {
     "http": "80", "ws": "80", "ftp": "21", "ssh": "22", "sftp": "22", "smtp": "25", "pop3": "110",
     "imap": "143", "ldap": "389", "mqtt": "1883", "mysql": "3306", "mariadb": "3306", "rdp": "3389",
     "postgres": "5432", "postgresql": "5432", "amqp": "5672", "redis": "6379", "rediss": "6379",
-    "mongodb": "27017",
+    "mongodb": "27017", "submission": "587", "smb": "445", "mssql": "1433", "sqlserver": "1433",
+    "oracle": "1521", "kafka": "9092", "memcached": "11211",
 }  # fmt: skip
 """The usual port of each scheme."""
 _NOT_WEB: Final = frozenset(_PORTS.values()) - {"80", "443"}
