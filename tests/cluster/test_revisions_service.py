@@ -118,6 +118,16 @@ def test_a_service_is_added_once(peers: Cluster) -> None:
     assert "already exists with different keys" in typed(peers, f"{add} --interval 1m", code=1)
 
 
+def test_a_new_host_keeps_the_kind(peers: Cluster) -> None:
+    first, second = refusing_address(), refusing_address().replace("127.0.0.1", "localhost")
+    typed(peers, f"service add queue tcp://{first} --set enabled=false")
+    assert f"-> tcp://{second}\n" in typed(peers, f"service change queue {second} --dry-run")
+    assert f"-> {TARGET}\n" in typed(peers, f"service change queue {TARGET} --dry-run")
+    typed(peers, "service change queue dns:localhost")
+    assert "-> dns:a.localhost\n" in typed(peers, "service change queue a.localhost --dry-run")
+    assert "has no service nothing" in typed(peers, f"service change nothing {second}", code=1)
+
+
 def test_change_pause_resume_and_remove(peers: Cluster) -> None:
     typed(peers, f"service add cart {TARGET} --set labels.team=shop --set labels.v=1.10 --set title=a,b=c")
     before = latest(peers)

@@ -36,7 +36,7 @@ from watchtower.core.formatting import duration, listed
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.core.revisions.service_keys import DOCUMENTS, SWITCHES
-from watchtower.core.revisions.typed_targets import completed_url
+from watchtower.core.revisions.typed_targets import changed_url, completed_url
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.values import read_name
 
@@ -157,11 +157,16 @@ def change(
 ) -> None:
     """Change the given keys of a service, and keep the others.
 
-    TARGET is a new URL to probe. A list, such as that of --needs, is replaced as a whole.
+    TARGET is a new URL to probe. Without a scheme, it keeps the service's. A list, such as that of --needs,
+    is replaced as a whole.
     """
     keys = _nested([*_given(target, needs, alert, interval, pairs), *((key, None) for key in unset)])
     if not keys:
         raise click.UsageError("say what to change: a URL after the name, or an option such as --set")
+    if target and keys["url"] != target.strip():
+        with admin_peers(options["client"]) as peers:
+            written = peers.get(f"{SERVICES}/{options['name']}", timeout_s=TIMEOUT_S)["keys"]
+        keys["url"] = changed_url(written.get("url", ""), target)
     _change("PATCH", keys, **options)
 
 

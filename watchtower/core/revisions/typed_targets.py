@@ -20,6 +20,7 @@ _ADDRESS: Final = re.compile(
     r"(?::(?P<port>[0-9]+|\$\{[^{}]*\}))?(?P<rest>[/?#].*)?",
     re.DOTALL,
 )
+_SCHEME: Final = re.compile(r"[A-Za-z][\w+.-]*:(?://)?")
 _TLS_PORTS: Final = {
     "https": "443", "wss": "443", "grpcs": "443", "tls": "443",
     "smtps": "465", "ldaps": "636", "imaps": "993", "pop3s": "995", "amqps": "5671",
@@ -57,6 +58,16 @@ def completed_url(text: str) -> str:
         return text
     scheme = "tcp" if address.port in _NOT_WEB and not address.rest else _web_scheme(address, "http")
     return f"{scheme}://{_endpoint(address.host, address.port)}{address.rest}"
+
+
+def changed_url(written: str, text: str) -> str:
+    """The URL for a new target of a service. Unless `text` has a scheme, that of the `written` URL stays."""
+    url = completed_url(text)
+    if url == text.strip() or not written:
+        return url
+    # A variable may hide the scheme. The loader then asks for one, because a guess could change the kind.
+    scheme = _SCHEME.match(written)
+    return (scheme[0] if scheme else "") + url.partition("://")[2]
 
 
 def target_for(kind: KindForm, text: str) -> str:
