@@ -70,6 +70,15 @@ def changed_url(written: str, text: str) -> str:
     return (scheme[0] if scheme else "") + url.partition("://")[2]
 
 
+def carried_host(before: KindForm, after: KindForm, text: str) -> str:
+    """The host in the target of one kind, for the field of another; "" if that takes no host."""
+    address = _parsed(text.strip())
+    if address is None or address.scheme in _NAMES or "${" in address.host or "__secret_" in address.host:
+        return ""
+    takes_hosts = all(one.selector in ("url", *_NAMES) for one in (before, after))
+    return _endpoint(address.host, "").strip("[]") if takes_hosts else ""
+
+
 def target_for(kind: KindForm, text: str) -> str:
     """The value of the kind's selector. Of another kind's URL, only what fits stays. Raises InvalidValue."""
     text = text.strip()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import SERVICES, Editor, FormKey, KindForm, ServiceKeys
 from watchtower.core.revisions.service_keys import SWITCHES, removal_refusal
-from watchtower.core.revisions.typed_targets import target_for
+from watchtower.core.revisions.typed_targets import carried_host, target_for
 from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.web.pages import page_contains
@@ -50,6 +50,14 @@ class ServiceForm(EntryForm):
             for one in forms
         ]
         super().__init__(forms, settings, name, written, sent, original=original)
+        self._carry_host()
+
+    def _carry_host(self) -> None:
+        """Fill in the field of a kind that was just picked, if the host was typed into another field."""
+        before, key = self.kinds.get(self._sent.get("kind", "")), self.kind.selector
+        if before and "pick" in self._sent and key not in self._sent and key not in self._written:
+            fields = {key: carried_host(before, self.kind, self.shown.get(before.selector, ""))}
+            self._sent, self.shown = {**self._sent, **fields}, {**self.shown, **fields}
 
     def add_need(self, name: str) -> None:
         """Tick `name` beside the needs that are written. Raises BadBody."""

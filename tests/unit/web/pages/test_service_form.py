@@ -175,6 +175,25 @@ def test_another_kind_takes_the_host_and_leaves_the_rest(tmp_path: Path) -> None
     assert _saved(tmp_path, "www", {"url": "other.test"}) == "dns:other.test"
 
 
+@pytest.mark.parametrize(
+    ("name", "sent", "wanted"),
+    [
+        ("", {"kind": "http", "url": "https://ann:hunter2@Shop.test:81/a?b", "pick": "dns"}, "shop.test"),
+        ("", {"kind": "dns", "dns": "shop.test", "pick": "tls"}, "shop.test"),
+        ("", {"kind": "dns", "dns": "shop.test", "pick": "domain"}, "shop.test"),
+        ("", {"kind": "http", "url": "https://shop.test/a", "pick": "tcp"}, "https://shop.test/a"),
+        ("", {"kind": "http", "url": "shop.test", "pick": "heartbeat"}, ""),
+        ("", {"kind": "http", "url": "__secret_0123456789ab__", "pick": "dns"}, ""),
+        ("blog", {"kind": "dns", "dns": "other.test", "pick": "http"}, "https://blog.test"),
+    ],
+)
+def test_the_host_follows_to_another_kind(
+    tmp_path: Path, name: str, sent: dict[str, str], wanted: str
+) -> None:
+    form = _form(tmp_path, name, sent)
+    assert _fields(form)[form.kind.selector].text == wanted
+
+
 def test_a_number_is_seconds(tmp_path: Path) -> None:
     saved = _saved(
         tmp_path, "db", {"interval": " 90 ", "timeout": "2.5", "confirm.recheck": "1", "title": "7"}
