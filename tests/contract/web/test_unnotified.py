@@ -13,7 +13,7 @@ from support.web.world import NOW, World, ask, world
 
 from watchtower.core import phrases
 from watchtower.core.formatting import utc
-from watchtower.core.history.archive import Archive, Record
+from watchtower.core.history.archive import NOTIFICATIONS_AT_EACH_END, Archive, Record
 from watchtower.core.ledger.incidents import noted
 from watchtower.core.model import Arrival, Incident, Level, NoticeKind, Stage
 
@@ -77,10 +77,25 @@ def test_the_reason_outlasts_the_ledger(incident: Incident, items: Any, why: str
 
 
 def test_a_summary_counts_even_after_it_is_pruned() -> None:
-    summary = {"kind": NoticeKind.MISSED, "members": ("1-1-chat",)}
-    made = _ended(OUTAGE, {"stage": Stage.CANCELLED}, summary)
+    made = _ended(OUTAGE, {"stage": Stage.CANCELLED})
+    made.turn(state=replace(made.snap.state, incidents={**made.snap.state.incidents, 0: OUTAGE}))
+    made.notify(0, kind=NoticeKind.MISSED, members=("1-1-chat",))  # a summary belongs to no incident
+    made.turn(state=replace(made.snap.state, incidents={1: made.snap.state.incidents[1]}))
     assert _said(made) is None
     assert "nobody" not in _said(_archive(made))["text"]
+
+
+def test_nothing_is_said_while_the_alert_is_on_its_way() -> None:
+    made = _ended(OUTAGE, {"stage": Stage.PENDING})
+    made.turn(state=replace(made.snap.state, incidents={1: OUTAGE}))
+    assert _said(made) is None
+
+
+def test_nothing_is_said_if_the_archive_may_have_left_a_delivery_out() -> None:
+    failed = [{"stage": Stage.DEAD, "channel": f"c{at}"} for at in range(2 * NOTIFICATIONS_AT_EACH_END)]
+    made = _ended(OUTAGE, *failed)
+    assert _said(made)["why"] == "failed"
+    assert _said(_archive(made)) is None
 
 
 def test_the_alert_of_a_warning_does_not_stand_for_a_silenced_outage() -> None:
