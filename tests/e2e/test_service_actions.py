@@ -63,6 +63,11 @@ async def _on_the_overview(tab: Tab, url: str, cluster: Cluster) -> None:
     assert cluster.status("b")["paused"] == ["db", "blog", "broken"]
 
     await press(tab, "Select", "Tick all")
+    await _tick(tab, "db", "blog")
+    await press(tab, "Silence", "Preview")
+    await press(tab, "Preview", "2 services")
+
+    await tab.open(f"{url}/?select=yes")
     await _tick(tab, "db")
     await press(tab, "Remove", "db stays, because blog needs it")
     await tab.open(f"{url}/?select=yes")

@@ -388,8 +388,9 @@ async def preview_doc(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewD
 
 
 def _preview(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
-    found = muting.preview(snap.state, snap.settings, matching.after_renames(matchers, snap.settings))
-    known = snap.settings.services
+    settings = snap.settings.unpaused  # a service may be resumed meanwhile
+    found = muting.preview(snap.state, settings, matching.after_renames(matchers, settings))
+    known = settings.services
     return PreviewDoc(
         text=matching.shown(matchers),
         services=[name for name in found.subjects if name in known],
