@@ -185,6 +185,7 @@ def test_each_answer_is_checked_when_it_is_given(tmp_path: Path) -> None:
         (" Shop.example.com/Cart ", "https://shop.example.com/Cart"),
         ("shop.example.com:8443", "https://shop.example.com:8443"),
         ("shop.example.com:80", "http://shop.example.com:80"),
+        ("10.0.0.5:8080/health", "http://10.0.0.5:8080/health"),
         ("db.example.com:5432", "tcp://db.example.com:5432"),
         ("db.example.com:1433", "tcp://db.example.com:1433"),
         ("mail.example.com:587", "tcp://mail.example.com:587"),

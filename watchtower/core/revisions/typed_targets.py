@@ -34,6 +34,7 @@ _PORTS: Final = _TLS_PORTS | {
 }  # fmt: skip
 """The usual port of each scheme."""
 _NOT_WEB: Final = frozenset(_PORTS.values()) - {"80", "443"}
+_PLAIN_WEB_PORTS: Final = ("80", "3000", "5000", "8000", "8008", "8080")
 _WEB: Final = ("http", "https", "ws", "wss")
 _NAMES: Final = ("dns", "dns_zone", "domain", "route53")
 """The kinds whose target is a DNS name."""
@@ -159,5 +160,7 @@ def _scheme(kind: KindForm, address: _Address) -> str:
 
 def _web_scheme(address: _Address, plain: str) -> str:
     """With TLS, unless the address says otherwise."""
-    is_plain = address.scheme in ("http", "ws") or (address.scheme not in _WEB and address.port == "80")
+    is_plain = (
+        address.scheme in ("http", "ws") if address.scheme in _WEB else address.port in _PLAIN_WEB_PORTS
+    )
     return plain if is_plain else f"{plain}s"
