@@ -274,4 +274,6 @@ def test_the_feed_does_not_call_it_an_end_when_a_warning_gets_worse() -> None:
 def test_a_service_that_was_just_added_is_not_unknown_since_the_boot() -> None:
     made = world()
     made.turn(view=replace(made.snap.view, held_verdicts={}))
-    assert "no status yet · for 0 s" in _words(made, "/services/shop")
+    words = _words(made, "/services/shop")
+    assert "no status yet" in words
+    assert "no status yet · for" not in words

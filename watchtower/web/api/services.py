@@ -566,14 +566,16 @@ def _status_since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float
 
 
 def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
-    """When its open incident began, or else its status; 0.0 for a service that was always up."""
+    """When its open incident began, or else its status; 0.0 if it was always up, or has no status yet."""
     number = snap.state.service(service).incident
     incident = snap.state.incidents.get(number)
     if incident is not None and incident.is_open:
         return incident.since_wall
     if held.level is Level.UP:
         return incident.closed_wall if incident else snap.archive.closed_wall(number)
-    seen_here_s = 0.0 if held is NO_VERDICT else snap.now.boot - held.since_boot
+    if held is NO_VERDICT:
+        return 0.0
+    seen_here_s = snap.now.boot - held.since_boot
     return round(held.verdict.since_wall or snap.now.wall - seen_here_s)
 
 
