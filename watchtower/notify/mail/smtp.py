@@ -116,6 +116,7 @@ class Session(smtplib.SMTP):
 
     def deliver(self, sender: str, recipients: Sequence[Mailbox], compose: Compose, receipt: str) -> Ending:
         """Connect, send and disconnect. Failures of the server or the network never raise."""
+        compose(recipients)  # here, an error in the message cannot be mistaken for one of the network
         self._recorder.begin()
         began_s = time.monotonic()
         with contextlib.closing(self):
