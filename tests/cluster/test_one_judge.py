@@ -26,11 +26,12 @@ ENVIRON = {
     "SLACK_TOKENS": "hunter2/hunter2",
     "SMTP_USER": "hunter2",
 }
+CROWD = ",".join(f"a{number}@a.test" for number in range(51))
 TOLERATED = {
     "unknown_scheme": "notify: {chat: 'jsno://127.0.0.1/hunter2'}\n",
     "refused_token": "notify: {chat: 'slack://hunter2!/hunter2/hunter2'}\n",
     "unknown_option": "notify: {chat: 'json://127.0.0.1/?methd=PUT'}\n",
-    "two_recipients": "notify: {mail: 'mailto://127.0.0.1?from=w@a.test&to=a@a.test,b@a.test'}\n",
+    "too_many_recipients": f"notify: {{mail: 'mailto://127.0.0.1?from=w@a.test&to={CROWD}'}}\n",
 }
 """Earlier releases started with these."""
 INVALID = {path.stem: path.read_text() for path in sorted(BROKEN.glob("*.yaml"))} | TOLERATED

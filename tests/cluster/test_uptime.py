@@ -114,7 +114,8 @@ def test_all_peers_print_the_same_also_after_the_alerter_lost_its_disk(
         return texts.pop() if len(texts) == 1 else ""
 
     text = wait_for(one_text, 60, "the same output", 0.25)
-    assert ["new", "-", "-", "-", "-"] in [line.split() for line in text.splitlines()]
+    (new,) = (line for line in text.splitlines() if line.startswith("new "))
+    assert new.count("% so far") == 4
     for part in (refilled["windows"]["30d"]["percent"], "left (99.9% over 30d)", "is sample data"):
         assert part in text
     assert "did you mean `shop`" in printed(cluster, dead, "shp")
