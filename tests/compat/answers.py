@@ -125,6 +125,8 @@ class Answers:
             wish = {"matchers": [service], "for": "1h", "reason": "rewritten", "author": "Jane"}
             name = self._ask("POST", path, wish)["silence"]["id"]
             self._ask("GET", f"{path}/N", number=name)
+            if path.endswith("maintenance") and self._is_since_4:
+                wait_for(self._is_announced, 60, "the status page announces the maintenance")
             self._ask("DELETE", f"{path}/N", number=name)
         sent = self._ask("GET", "/api/v1/notifications")["notifications"]
         self._notification = sent[0]["id"]
@@ -143,6 +145,10 @@ class Answers:
         self._shop.configure("a")
         self._shop.start("a")
         self._shop.wait_ready(timeout_s=90)
+
+    def _is_announced(self) -> bool:
+        """True also if the release has no announcements."""
+        return self._ask("GET", "/status/public/status.json").get("announcements") != []
 
     def _note(self, facts: Facts) -> None:
         with self._noting:

@@ -87,8 +87,10 @@ def uptime(cluster: Cluster, peer: str, service: str) -> dict[str, Any]:
         if not as_of:
             return {}
         path = f"/api/v1/uptime/{service}?window=1h&at={as_of}"
-        first, *others = (ask(cluster, one, path) for one in cluster.names)
-        is_agreed = first["outages"] and all(other == first for other in others)
+        # A newer release may answer with further fields, so `peer` must not be newer than the others.
+        first = ask(cluster, peer, path)
+        others = (ask(cluster, one, path) for one in cluster.names)
+        is_agreed = first["outages"] and not any(any(differences(first, other, "")) for other in others)
         return {path: first} if is_agreed else {}
 
     return wait_for(agreed, 120, f"all peers know the same outage of {service}", every_s=0.5)

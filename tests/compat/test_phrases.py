@@ -108,6 +108,8 @@ MEANINGS = {
         "not told: caused by db (#1)": "caused by db (#1)",
         "3 of 3 peers see it down": "3 of 3 peers see it down",
     },
+    "is_partial": {"not delivered to jane@example.com: SMTP 550: no such user": True, "accepted": False},
+    "is_mail_id": {"<0123abcd@prod.watchtower.invalid>": True, "1712345678.000100": False},
     "is_restore": {"restored from a backup": True, "3 of 3 peers see it down": False},
     "mute_reason": {
         "in maintenance until 14:00 UTC": "maintenance",
