@@ -39,6 +39,7 @@ from watchtower.core.targets import HeartbeatTarget
 from watchtower.notify import cautions
 from watchtower.outbound import public_roots
 from watchtower.probes.kinds.http import NO_BODY, HttpTarget, reads_body
+from watchtower.probes.kinds.http.steps import names_in
 from watchtower.probes.kinds.redis import RedisTarget
 from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.kinds.tcp import TcpTarget
@@ -79,6 +80,7 @@ def warnings(settings: Settings) -> list[str]:
         *_service_counts(settings),
         *_expected_redirects(settings),
         *_missing_bodies(settings),
+        *_kept_values_in_conditions(settings),
         *_needed_responses(settings),
         *_unchecked_statuses(settings),
         *_trusted_sentinels(settings),
@@ -174,6 +176,15 @@ def _missing_bodies(settings: Settings) -> Iterator[str]:
             if fields:
                 what = f"{listed(list(fields), _NAMES_SHOWN_MAX)} cannot be tested, because {NO_BODY}"
                 yield f"services.{service.name}: {what}: remove `method`, or the condition."
+
+
+def _kept_values_in_conditions(settings: Settings) -> Iterator[str]:
+    for service in settings.services.values():
+        if isinstance(service.target, HttpTarget) and (steps := service.target.before):
+            kept = {name for step in steps for name, _ in step.keep}
+            lines = (*service.expect, *service.warn, *(line for step in steps for line in step.expect))
+            if any(kept & names_in(line.text) for line in lines):
+                yield f"services.{service.name}: {{{{}}}} is plain text in a condition, not a kept value."
 
 
 def _needed_responses(settings: Settings) -> Iterator[str]:

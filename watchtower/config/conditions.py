@@ -13,11 +13,13 @@ import ipaddress
 import re
 import warnings
 from collections.abc import Callable
-from typing import Final, TypeVar
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import keys
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
 from watchtower.core.probing.conditions import AGE_OPS, PATTERN_MAX, Clause, Condition, Value
@@ -133,6 +135,21 @@ class _Token(Struct, frozen=True):
             return reader(self.text)
         except InvalidValue as error:
             raise self.error(error.what, error.fix) from None
+
+
+class _ConditionType(keys.Value):
+    def parse(self, content: object, *_: object) -> Any:
+        if isinstance(content, dict):
+            fix = "put the whole line in quotes, as in 'body contains \"ok: true\"'"
+            raise InvalidValue("the `: ` turned this condition into a mapping", fix)
+        return super().parse(content)
+
+
+def condition_list(kind: str) -> keys.ListOf:
+    """The type of `expect` and `warn` for a probe of `kind`."""
+    return keys.ListOf(
+        _ConditionType(partial(parse_condition, kind=kind), "condition"), 50, single=(str, dict)
+    )
 
 
 def parse_condition(text: str, kind: str, *, is_strict: bool = False) -> Condition:

@@ -448,6 +448,9 @@ def _hide_variables(service: Service, tree: Tree) -> Service:
     entry = find(tree, ("services", service.name))
     selector = find(entry, ("url" if isinstance(entry, Table) and "url" in entry.entries else service.kind,))
     nodes = selector.items if isinstance(selector, Sequence) else (selector,)
+    nodes += tuple(
+        find(entry, ("before", at, "url")) for at in range(len(getattr(service.target, "before", ())))
+    )
     return replace(
         service,
         target=service.target.with_variables(value for node in nodes for value in _inserted(node)),

@@ -25,6 +25,7 @@ from watchtower.core.formatting import invisible, plural
 from watchtower.core.keys import JsonSchema, KeyPath
 from watchtower.errors import ConfigError
 from watchtower.probes import kinds
+from watchtower.probes.kinds.http.steps import STEPS_MAX
 
 HIDDEN: Final = "***"
 SHOWN_MAX: Final = 110
@@ -49,6 +50,7 @@ _LINE_KEY: Final = re.compile(r"\s*[A-Za-z0-9_][A-Za-z0-9._-]{0,62}:(?=\s|$)")
 _PATH_KEYS: Final = (
     *((*section, key) for section in ((), ("auth", "oauth2")) for key in ("ca", "cert", "key")),
     ("auth", "bearer_file"),
+    *(("before", index, "ca") for index in range(STEPS_MAX)),
     ("exec",),
     ("exec", 0),
 )

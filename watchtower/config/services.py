@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache, cached_property, partial
+from functools import cache, cached_property
 from importlib.util import find_spec
 from math import inf
 from typing import Any, Final
@@ -16,9 +16,10 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.conditions import parse_condition
+from watchtower.config.conditions import condition_list
 from watchtower.config.parts import PART_FIELDS, SERVICE_KEYS
 from watchtower.config.placement import PeersType, placed
+from watchtower.config.steps import BEFORE
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import (
     SYNONYMS,
@@ -28,7 +29,6 @@ from watchtower.core.keys import (
     Key,
     KeyPath,
     KnownValues,
-    ListOf,
     Section,
     Type,
     Value,
@@ -196,7 +196,7 @@ class Form(Section):
         own = (
             {}
             if is_url and kind.selector and not kind.url_takes_keys
-            else Section(kind.target, *kind.keys).keys
+            else Section(kind.target, *kind.keys, *([BEFORE] if kind.target is HttpTarget else [])).keys
         )
         self._target_fields = [key.field for key in own.values()]
         schemes = any_case(kind.schemes + kind.driver_schemes, then=":")
@@ -210,9 +210,7 @@ class Form(Section):
         keys = [*(own[name] for name in own if name in inherited), target]
         keys += (own[name] for name in own if name not in inherited)
         if kind.probe:
-            conditions = ListOf(
-                _ConditionType(partial(parse_condition, kind=kind.name), "condition"), 50, single=(str, dict)
-            )
+            conditions = condition_list(kind.name)
             keys += [
                 Key(
                     conditions,
@@ -260,14 +258,6 @@ class Form(Section):
                 f"`{name}` belongs to {which} services, but this one is {kind.name}", "remove it"
             )
         return super().unknown(name)
-
-
-class _ConditionType(Value):
-    def parse(self, content: object, *_: object) -> Any:
-        if isinstance(content, dict):
-            fix = "put the whole line in quotes, as in 'body contains \"ok: true\"'"
-            raise InvalidValue("the `: ` turned this condition into a mapping", fix)
-        return super().parse(content)
 
 
 _form = cache(Form)

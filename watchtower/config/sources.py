@@ -42,6 +42,7 @@ from watchtower.core.keys import InvalidValue, KeyPath
 from watchtower.core.secret import Insertion, Secret
 from watchtower.core.settings import HOST_KEYS
 from watchtower.errors import ConfigError
+from watchtower.probes.kinds.http.steps import is_in_json_string, json_escaped, looks_like_json
 
 SECRET_FILE_BYTES_MAX: Final = 65_536
 _REFERENCE: Final = re.compile(r"\$\$\{|\$\{([^{}]*)\}|\$\{")
@@ -275,7 +276,8 @@ class Expansion:
     """Expands `${VAR}`, `${VAR:-default}` and `${file:/path}` in scalars; `$${` is a literal `${`.
 
     Inserted text is never parsed as YAML and never appears in `problems`. In the user info of a URL it is
-    escaped, or part of a password could be taken for the host and sent to DNS. `folders` are those of the
+    escaped, or part of a password could be taken for the host and sent to DNS. It is also escaped in the
+    strings of a step's JSON body. `folders` are those of the
     source files, where relative paths start. `check` raises InvalidValue for a file or variable that must
     not be inserted outside LOCAL_KEYS. `running` has the values that stand in for empty or unreadable files.
     """
@@ -320,6 +322,7 @@ class Expansion:
         plain = _blanked(written)
         info = _USER_INFO.match(plain)
         escape = escaped if info and ":" in info[1] else escaped_login
+        is_json_of_step = path[::2] == ("services", "before", "body") and looks_like_json(plain)
 
         def value(match: re.Match[str]) -> str:
             found = self._value(match, self._folders[file], path)
@@ -328,6 +331,8 @@ class Expansion:
                 found = found.removeprefix(_BOM).rstrip("\r\n")
             if not found and ":-" not in match[0]:
                 self.empty.append((path, match[0]))
+            if is_json_of_step and is_in_json_string(plain[: match.start()]):
+                return json_escaped(found)
             if _PASSWORD_OPTION.fullmatch(plain, 0, match.start()):
                 return escaped(found).replace("&", "%26")
             return escape(found) if info and match.end() <= info.end(1) and match[0] != "$${" else found

@@ -125,6 +125,10 @@ class Target:
         """The path of a file whose content each probe sends, if any."""
         return ""
 
+    def shared_login(self) -> str:
+        """A text that is the same for services that can share a login, so that one worker probes them."""
+        return ""
+
     def status_check(self) -> StatusCheck | None:
         """The check that `expect` replaces; None if an error in the response always fails the probe."""
         return None
@@ -164,7 +168,7 @@ def url_endpoint(url: str) -> tuple[str, int] | None:
 class PemFiles(NamedTuple):
     """The values of `ca`, `cert` and `key` in the section `at` of a service."""
 
-    at: tuple[str, ...]
+    at: tuple[str | int, ...]
     ca: str
     cert: str
     key: str

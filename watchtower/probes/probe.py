@@ -180,7 +180,20 @@ class ProbeRun:
     def mask(self, secrets: Iterable[str]) -> None:
         """Mask these in the result too."""
         added = (one for one in secrets if len(one) >= SECRET_MIN)
-        self.secrets = tuple(sorted((*self.secrets, *added), key=len, reverse=True))
+        self.secrets = tuple(sorted(dict.fromkeys((*self.secrets, *added)), key=len, reverse=True))
+
+    def restart_timings(self) -> None:
+        """Count what has happened so far as overhead."""
+        self.overhead_s += self.elapsed_s()
+        self.phase, self.redirect_note, self._spent_s = "", "", {}
+
+    def adopt(self, auxiliary: ProbeRun) -> None:
+        """Take the secrets of an auxiliary run that can fail the probe, and what excuses its failure."""
+        self.mask(auxiliary.secrets)
+        self.lookup_s += auxiliary.lookup_s
+        self.is_lookup_unanswered |= auxiliary.is_lookup_unanswered
+        if auxiliary.local_error:
+            self.local_error, self.is_shortage_shared = auxiliary.local_error, auxiliary.is_shortage_shared
 
     async def wait_for_file(self, reads: Jobs[_Key], key: _Key) -> Future[None]:
         """Run a read in a thread, and wait briefly for it as overhead. A read that hangs is not done."""
@@ -267,9 +280,9 @@ CURRENT: Final[ContextVar[ProbeRun | None]] = ContextVar("watchtower_probe", def
 
 
 @contextmanager
-def auxiliary_run(clock: Clock, budget_s: float) -> Iterator[ProbeRun]:
+def auxiliary_run(clock: Clock, budget_s: float, expect: tuple[Condition, ...] = ()) -> Iterator[ProbeRun]:
     """Make a separate ProbeRun current, for a request that must not count in the probe's timings."""
-    run = ProbeRun(clock, clock.now().boot + budget_s)
+    run = ProbeRun(clock, clock.now().boot + budget_s, expect)
     token = CURRENT.set(run)
     try:
         yield run

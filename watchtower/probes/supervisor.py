@@ -168,7 +168,8 @@ def _worker_of(service: Service, count: int) -> int:
     """The worker that probes a service; the same in every process."""
     if count == 1:
         return 0
-    name = service.kind if kinds.get(service.kind).stores_answers else service.name
+    stores_answers = kinds.get(service.kind).stores_answers
+    name = service.kind if stores_answers else service.target.shared_login() or service.name
     return int.from_bytes(hashlib.blake2b(name.encode(), digest_size=8).digest()) % count
 
 

@@ -19,7 +19,10 @@ from watchtower.core.values import FLAG
 from watchtower.revisions.channel_edits import MAIL_MODES
 from watchtower.revisions.service_edits import masked_content
 
-_LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
+_LEFT_OUT: Final = frozenset(
+    {*SERVICE_KEYS, "enabled", "formerly", "confirm.peers", "before", "login_reuse", "login_retry"}
+    - {"needs"}
+)
 """Forms omit the keys that only the audit reads, that have their own button, or that fit no field."""
 _CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)| \(\[how\]\([^)]*\)\)")
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")

@@ -17,10 +17,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote, urljoin, urlsplit
+from urllib.parse import quote, unquote, urljoin, urlsplit
 
 import msgspec
 import pycurl
+from msgspec import Struct
 from yarl import URL
 
 from watchtower.core.addresses import is_address
@@ -28,8 +29,9 @@ from watchtower.core.formatting import without_secrets
 from watchtower.core.secret import Secret
 from watchtower.probes.failures import LocalError, ProtocolError, TruncatedError, headers_too_large
 from watchtower.probes.kinds.http import HttpTarget
+from watchtower.probes.net.body import Body
 from watchtower.probes.net.certificates import CIPHERS, LEGACY_CIPHERS, Certificate, Roots
-from watchtower.probes.net.curl import ENOUGH, Easy, Option
+from watchtower.probes.net.curl import ENOUGH, Easy, Headers, Option
 from watchtower.probes.probe import format_address
 
 if TYPE_CHECKING:
@@ -164,14 +166,16 @@ class HttpRequest:
         return copy
 
     def with_cookies(self, cookies: Cookies) -> HttpRequest:
-        """A copy with the cookies that earlier redirects have set."""
+        """A copy with the cookies that earlier responses have set, for one probe."""
         configured = "; ".join(value for name, value in self.headers if name == "Cookie")
         wanted = cookies.header(str(self.url), configured)
         if wanted == configured:
             return self
-        return self._with(
+        copy = self._with(
             (*((name, value) for name, value in self.headers if name != "Cookie"), ("Cookie", wanted))
         )
+        self.uses += 1
+        return copy
 
     def _with(self, headers: tuple[tuple[str, str], ...]) -> HttpRequest:
         copy = HttpRequest(
@@ -208,8 +212,41 @@ class HttpRequest:
         return self.target.ca or self.roots.file
 
 
-@lru_cache(maxsize=_TARGETS_MAX)
-def first_request(target: HttpTarget, roots: Roots, user_agent: str) -> HttpRequest:
+class HttpResponse(Struct, frozen=True, kw_only=True):
+    """The last response of a redirect chain, with a decompressed, bounded body.
+
+    `logins` are the authentication schemes that a 401 offers.
+    `certificate` is the last one presented; its `weakest` is the first to expire on any hop.
+    """
+
+    status: int
+    version: str
+    headers: Headers
+    body: Body
+    certificate: Certificate | None
+    request: HttpRequest
+    logins: tuple[str, ...] = ()
+
+
+class Visit(Struct, frozen=True):
+    """A request in a session, which has these cookies and `kept` values."""
+
+    request: HttpRequest
+    cookies: Cookies
+    kept: Sequence[str]
+
+    def check_redirect(self, step: HttpRequest) -> None:
+        """Raise ProtocolError if the URL of a redirect would carry a kept value to another host."""
+        url = str(step.url)
+        # A URL to return to is encoded once more.
+        forms = (url, unquote(url), unquote(unquote(url)))
+        if step.host != self.request.host and any(value in form for value in self.kept for form in forms):
+            raise ProtocolError(
+                f"redirects to {step.host} with a kept value in the URL, which is not followed"
+            )
+
+
+def new_request(target: HttpTarget, roots: Roots, user_agent: str) -> HttpRequest:
     """The request that a probe of `target` starts with."""
     named = {"User-Agent": user_agent, "Accept-Encoding": "identity"}
     named |= {"Content-Type": _content_type(target.body)} if target.body and target.method != "HEAD" else {}
@@ -224,6 +261,9 @@ def first_request(target: HttpTarget, roots: Roots, user_agent: str) -> HttpRequ
         is_own=True,
         mark=_empty_query_mark(target.url),
     )
+
+
+first_request: Final = lru_cache(maxsize=_TARGETS_MAX)(new_request)
 
 
 def _content_type(body: str) -> str:
@@ -396,7 +436,7 @@ def _uses_openssl() -> bool:
 
 
 class Cookies:
-    """Cookies set by the redirects of one probe. The jar is imported on first use, which is rare."""
+    """The cookies of one probe, or of one session. The jar is imported on first use, which is rare."""
 
     def __init__(self) -> None:
         self._jar: CookieJar | None = None
@@ -413,6 +453,14 @@ class Cookies:
             self._jar = CookieJar(DefaultCookiePolicy(strict_ns_domain=exact))
         answer: Any = _JarResponse(lines)
         self._jar.extract_cookies(answer, _jar_request(url))
+
+    def items(self) -> list[tuple[str, str]]:
+        """The name and value of every cookie."""
+        return [(one.name, one.value or "") for one in self._jar or ()]
+
+    def is_full(self) -> bool:
+        """Whether there are more cookies than a browser keeps for a site."""
+        return len(self._jar or ()) > _COOKIES_MAX
 
     def header(self, url: str, configured: str) -> str:
         """The `Cookie` header for `url`: the configured cookies merged with the stored ones."""

@@ -29,9 +29,10 @@ from watchtower.probes.failures import FAILURES, ProtocolError, failure
 from watchtower.probes.kinds.domain import DomainTarget, rdap
 from watchtower.probes.kinds.domain.registration import DAY_S, PAUSE_MAX_S, Registration
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.kinds.http.probe import HttpResponse, fetch
+from watchtower.probes.kinds.http.probe import fetch
 from watchtower.probes.net.body import EVALUATED_BYTES_MAX
 from watchtower.probes.net.charsets import text_of
+from watchtower.probes.net.http import HttpResponse
 from watchtower.probes.probe import auxiliary_run
 from watchtower.supervision import TaskSupervisor
 

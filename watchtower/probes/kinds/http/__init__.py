@@ -9,7 +9,7 @@ import base64
 import binascii
 import contextlib
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Final, Self
 from urllib.parse import unquote, urlsplit
 
@@ -28,6 +28,7 @@ from watchtower.core.values import (
     HEADER_VALUE,
     PEM_FILE,
     count,
+    duration,
     line,
     one_of,
     parse_flag,
@@ -35,11 +36,11 @@ from watchtower.core.values import (
     read_header_name,
 )
 from watchtower.probes.kind import BODY, CERTIFICATE, IP, JSON, REACHABLE, STATUS, Field, ProbeKind, times
+from watchtower.probes.kinds.http.steps import Step, names_in
 
-Headers = Annotated[
-    tuple[tuple[str, Secret], ...],
-    Key(MapOf(HEADER_VALUE, 50, check_name=read_header_name), "request headers; values are never shown"),
-]
+HEADERS: Final = MapOf(HEADER_VALUE, 50, check_name=read_header_name)
+Headers = Annotated[tuple[tuple[str, Secret], ...], Key(HEADERS, "request headers; values are never shown")]
+METHOD: Final = one_of("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 
 _PROXIES: Final = {"http": "http", "https": "https", "socks5": "socks5h", "socks5h": "socks5h"}
 """Proxy schemes and their names in libcurl. The proxy always resolves host names."""
@@ -63,6 +64,7 @@ _PUBLIC_PARTS: Final = {
 """Other values of these headers can be passwords: S3 accepts one in Referer, and Sanic in Forwarded."""
 _HEADER: Final = re.compile(r"header\.[A-Za-z0-9!#$%&'*+.^_`|-]{1,80}")
 _HEALTH_STATES: Final = "[`up`, `degraded`, `down`, `unknown`](health-endpoints.md#conditions)"
+_WITH_USER: Final = ("basic", "digest")
 _PASSWORD: Final = Key(HEADER_VALUE, "never shown", name="password", required=True, secret=True)
 NO_BODY: Final = "a response to HEAD has no body"
 SYSTEM_CA: Final = "system"
@@ -102,7 +104,7 @@ class OAuth2(Struct, frozen=True, kw_only=True):
     ca: Annotated[
         str,
         Key(
-            Value(read_token_ca, f"absolute path, or {SYSTEM_CA}"),
+            OTHER_CA,
             "PEM file with the authorities to trust for `token_url`",
             unset="the service's",
             secret=True,
@@ -140,18 +142,17 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
     """A request to an http:// or https:// URL. Port 0 in `address` means the port of the URL."""
 
     url: str
-    method: Annotated[
-        str, Key(one_of("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"), "request method")
-    ] = "GET"
+    method: Annotated[str, Key(METHOD, "request method")] = "GET"
     headers: Headers = ()
     body: Annotated[str, Key(Value(read_body, "text, up to 64 KiB"), "request body", secret=True)] = ""
     follow_redirects: Annotated[
-        int,
-        Key(
-            Value(read_redirects, "0 to 20, or true, false"),
-            "how many redirects to follow; `true` is 5, `false` is 0",
-        ),
+        int, Key(REDIRECT_COUNT, "how many redirects to follow; `true` is 5, `false` is 0")
     ] = 5
+    before: tuple[Step, ...] = ()
+    login_reuse_s: Annotated[float, Key(duration(0, 86_400), "how long the login of `before` is reused")] = (
+        300.0
+    )
+    login_retry_s: Annotated[float, Key(duration(1, 86_400), "pause after it was refused")] = 600.0
     login_page: Annotated[
         str,
         Key(
@@ -235,6 +236,24 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
             yield "http_version", "HTTP/3 is always over TLS", "write https://"
         if keys.get("http_version") == "3" and "proxy" in keys:
             yield "http_version", "HTTP/3 does not work through a proxy", "remove one of the two"
+        yield from self._step_conflicts(keys)
+
+    def _step_conflicts(self, keys: Keys) -> Iterator[Conflict]:
+        if "before" not in keys:
+            for name in ("login_reuse", "login_retry"):
+                if f"{name}_s" in keys:
+                    yield name, "this key needs `before`", "add the steps of the login, or remove the key"
+            return
+        auth = keys.get("auth", {})
+        texts = {"url": self.url, "body": keys.get("body", "")}
+        texts |= {f"headers.{name}": value.reveal() for name, value in keys.get("headers", ())}
+        if "bearer" in auth:
+            texts["auth.bearer"] = auth["bearer"].reveal()
+        yield from placeholder_conflicts(texts, keys["before"])
+        logins = {f"auth.{how}": (auth[how][0], auth[how][1].reveal()) for how in auth.keys() & _WITH_USER}
+        for key, parts in (logins | {"url": tuple(header_secrets(self.headers))}).items():
+            if any(map(names_in, parts)):
+                yield key, "a kept value cannot be a user or a password", "put it into a header"
 
     def endpoint(self) -> tuple[str, int] | None:
         """The host and port to connect to. `address` overrides the URL."""
@@ -269,12 +288,19 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
         return replace(client, ca="" if client.ca == SYSTEM_CA else client.ca or self.ca)
 
     def pem_files(self) -> Iterator[PemFiles]:
-        """The files for the service, and those for its token endpoint."""
+        """The files for the service, and those for its token endpoint and its steps."""
         yield from super().pem_files()
         if (client := self.oauth2) is not None:
             yield PemFiles(
                 ("auth", "oauth2"), "" if client.ca == SYSTEM_CA else client.ca, client.cert, client.key
             )
+        for index, step in enumerate(self.before):
+            if step.ca not in ("", SYSTEM_CA):
+                yield PemFiles(("before", index), step.ca, "", "")
+
+    def shared_login(self) -> str:
+        """The URL of the first step, without its query."""
+        return self.before[0].url.partition("?")[0] if self.before else ""
 
     def token_file(self) -> str:
         """The value of `auth.bearer_file`."""
@@ -313,6 +339,17 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
 def reads_body(clause: Clause) -> bool:
     """Whether the clause tests the body of the response."""
     return clause.field == "body" or clause.field.startswith(("json", "health"))
+
+
+def placeholder_conflicts(texts: Mapping[str, str], earlier: Sequence[Step]) -> Iterator[Conflict]:
+    """The keys in `texts` that use a value which no `earlier` step keeps, or use one as the host."""
+    kept = sorted({name for step in earlier for name, _ in step.keep})
+    fix = f"the kept values are: {', '.join(kept)}" if kept else "add `keep:` to an earlier step"
+    for key, text in texts.items():
+        if names_in(text).difference(kept):
+            yield key, "no earlier step keeps the value in {{}}", fix
+        elif key.lower() == "headers.host" and names_in(text):
+            yield key, "a kept value cannot be a host", "write the name"
 
 
 def authorization_conflicts(keys: Keys) -> Iterator[Conflict]:
@@ -382,11 +419,15 @@ def read_token_url(text: str) -> str:
 
 
 def read_token_ca(text: str) -> str:
-    """The authorities of a token endpoint."""
+    """The authorities of a token endpoint or a step."""
     try:
         return text if text == SYSTEM_CA else read_file(text)
     except InvalidValue as error:
         raise InvalidValue(error.what, f"name a PEM file, or write {SYSTEM_CA}") from None
+
+
+REDIRECT_COUNT: Final = Value(read_redirects, "0 to 20, or true, false")
+OTHER_CA: Final = Value(read_token_ca, f"absolute path, or {SYSTEM_CA}")
 
 
 def read_proxy(text: str) -> Secret:

@@ -27,6 +27,8 @@ _PARAMETERS: Final = re.compile(
 )
 """Those of OAuth and SAML, and the usual names of the address to return to."""
 _PASSWORD_FIELD: Final = re.compile(rb"""<input\s[^<>]{0,500}?type\s*=\s*["']?password""", re.IGNORECASE)
+_INPUT: Final = re.compile(rb"<input\s[^<>]{0,2000}", re.IGNORECASE)
+_NAME: Final = re.compile(rb"""\sname\s*=\s*["']?([^\s"']+)""", re.IGNORECASE)
 _HEADING: Final = re.compile(
     rb"(?:\A|<(?:title|body|h1)[^<>]{0,200}>)[^<]{0,100}?\b(?:sign|log)[ -]?(?:in|on)\b", re.IGNORECASE
 )
@@ -51,7 +53,7 @@ class LoginWatch:
         before, self._url, self._has_moved = self._url, url, False
         if _is_same_site(self._home, url):
             self._home, self.host, self._is_sent_away = url, "", False
-        elif self.host or _leads_to_login(self._home, url):
+        elif self.host or leads_to_login(self._home, url):
             self.host = url.raw_host or ""
         elif status in _PERMANENT:
             self._has_moved = _is_same_site(self._home, before)
@@ -74,8 +76,14 @@ def _is_same_site(home: URL, url: URL) -> bool:
     return len(names) == 1 and (home.port == url.port or home.scheme != url.scheme)
 
 
-def _leads_to_login(home: URL, url: URL) -> bool:
-    """What `home` has too says nothing: a site keeps its path and query when it moves."""
+def password_fields(body: bytes) -> set[str]:
+    """The names of the password fields of a page."""
+    tags = filter(_PASSWORD_FIELD.match, _INPUT.findall(body))
+    return {name[1].decode(errors="replace") for tag in tags if (name := _NAME.search(tag))}
+
+
+def leads_to_login(home: URL, url: URL) -> bool:
+    """Whether `url` looks like a login. What `home` has too says nothing: a moved site keeps its path."""
     if url.query.get("prompt") == "none":  # OpenID Connect then returns without a page
         return False
     added = [(name, value) for name, value in url.query.items() if name not in home.query]

@@ -39,7 +39,7 @@ from watchtower.probes.failures import (
 from watchtower.probes.kinds.http import NO_BODY, SERVER_ERRORS, SYSTEM_CA, HttpTarget, health, reads_body
 from watchtower.probes.kinds.http.login import LoginWatch
 from watchtower.probes.net import tls
-from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX, Body
+from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX
 from watchtower.probes.net.certificate_cache import usable_for_s
 from watchtower.probes.net.certificates import (
     BY_DATE,
@@ -52,14 +52,16 @@ from watchtower.probes.net.certificates import (
 )
 from watchtower.probes.net.charsets import Decoder
 from watchtower.probes.net.connection import Resolver, try_each
-from watchtower.probes.net.curl import ENOUGH, SLOW_AFTER_S, Easy, Headers, sent_certificate
+from watchtower.probes.net.curl import ENOUGH, SLOW_AFTER_S, Easy, sent_certificate
 from watchtower.probes.net.http import (
     REDIRECTS,
     Cookies,
     HandshakeError,
     HttpRequest,
+    HttpResponse,
     HungUpError,
     VerificationError,
+    Visit,
     client_cert_expired,
     error_of,
     first_request,
@@ -111,25 +113,28 @@ _VERSIONS: Final = {
 }
 
 
-class HttpResponse(Struct, frozen=True, kw_only=True):
-    """The last response of a redirect chain, with a decompressed, bounded body.
-
-    `logins` are the authentication schemes that a 401 offers.
-    `certificate` is the last one presented; its `weakest` is the first to expire on any hop.
-    """
-
-    status: int
-    version: str
-    headers: Headers
-    body: Body
-    certificate: Certificate | None
-    request: HttpRequest
-    logins: tuple[str, ...] = ()
-
-
 async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Request the URL. Without `expect`, a status of 2xx or 3xx succeeds."""
+    if target.before:
+        from watchtower.probes.kinds.http import sessions  # noqa: PLC0415 - few services have steps
+
+        return await sessions.probe(target, tools, run, _visit)
     return await observe(fetch(target, tools, run), target, tools, run)
+
+
+async def _visit(
+    visit: Visit, tools: Tools, run: ProbeRun, body_max: int
+) -> tuple[Observation, HttpResponse | None]:
+    """Make a request of a session. There is no response if TLS fails. Raises FAILURES."""
+    target, answer = visit.request.target, None
+
+    async def fetching() -> HttpResponse:
+        nonlocal answer
+        answer = await fetch(target, tools, run, body_max=body_max, visit=visit)
+        return answer
+
+    observed = await observe(fetching(), target, tools, run)
+    return observed, answer
 
 
 async def observe(
@@ -216,13 +221,18 @@ async def fetch(
     *,
     body_max: int = BODY_BYTES_MAX,
     stays_on_host: bool = False,
+    visit: Visit | None = None,
 ) -> HttpResponse:
     """Follow redirects and return the last response. Raises FAILURES.
 
-    With `stays_on_host`, a redirect to another host is the last response.
+    With `stays_on_host`, a redirect to another host is the last response. A `visit` brings the first
+    request, and keeps the cookies.
     """
-    request = await _authorized(first_request(target, tools.roots, tools.user_agent), tools, run)
-    cookies = Cookies()
+    first = visit.request if visit else first_request(target, tools.roots, tools.user_agent)
+    # The cookies are added to a copy for each hop, so that one which a redirect has deleted is not sent on.
+    bare = await _authorized(first, tools, run)
+    cookies = visit.cookies if visit else Cookies()
+    request = bare.with_cookies(cookies) if visit else bare
     shown = None
     login = LoginWatch(request.url) if target.login_page == "unknown" else None
     for _ in range(target.follow_redirects + 1):
@@ -240,17 +250,22 @@ async def fetch(
             status = easy.getinfo(pycurl.RESPONSE_CODE)
             is_redirect = target.follow_redirects and status in REDIRECTS
             location = easy.response.headers().location() if is_redirect else ""
-            step = redirected(request, status, location, stays_on_host=stays_on_host)
+            if visit or location:
+                cookies.take(str(request.url), easy.response.headers().all("set-cookie"))
+            if visit:
+                run.mask(value for _, value in cookies.items())
+            step = redirected(bare, status, location, stays_on_host=stays_on_host)
             if step is None:
                 answer = _answer(request, easy, status, shown, is_whole=is_whole)
                 if login:
                     login.answered(status, answer.body.raw)
                     run.login_host = login.host
                 return answer
-            cookies.take(str(request.url), easy.response.headers().all("set-cookie"))
         finally:
             tools.engine().release(easy)
-        request = step.with_cookies(cookies)
+        if visit:
+            visit.check_redirect(step)
+        bare, request = step, step.with_cookies(cookies)
         if login:
             login.redirected(status, request.url)
             run.login_host = login.host

@@ -18,6 +18,7 @@ from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.targets import PeerTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.http import probe as http
+from watchtower.probes.net.http import HttpResponse
 from watchtower.probes.probe import Failure, Observation, ProbeRun
 from watchtower.probes.tools import Tools
 
@@ -48,7 +49,7 @@ async def probe(target: PeerTarget, tools: Tools, run: ProbeRun) -> Observation:
     return Observation(text=f"ready in {milliseconds(run.elapsed_s())}", facts=facts, kept=kept)
 
 
-def _document(answer: http.HttpResponse) -> dict[object, object]:
+def _document(answer: HttpResponse) -> dict[object, object]:
     """The JSON object in the response, or {}."""
     try:
         document = msgspec.json.decode(answer.body.raw)
@@ -66,7 +67,7 @@ def _pairs(document: Mapping[object, object], key: str, valid: re.Pattern[str], 
     return {key: " ".join(pairs)} if all(map(valid.fullmatch, pairs)) else {}
 
 
-def _unready(answer: http.HttpResponse) -> Failure:
+def _unready(answer: HttpResponse) -> Failure:
     """The failure for a status other than 200. Only a health document shows that the peer is alive."""
     document = _document(answer)
     if answer.status != 503 or document.get("status") != "fail":

@@ -39,7 +39,7 @@ from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.http import probe as http
 from watchtower.probes.net.authoritative import missing_route
 from watchtower.probes.net.body import BODY_BYTES_MAX
-from watchtower.probes.net.http import REDIRECTS, redirected
+from watchtower.probes.net.http import REDIRECTS, HttpResponse, redirected
 from watchtower.probes.probe import CURRENT, Observation, ProbeRun
 from watchtower.probes.prober import run_probe
 from watchtower.probes.tools import Tools
@@ -167,7 +167,7 @@ def _check_target(request: CheckRequest, address: str) -> _Target:
     )
 
 
-def _is_forwarded(answer: http.HttpResponse) -> bool:
+def _is_forwarded(answer: HttpResponse) -> bool:
     with contextlib.suppress(ProtocolError):
         if step := redirected(answer.request, answer.status, answer.headers.location()):
             return not step.is_own and step.url.path in (answer.request.url.path, "/")
@@ -181,7 +181,7 @@ class _Exchange(Struct):
     warn: tuple[Condition, ...] = ()
     body_max: int = BODY_BYTES_MAX
     run: ProbeRun | None = None
-    answer: http.HttpResponse | None = None
+    answer: HttpResponse | None = None
 
     async def send(self, target: _Target, address: str, tools: Tools, deadline_boot: float) -> Response:
         """Probe `target` at `address`."""
@@ -215,7 +215,7 @@ class _Exchange(Struct):
             return await tcp.probe(target, tools, run)
         return await http.observe(self._fetch(target, tools, run), target, tools, run)
 
-    async def _fetch(self, target: HttpTarget, tools: Tools, run: ProbeRun) -> http.HttpResponse:
+    async def _fetch(self, target: HttpTarget, tools: Tools, run: ProbeRun) -> HttpResponse:
         self.answer = await http.fetch(target, tools, run, body_max=self.body_max, stays_on_host=True)
         return self.answer
 

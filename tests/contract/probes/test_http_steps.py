@@ -1,0 +1,517 @@
+"""Requests in `before`: against a real Django, and against a shop that misbehaves on request."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import secrets
+import subprocess
+import sys
+from urllib.parse import quote
+
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+from support.ports import free_port
+from support.probes.probing import DEADLINES_S, PATIENCE_S
+from support.servers.django_site import PASSWORD, django_site
+from support.servers.targets import Authority, HttpServer, http
+
+from watchtower.clock import SystemClock
+from watchtower.config.loader import load
+from watchtower.core.model import Opinion, ResultKind
+from watchtower.probes.prober import Prober
+from watchtower.probes.proof import Proof
+from watchtower.probes.supervisor import _worker_of
+from watchtower.probes.track import Track
+
+UP, DOWN = Opinion.UP, Opinion.DOWN
+RETRIED = "; the login is retried every 10m"
+
+
+class Peer:
+    """The prober of one peer, with a clock that a test can move on."""
+
+    def __init__(self, folder, services):
+        self.file = folder / "watchtower.yaml"
+        self.file.write_text(json.dumps({"services": services}))
+        self.services = load(self.file, peer=None, environ={"PASSWORD": PASSWORD}).services
+        self.ahead_s = 0.0
+        self.prober = Prober(self, "a", lambda _: True)
+
+    def now(self):
+        now = SystemClock().now()
+        return replace(now, boot=now.boot + self.ahead_s)
+
+    async def probe(self, name="orders", *, after_s=0.0, timeout_s=PATIENCE_S):
+        self.ahead_s += after_s
+        return await self.prober.probe(self.services[name], self.now().boot + timeout_s)
+
+    async def says(self, name="orders", **timing):
+        result = await self.probe(name, **timing)
+        return result.text if result.opinion is not UP else "up"
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        await self.prober.close()
+
+
+class Shop:
+    """A login that gives out tokens, and orders for those who have one. `answers` replace a path's own."""
+
+    def __init__(self):
+        self.port, self.tokens, self.answers, self.requests = free_port(), [], {}, []
+        self.url = f"http://127.0.0.1:{self.port}"
+
+    async def __aenter__(self):
+        self._runner = web.ServerRunner(web.Server(self._answer, handler_cancellation=True))
+        await self._runner.setup()
+        await web.TCPSite(self._runner, "127.0.0.1", self.port).start()
+        return self
+
+    async def __aexit__(self, *_):
+        await self._runner.cleanup()
+
+    async def _answer(self, request):
+        body = await request.text()
+        self.requests.append((request, body))
+        if answer := self.answers.get(request.path):
+            given = answer(request)
+            return await given if asyncio.iscoroutine(given) else given
+        if request.path == "/login":
+            assert json.loads(body) == {"user": "probe", "password": PASSWORD}
+            self.tokens.append(secrets.token_hex(8))
+            return web.json_response({"access_token": self.tokens[-1]})
+        is_known = request.headers.get("Authorization", "").removeprefix("Bearer ") in self.tokens
+        return web.json_response({"orders": [1]}) if is_known else web.Response(status=401)
+
+    @property
+    def logins(self):
+        return sum(request.path == "/login" for request, _ in self.requests)
+
+    def service(self, step=None, **keys):
+        login = {
+            "url": f"{self.url}/login",
+            "method": "POST",
+            "body": '{"user": "probe", "password": "${PASSWORD}"}',
+            "keep": {"token": "json.access_token"},
+        }
+        return {
+            "url": f"{self.url}/orders",
+            "headers": {"Authorization": "Bearer {{token}}"},
+            "before": [login | (step or {})],
+            "expect": ["status == 200", "length(json.orders) > 0"],
+            **keys,
+        }
+
+
+def status(code, **keys):
+    return lambda _: web.Response(status=code, **keys)
+
+
+@pytest.fixture
+def scene(tmp_path):
+    """Runs `story(shop, peer)`. `services(shop)` are the peer's; by default the shop's orders."""
+
+    def play(story, services=lambda shop: {"orders": shop.service()}):
+        async def run():
+            async with Shop() as shop, Peer(tmp_path, services(shop)) as peer:
+                await story(shop, peer)
+
+        asyncio.run(run())
+
+    return play
+
+
+# ---- The life of a login
+
+
+def test_a_login_is_reused_for_five_minutes(scene):
+    async def story(shop, peer):
+        assert [await peer.says(after_s=wait_s) for wait_s in (0, 140, 140)] == ["up"] * 3
+        assert shop.logins == 1
+        assert (await peer.says(after_s=30), shop.logins) == ("up", 2)
+
+    scene(story)
+
+
+def test_without_reuse_each_probe_logs_in(scene):
+    async def story(shop, peer):
+        assert ([await peer.says() for _ in range(3)], shop.logins) == (["up"] * 3, 3)
+
+    scene(story, lambda shop: {"orders": shop.service(login_reuse="0s")})
+
+
+def test_an_expired_session_is_never_a_failure(scene):
+    async def story(shop, peer):
+        for _ in range(5):
+            assert await peer.says() == "up"
+            shop.tokens.clear()
+        assert shop.logins == 5
+
+    scene(story)
+
+
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (status(401), "HTTP 401"),
+        (status(429), "HTTP 429"),
+        (
+            lambda _: web.json_response({"access_token": None}),
+            "HTTP 200, but no value for `token`: json.access_token is missing or empty",
+        ),
+    ],
+)
+def test_a_refused_login_is_down_and_waits_ten_minutes(scene, answer, reason):
+    async def story(shop, peer):
+        assert await peer.says() == "up"
+        shop.answers["/login"] = answer
+        said = {await peer.says(after_s=wait_s) for wait_s in (301, 1, *[30] * 19)}
+        assert (said, shop.logins) == ({f"step 1, POST /login: {reason}{RETRIED}"}, 2)
+        del shop.answers["/login"]
+        assert await peer.says(after_s=30) == "up"
+
+    scene(story)
+
+
+def test_a_repeated_refusal_does_not_show_that_the_network_works(scene):
+    async def story(shop, peer):
+        shop.answers["/login"] = status(401)
+        results = [await peer.probe(), await peer.probe()]
+        proof, track = Proof(), Track(peer.services["orders"], 0.0)
+        for now_boot, result in enumerate(results, start=1):
+            track.take(result, now_boot)
+            proof.take(replace(result, facts={"ip": "192.0.2.1"}), track, now_boot)
+        assert (track.opinion, proof.has_answer_since(1), proof.has_answer_since(2)) == (DOWN, True, False)
+
+    scene(story)
+
+
+@pytest.mark.parametrize("code", [404, 500, 503])
+def test_a_broken_login_recovers_with_the_next_probe(scene, code):
+    async def story(shop, peer):
+        shop.answers["/login"] = status(code)
+        assert await peer.says() == f"step 1, POST /login: HTTP {code}"
+        del shop.answers["/login"]
+        assert await peer.says(after_s=1) == "up"
+
+    scene(story)
+
+
+def test_a_refusal_that_looks_like_success_is_not_retried_fast(scene):
+    """Twelve services share the login, which answers 200 and keeps nothing."""
+    names = [f"page{number}" for number in range(12)]
+
+    async def story(shop, peer):
+        shop.answers["/login"] = lambda _: web.json_response({"ok": False})
+        said = {await peer.says(name, after_s=2.4) for _ in range(20) for name in names}
+        assert (said, shop.logins) == ({"HTTP 401, despite the login in step 1, POST /login"}, 2)
+
+    scene(story, lambda shop: dict.fromkeys(names, shop.service({"keep": {}}, headers={}, expect=[])))
+
+
+def test_an_outage_keeps_its_own_reason_and_ends_at_once_after_a_restart(scene):
+    async def story(shop, peer):
+        assert await peer.says() == "up"
+        shop.answers["/orders"] = status(500)
+        assert {await peer.says(after_s=30) for _ in range(8)} == {"status 500 (expected 200)"}
+        assert shop.logins == 3
+        shop.answers.clear()
+        shop.tokens.clear()
+        assert await peer.says(after_s=1) == "up"
+
+    scene(story)
+
+
+def test_a_dozen_services_share_one_login_and_one_refusal(scene):
+    names = [f"page{number}" for number in range(12)]
+
+    async def story(shop, peer):
+        async def all_say(**timing):
+            peer.ahead_s += timing.get("after_s", 0)
+            return set(await asyncio.gather(*map(peer.says, names)))
+
+        assert len({_worker_of(peer.services[name], 8) for name in names}) == 1
+        assert (await all_say(), shop.logins) == ({"up"}, 1)
+        shop.tokens.clear()
+        assert (await all_say(), shop.logins) == ({"up"}, 2)
+        shop.answers["/login"] = status(401)
+        assert (await all_say(after_s=301), shop.logins) == ({f"step 1, POST /login: HTTP 401{RETRIED}"}, 3)
+
+    scene(story, lambda shop: {name: shop.service(url=f"{shop.url}/{name}") for name in names})
+
+
+def test_a_service_that_is_always_refused_does_not_harm_its_neighbour(scene):
+    async def story(shop, peer):
+        shop.answers["/admin"] = status(401)
+        for _ in range(6):
+            assert (await peer.says("orders"), (await peer.probe("admin")).opinion) == ("up", DOWN)
+        assert shop.logins == 3
+        shop.tokens.clear()
+        assert await peer.says("orders") == "up"
+
+    scene(story, lambda shop: {"orders": shop.service(), "admin": shop.service(url=f"{shop.url}/admin")})
+
+
+def test_a_standing_warning_neither_repeats_nor_hides_the_login(scene):
+    async def story(shop, peer):
+        assert {(await peer.probe(after_s=30)).opinion for _ in range(5)} == {Opinion.DEGRADED}
+        assert shop.logins == 1
+        shop.answers["/login"] = status(403)
+        assert await peer.says(after_s=200) == f"step 1, POST /login: HTTP 403{RETRIED}"
+
+    scene(story, lambda shop: {"orders": shop.service(warn="length(json.orders) > 5")})
+
+
+def test_a_hanging_step_is_named_by_all_who_wait_for_it(scene):
+    async def story(shop, peer):
+        shop.answers["/login"] = lambda _: asyncio.Event().wait()
+        for timeout_s in DEADLINES_S:  # a busy machine can miss the moment before the deadline
+            probes = (peer.probe("orders", timeout_s=2 * timeout_s), peer.probe("other", timeout_s=timeout_s))
+            results = await asyncio.gather(*probes)
+            if all(one.text.startswith("step 1, POST /login: timeout after") for one in results):
+                break
+        assert [(one.kind, one.text[:20]) for one in results] == [
+            (ResultKind.TIMEOUT, "step 1, POST /login:")
+        ] * 2
+
+    scene(story, lambda shop: dict.fromkeys(("orders", "other"), shop.service()))
+
+
+@pytest.mark.parametrize(
+    ("step", "reason"), [({}, "up"), ({"expect": "time < 5s"}, "step 1, POST /login: answered in 8")]
+)
+def test_a_slow_login_counts_only_against_its_own_conditions(scene, step, reason):
+    async def story(shop, peer):
+        def slow(_):
+            peer.ahead_s += 8
+            shop.tokens.append("slow-token")
+            return web.json_response({"access_token": "slow-token"})
+
+        shop.answers["/login"] = slow
+        said = await peer.says()
+        assert said.startswith(reason)
+        assert "retried" not in said
+
+    scene(story, lambda shop: {"orders": shop.service(step, warn="time < 5s")})
+
+
+@pytest.mark.parametrize(
+    ("answer", "keys"),
+    [
+        (status(302, headers={"Location": "/signin"}), {}),
+        (status(302, headers={"Location": "/signin"}), {"follow_redirects": "false"}),
+        (status(302, headers={"Location": "/signin"}), {"expect": ["status == 200", "body contains Shop"]}),
+        (status(302, headers={"Location": "/signin"}), {"login_page": "unknown"}),
+        (status(302, headers={"Location": "/anmelden"}), {}),
+        (status(200, text='Shop <input name="password" class="wide" type="password">'), {}),
+    ],
+)
+def test_a_login_page_is_not_up(scene, answer, keys):
+    async def story(shop, peer):
+        shop.answers |= {
+            "/orders": answer,
+            "/signin": status(200, text="Shop"),
+            "/anmelden": status(200, text="<input type=password name=kennwort>"),
+        }
+        result = await peer.probe()
+        assert result.opinion is DOWN
+        assert result.text.endswith(", despite the login in step 1, POST /login")
+
+    scene(story, lambda shop: {"orders": shop.service(**{"expect": [], **keys})})
+
+
+# ---- Kept values
+
+
+@pytest.mark.parametrize(
+    ("source", "kept"),
+    [
+        ("json.a[1].id", "17"),
+        ("json.a[*].id", "first"),
+        ("header.X-Token", "Bearer abc"),
+        ("header.x-token ~ ^Bearer (.+)", "abc"),
+        ("cookie.XSRF-TOKEN", "a+b="),
+        ("body ~ v='([^']+)'", "x+y&z"),
+        (r"url ~ \?(\w+)", "query"),
+    ],
+)
+def test_the_sources_of_a_value(scene, source, kept):
+    async def story(shop, peer):
+        body = json.dumps({"a": [{"id": "first"}, {"id": 17}], "html": "v='x&#x2B;y&amp;z'"})
+        headers = {"X-Token": "Bearer abc", "Set-Cookie": "XSRF-TOKEN=a%2Bb%3D", "Content-Type": "text/html"}
+        shop.answers["/login"] = status(200, body=body.encode(), headers=headers)
+        shop.tokens.append(kept)
+        assert await peer.says() == "up"
+        assert shop.requests[-1][0].cookies == {"XSRF-TOKEN": "a%2Bb%3D"}
+
+    scene(
+        story,
+        lambda shop: {"orders": shop.service({"url": f"{shop.url}/login?query", "keep": {"token": source}})},
+    )
+
+
+def test_a_value_arrives_whole_in_each_place(scene):
+    value = '../x@evil.test/?a=1&b="2" #\\ {{token}} ü;'
+
+    async def story(shop, peer):
+        shop.answers |= {"/login": lambda _: web.json_response({"access_token": value}), "/form": status(200)}
+        shop.tokens.append(value)
+        assert await peer.says() == "up"
+        (form, _), (request, body) = shop.requests[1:]
+        assert shop.requests[1][1] == f"a+b={quote(value, safe=' ').replace(' ', '+')}"
+        assert (form.method, form.content_type) == ("POST", "application/x-www-form-urlencoded")
+        assert request.rel_url.parts == ("/", "orders", value)
+        assert (dict(request.query), request.content_type) == ({"q": value}, "application/json")
+        assert json.loads(body) == {"in": f"<{value}>", "bare": value}
+
+    def services(shop):
+        body = '{"in": "<{{token}}>", "bare": {{ token }}}'
+        service = shop.service(
+            url=f"{shop.url}/orders/{{{{token}}}}?q={{{{token}}}}", method="POST", body=body
+        )
+        service["before"].append({"url": f"{shop.url}/form", "form": {"a b": "{{token}}"}})
+        return {"orders": service}
+
+    scene(story, services)
+
+
+def test_a_value_cannot_add_a_header(scene):
+    async def story(shop, peer):
+        shop.answers["/login"] = lambda _: web.json_response({"access_token": "a\r\nX-Admin: 1"})
+        assert (
+            await peer.says() == "the kept value `token` has a control character, and cannot go into a header"
+        )
+        assert len(shop.requests) == 1
+
+    scene(story)
+
+
+def test_without_before_braces_are_text(scene):
+    async def story(shop, peer):
+        shop.tokens.append("{{token}}")
+        assert await peer.says() == "up"
+        assert shop.requests[0][1] == "{{token}}"
+
+    headers = {"Authorization": "Bearer {{token}}"}
+    scene(
+        story,
+        lambda shop: {"orders": {"url": shop.url, "headers": headers, "method": "PUT", "body": "{{token}}"}},
+    )
+
+
+def test_nothing_follows_a_redirect_to_another_host(scene):
+    async def story(shop, peer):
+        token, elsewhere = "to/ken+0123456789", f"http://localhost:{shop.port}/elsewhere"
+        shop.answers |= {
+            "/login": lambda _: web.json_response({"access_token": token}, headers={"Set-Cookie": "s=1"}),
+            "/orders": status(307, headers={"Location": elsewhere}),
+            "/elsewhere": lambda _: web.json_response({"orders": [1]}),
+        }
+        assert await peer.says() == "up"
+        request, body = shop.requests[-1]
+        assert (request.path, body, {"Authorization", "Cookie"} & set(request.headers)) == (
+            "/elsewhere",
+            "",
+            set(),
+        )
+
+        shop.requests.clear()
+        back = quote(f"/orders?t={quote(token, safe='')}", safe="")
+        shop.answers["/orders"] = status(302, headers={"Location": f"{elsewhere}?back={back}"})
+        assert (
+            await peer.says() == "redirects to localhost with a kept value in the URL, which is not followed"
+        )
+        assert [request.path for request, _ in shop.requests] == ["/orders"]
+
+    scene(story, lambda shop: {"orders": shop.service(method="POST", body="{{token}}")})
+
+
+@pytest.mark.parametrize("path", ["/login", "/orders"])
+@pytest.mark.parametrize(
+    "echoed", [PASSWORD, quote(PASSWORD), json.dumps(PASSWORD), "token-0123456789", "cookie-01234"]
+)
+def test_no_secret_that_a_server_repeats_is_shown(scene, path, echoed):
+    async def story(shop, peer):
+        def answer(request):
+            document = {"access_token": "token-0123456789", "said": echoed if request.path == path else "ok"}
+            return web.json_response(document, headers={"Set-Cookie": "s=cookie-01234"})
+
+        shop.answers |= {"/login": answer, "/orders": answer}
+        for name in ("orders", "other"):
+            result = await peer.probe(name)
+            assert "***" in result.text
+            assert not any(part in repr(result) for part in ("c0rrect", "ttery", "token-0", "cookie-0"))
+
+    keys = {"expect": "json.said == ok"}
+    scene(story, lambda shop: dict.fromkeys(("orders", "other"), shop.service(keys, **keys)))
+
+
+def test_only_the_services_origin_goes_unverified(tmp_path):
+    async def run():
+        authority = Authority(tmp_path)
+        async with contextlib.AsyncExitStack() as stack:
+            own, other = [
+                await stack.enter_async_context(HttpServer({"/": http(200)}, authority.context("127.0.0.1")))
+                for _ in range(2)
+            ]
+            steps = {
+                "own": {"url": own.url()},
+                "other": {"url": other.url()},
+                "trusted": {"url": other.url(), "ca": str(authority.ca_file)},
+            }
+            services = {
+                name: {"url": own.url(), "verify": False, "before": [one]} for name, one in steps.items()
+            }
+            peer = await stack.enter_async_context(Peer(tmp_path, services))
+            assert (await peer.says("own"), await peer.says("trusted")) == ("up", "up")
+            result = await peer.probe("other")
+            assert (result.kind, result.text[:14]) == (ResultKind.TLS, "step 1, GET /:")
+
+    asyncio.run(run())
+
+
+# ---- Django
+
+
+def test_django_with_its_form_and_with_a_token(tmp_path):
+    async def run(site):
+        async with Peer(tmp_path, {"shop": site.form_service(), "api": site.api_service()}) as peer:
+
+            async def both(after_s=0):
+                return [await peer.says("shop", after_s=after_s), await peer.says("api")]
+
+            assert await both() == ["up", "up"]
+            site.control(log_out="1")
+            assert await both() == ["up", "up"]
+
+            command = [sys.executable, "-m", "watchtower", "probe", "shop", "--config", peer.file]
+            done = await asyncio.to_thread(
+                subprocess.run,
+                command,
+                env={"PASSWORD": PASSWORD},
+                capture_output=True,
+                text=True,
+                check=True,
+            )
+            steps = [line.split(" in ")[0].split() for line in done.stdout.splitlines() if "step." in line]
+            assert steps == [
+                ["step.1", "GET", "/accounts/login/:", "HTTP", "200"],
+                ["step.2", "POST", "/accounts/login/:", "HTTP", "200"],
+            ]
+
+            site.control(password="another")
+            for after_s in (301, 1, 30):
+                assert await both(after_s) == [
+                    f"step 2, POST /accounts/login/: shows the login form again{RETRIED}",
+                    f"step 1, POST /api/token/: HTTP 400{RETRIED}",
+                ]
+            assert site.control(password=PASSWORD)["refused"] == ["/accounts/login/", "/api/token/"]
+            assert await both(600) == ["up", "up"]
+
+    with django_site(tmp_path) as site:
+        asyncio.run(run(site))
