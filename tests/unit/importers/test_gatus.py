@@ -435,3 +435,70 @@ endpoints:
 """
     oauth2 = imported(tmp_path, text).services["api"]["auth"]["oauth2"]
     assert (oauth2["cert"], oauth2["key"]) == ("/etc/cert.pem", "/etc/key.pem")
+
+
+SUITE = """
+alerting: {slack: {webhook-url: "https://hooks.slack.com/services/T1/B2/C3"}}
+suites:
+- name: checkout
+  group: shop
+  context: {user: {name: probe}}
+  endpoints:
+  - name: enter
+    url: https://a.test/api/login
+    method: POST
+    body: '{"user": "[CONTEXT].user.name", "password": "$PASSWORD"}'
+    conditions: ["[STATUS] == 200"]
+    store: {auth.token: "[BODY].data.token", id: "[BODY].id", unused: "[STATUS]"}
+    alerts: [{type: slack}]
+  - name: orders
+    url: https://a.test/users/[CONTEXT].id/orders
+    headers: {Authorization: "Bearer [CONTEXT].auth.token"}
+    conditions: ["[BODY].user == [CONTEXT].user.name", "[BODY].id == pat(*[CONTEXT].id*)"]
+  - {name: leave, url: "https://a.test/logout", method: POST, always-run: true}
+"""
+
+
+def test_a_suite_that_logs_in_becomes_one_service(tmp_path: Path) -> None:
+    result = imported(tmp_path, SUITE, PASSWORD="hunter2")
+    assert list(result.services) == ["checkout"]
+    service = load(tmp_path / "written", peer=None, environ={"PASSWORD": "hunter2"}).services["checkout"]
+    target, (step,) = service.target, service.target.before
+    assert (service.interval_s, service.timeout_s, service.group, service.alert) == (
+        600,
+        20,
+        "shop",
+        ("slack",),
+    )
+    assert (target.url, target.headers[0][1].reveal()) == (
+        "https://a.test/users/{{id}}/orders",
+        "Bearer {{auth_token}}",
+    )
+    assert json.loads(step.body.reveal()) == {"user": "probe", "password": "hunter2"}
+    assert {name: source.field for name, source in step.keep} == {
+        "auth_token": "json.data.token",
+        "id": "json.id",
+    }
+    assert [line.text for line in (*step.expect, *service.expect)] == ["status == 200", "json.user == probe"]
+    assert [one.text.partition(":")[0] for one in result.lost if one.name == "checkout"] == [
+        "the logout `leave`",
+        "`[BODY].id == pat(*[CONTEXT].id*)` is not checked",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "reason"),
+    [
+        ("api/login", "api/items", "`enter` may change data"),
+        ("/logout", "/items/1", "`leave` has `always-run`"),
+        ("https://a.test/api/login", "ws://a.test/login", "only HTTP requests"),
+        ("method: POST\n", "client: {insecure: true}\n", "`enter` has a `client` of its own"),
+        ('id: "[BODY].id"', 'id: "[IP]"', "`[IP]` cannot be kept"),
+        ("[CONTEXT].auth.token", "[CONTEXT].token", "`[CONTEXT].token` is neither stored"),
+    ],
+)
+def test_a_suite_that_does_not_fit_is_reported(tmp_path: Path, old: str, new: str, reason: str) -> None:
+    result = imported(tmp_path, SUITE.replace(old, new))
+    (skipped,) = result.skipped
+    assert (result.services, skipped.name) == ({}, "checkout")
+    assert skipped.text.startswith(reason)

@@ -10,13 +10,13 @@ from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.core.formatting import listed
 from watchtower.core.keys import InvalidValue
 from watchtower.core.values import read_timezone
 from watchtower.importers.foreign_yaml import items, mapping
 from watchtower.importers.gatus.alerts import Alerts
 from watchtower.importers.gatus.endpoints import Endpoint
 from watchtower.importers.gatus.source import GatusSection, read
+from watchtower.importers.gatus.suites import Suite
 from watchtower.importers.result import CannotImport, Result
 from watchtower.importers.statuspage import PageRow, status_page
 from watchtower.importers.text import duration
@@ -74,11 +74,13 @@ class _Conversion:
                 self._endpoint(name, source, is_external=key == "external-endpoints")
             except CannotImport as error:
                 self._result.skip("monitor", shown(name), shown(str(error)))
-        for suite in suites:
-            steps = listed([GatusSection(entry).text("name") for entry in items(suite.take("endpoints"))], 10)
-            self._result.skip(
-                "monitor", shown(suite.text("name")), shown(f"multi-step suites are not supported: {steps}")
-            )
+        for number, source in enumerate(suites, start=1):
+            name = source.text("name") or f"suite {number}"
+            try:
+                suite = Suite(source)
+                self._endpoint(name, suite.source, suite=suite)
+            except CannotImport as error:
+                self._result.skip("monitor", shown(name), shown(str(error)))
         self._window(root.take("maintenance"), "*")
         self._alerts.apply_send_on_resolved()
         self._sections()
@@ -87,12 +89,16 @@ class _Conversion:
         self._report()
         return self._result
 
-    def _endpoint(self, name: str, source: GatusSection, *, is_external: bool) -> None:
+    def _endpoint(
+        self, name: str, source: GatusSection, *, is_external: bool = False, suite: Suite | None = None
+    ) -> None:
         endpoint = Endpoint(source)
         if is_external:
             endpoint.convert_external()
         else:
             endpoint.convert_probed()
+        if suite:
+            suite.add_steps(endpoint)
         self._is_private |= endpoint.is_hidden
         repeat = self._alerts.apply(source, endpoint)
         windows = items(source.take("maintenance-windows"))

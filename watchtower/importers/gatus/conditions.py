@@ -59,7 +59,7 @@ def translate(condition: str, kind: str, differences: list[str]) -> list[str]:
         return []
     if (kind, name, op, value) == ("ssh", "STATUS", "==", "0"):
         return []
-    field = _field(name, subject["path"], kind)
+    field = field_of(name, subject["path"], kind)
     if function == "len":
         lines = _length(field, op, value, differences)
     elif (kind, field, function) == ("http", "status", ""):
@@ -205,7 +205,8 @@ def _is_true(op: str, value: str) -> bool:
     return (op == "==") == (value == "true")
 
 
-def _field(name: str, path: str, kind: str) -> str:
+def field_of(name: str, path: str, kind: str) -> str:
+    """The field for a placeholder, such as `BODY` with the path `.id`. Raises CannotImport."""
     if name in _FIELDS and not path:
         return _FIELDS[name]
     if name != "BODY" or re.search(r"\[[^\d'\"]", path):

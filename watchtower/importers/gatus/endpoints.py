@@ -36,6 +36,7 @@ class Endpoint:
         self.is_only_domain = False
         self.interval_s: float = _INTERVAL_S
         self.is_hidden = False
+        self.is_http = False
         self.lost: list[str] = []
         self.changes: list[str] = []
         self.notes: list[str] = []
@@ -62,6 +63,7 @@ class Endpoint:
         if self._client.take("identity-aware-proxy"):
             raise CannotImport("the login to Google's Identity-Aware Proxy is not supported")
         kind = self._target()
+        self.is_http = kind == "http"
         self._timing()
         if kind in ("http", "ws", "grpc", "tls", "smtp"):
             self._tls()
