@@ -58,6 +58,7 @@ def test_a_changed_password_is_one_alert_that_names_the_step(tmp_path: Path, tim
         for name in services:
             cluster.wait_verdict(name, "down", timeout_s=60)
         shown = [_page(cluster, peer, path) for peer in cluster.names for path in PAGES]
+        assert "<dt>step 2</dt><dd>POST /accounts/login/: shows" in _page(cluster, "a", "/services/shop")
         seen = site.control(password=PASSWORD)
         assert max(map(seen["refused"].count, seen["refused"])) <= len(cluster.names)
         wait_for(lambda: shop.received[1:] and api.received[1:], 800, "both recoveries")

@@ -333,6 +333,7 @@ def test_a_login_page_is_not_up(scene, answer, keys):
     [
         ("json.a[1].id", "17"),
         ("json.a[*].id", "first"),
+        ("json.long", "123456789012345678901"),
         ("header.X-Token", "Bearer abc"),
         ("header.x-token ~ ^Bearer (.+)", "abc"),
         ("cookie.XSRF-TOKEN", "a+b="),
@@ -342,7 +343,9 @@ def test_a_login_page_is_not_up(scene, answer, keys):
 )
 def test_the_sources_of_a_value(scene, source, kept):
     async def story(shop, peer):
-        body = json.dumps({"a": [{"id": "first"}, {"id": 17}], "html": "v='x&#x2B;y&amp;z'"})
+        body = json.dumps(
+            {"a": [{"id": "first"}, {"id": 17}], "long": 123456789012345678901, "html": "v='x&#x2B;y&amp;z'"}
+        )
         headers = {"X-Token": "Bearer abc", "Set-Cookie": "XSRF-TOKEN=a%2Bb%3D", "Content-Type": "text/html"}
         shop.answers["/login"] = status(200, body=body.encode(), headers=headers)
         shop.tokens.append(kept)
@@ -353,6 +356,36 @@ def test_the_sources_of_a_value(scene, source, kept):
         story,
         lambda shop: {"orders": shop.service({"url": f"{shop.url}/login?query", "keep": {"token": source}})},
     )
+
+
+@pytest.mark.parametrize(
+    ("host", "lines", "sent"),
+    [
+        ("127.0.0.1", ["a=1", "b=2; Path=/; HttpOnly; SameSite=Lax; Partitioned"], "a=1; b=2"),
+        ("127.0.0.1", ["a=1; domain=; path=/"], "a=1"),
+        ("127.0.0.1", ["a=1; Domain=127.0.0.1"], "a=1"),
+        ("localhost", ["a=1; Domain=localhost"], "a=1"),
+        ("localhost", ["a=1; Domain=example.com", "b=2; Secure", "c=3; Path=/other"], None),
+        ("localhost", ['a="x=y"; Version=1; Max-Age=600'], 'a="x=y"'),
+        ("localhost", ["a=1; Expires=never; Max-Age=session"], "a=1"),
+        ("localhost", ["a=1; Expires=Fri, 31 Dec 9999 23:59:59 GMT"], "a=1"),
+        ("localhost", ["a=; Max-Age=0", "a=2"], "a=2"),
+        ("localhost", ["a=1", "a=; Max-Age=0"], None),
+        ("localhost", ["a=1; Path=/", "a=2; Path=/orders"], "a=2; a=1"),
+    ],
+)
+def test_the_cookies_of_a_login_that_redirects(scene, host, lines, sent):
+    async def story(shop, peer):
+        headers = [("Location", "/home"), *(("Set-Cookie", line) for line in lines)]
+        shop.answers |= {"/login": status(303, headers=headers), "/home": status(200), "/orders": status(200)}
+        assert await peer.says() == "up"
+        assert shop.requests[-1][0].headers.get("Cookie") == sent
+
+    def services(shop):
+        url = f"http://{host}:{shop.port}"
+        return {"orders": {"url": f"{url}/orders", "before": [{"url": f"{url}/login"}]}}
+
+    scene(story, services)
 
 
 def test_a_value_arrives_whole_in_each_place(scene):

@@ -451,8 +451,12 @@ class Cookies:
             # A cookie without a domain is returned to its exact host only.
             exact = DefaultCookiePolicy.DomainStrictNonDomain
             self._jar = CookieJar(DefaultCookiePolicy(strict_ns_domain=exact))
-        answer: Any = _JarResponse(lines)
-        self._jar.extract_cookies(answer, _jar_request(url))
+        request, host = _jar_request(url), urlsplit(url).hostname or ""
+        # One at a time, or the jar would apply all deletions first.
+        for line in lines[:_COOKIES_MAX]:
+            if len(line) <= _COOKIE_BYTES_MAX:
+                answer: Any = _JarResponse(_without_idle_attributes(line, host))
+                self._jar.extract_cookies(answer, request)
 
     def items(self) -> list[tuple[str, str]]:
         """The name and value of every cookie."""
@@ -468,23 +472,34 @@ class Cookies:
             return configured
         request = _jar_request(url)
         self._jar.add_cookie_header(request)
-        pairs: dict[str, str] = {}
-        for pair in f"{configured}; {request.get_header('Cookie', '')}".split(";"):
-            if pair.strip():
-                pairs[pair.partition("=")[0].strip()] = pair.strip()
-        return "; ".join(pairs.values())
+        stored = [pair.strip() for pair in request.get_header("Cookie", "").split(";")]
+        replaced = {pair.partition("=")[0] for pair in stored}
+        own = (
+            pair.strip() for pair in configured.split(";") if pair.partition("=")[0].strip() not in replaced
+        )
+        return "; ".join(filter(None, (*own, *stored)))
+
+
+def _without_idle_attributes(line: str, host: str) -> str:
+    """Drop the attributes that have no effect in browsers (RFC 6265, 5.2), but make the jar lose a cookie."""
+    pair, *attributes = line.split(";")
+    kept = [pair]
+    for attribute in attributes:
+        name, _, value = (part.strip().lower() for part in attribute.partition("="))
+        is_idle_domain = name == "domain" and "." not in value and value in ("", host)
+        if not (is_idle_domain or (name == "max-age" and not re.fullmatch("-?[0-9]{1,18}", value))):
+            kept.append(attribute)
+    return ";".join(kept)
 
 
 class _JarResponse:
     """The part of a urllib response that CookieJar uses."""
 
-    def __init__(self, lines: Sequence[str]) -> None:
+    def __init__(self, line: str) -> None:
         from email.message import Message  # noqa: PLC0415 - as above
 
         self._head = Message()
-        for line in lines[:_COOKIES_MAX]:
-            if len(line) <= _COOKIE_BYTES_MAX:
-                self._head["Set-Cookie"] = line
+        self._head["Set-Cookie"] = line
 
     def info(self) -> Any:
         return self._head
