@@ -425,7 +425,7 @@ def follow_ups(
     first = first_alert(context, incident, items)
     if first is None or (first.is_retracted and just_notified):
         return  # follow-ups are timed from the new alert
-    if _is_only_seen_up(context, incident):
+    if _no_longer_fails(context, incident):
         return
     elapsed_s = elapsed_since_s(context, first)
     due_s = step_times_s(context, incident, elapsed_s, items, just_notified)
@@ -475,6 +475,12 @@ def follow_up_recipients(context: Context, incident: Incident) -> list[Recipient
     """
     calls = routing.of(context, incident).calls
     return [call for call in calls if incident.ack is None or context.settings.is_switch(call.channel)]
+
+
+def _no_longer_fails(context: Context, incident: Incident) -> bool:
+    """True if the incident is open only for lack of a proven recovery. A login page can prove none."""
+    held = context.view.held_verdicts.get(incident.service)
+    return (held is not None and unknown.is_behind_login(held.verdict)) or _is_only_seen_up(context, incident)
 
 
 def _is_only_seen_up(context: Context, incident: Incident) -> bool:
@@ -580,7 +586,7 @@ def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipie
     """The wall time of the next escalation step if nothing changes, and who is on duty for it then."""
     if incident.muted or incident.ack is not None:
         return None
-    if not is_supported(context, incident) or _is_only_seen_up(context, incident):
+    if not is_supported(context, incident) or _no_longer_fails(context, incident):
         return None
     items = notifications_of(context, incident)
     elapsed_s = _escalation_elapsed_s(context, incident, items)

@@ -60,3 +60,21 @@ def test_votes_that_are_missing_after_a_revision_page_nobody(alerter: Alerter) -
     alerter.votes = dict.fromkeys(OTHERS, LOGIN)
     alerter.until(320).votes = dict.fromkeys(OTHERS, PENDING)
     assert len(subjects(alerter.until(360))) == 1
+
+
+@pytest.mark.parametrize(("fails_again", "steps"), [(False, 0), (True, 1)])
+def test_no_escalation_while_the_probes_are_back_at_the_login(
+    tmp_path: Path, fails_again: bool, steps: int
+) -> None:
+    alerter = Alerter(
+        tmp_path,
+        "notify: {hook: 'json://hook.test/', boss: 'json://boss.test/'}\n"
+        "escalation: {night: [{notify: hook}, {after: 100s, notify: boss}]}\n"
+        "services: {wiki: {url: 'http://wiki.test', alert: night}}",
+    )
+    down = {"wiki": Vote(opinion=Opinion.DOWN, text="HTTP 502")}
+    alerter.votes = down
+    alerter.until(60).votes = {"wiki": LOGIN}
+    assert alerter.until(150).messages("boss") == []
+    alerter.votes = down if fails_again else alerter.votes
+    assert len(alerter.until(300).messages("boss")) == steps
