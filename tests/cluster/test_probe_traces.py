@@ -18,9 +18,11 @@ import pymysql
 import pytest
 from support.cluster.processes import wait_for
 from support.servers import mariadb, postgres, rabbitmq, redis, stock
+from support.servers.daemons import SOA_QUERY
 from support.servers.databases import folder_of
 from support.servers.elsewhere import CLIENT, from_elsewhere, own_network
 from support.servers.hierarchy import ADDRESSES, Hierarchy
+from support.servers.mosquitto import PASSWORD, mosquitto
 from support.servers.mysql import mysql
 from support.servers.targets import Authority
 
@@ -69,7 +71,9 @@ class Survey:
 
     def probe(self, url: str, runs: int = RUNS, interval_s: float = 0.0, **keys: Any) -> Counter[str]:
         """How often the service is up, and how often it fails for each reason."""
-        if re.match("tls|https|wss|grpcs|smtps|imaps|rediss|amqps", url) or {"starttls", "tls"} & set(keys):
+        if re.match("tls|https|wss|grpcs|smtps|imaps|rediss|amqps|mqtts", url) or {"starttls", "tls"} & set(
+            keys
+        ):
             keys["ca"] = str(self.authority.ca_file)
         service = self.dns.applied_to(service_from_url(url, options=keys))
         with from_elsewhere():
@@ -250,12 +254,24 @@ def test_rabbitmq(survey: Survey) -> None:
     wait_for(lambda: not server.api("connections") and not server.api("channels"), 20, "no session is left")
 
 
+def test_mosquitto(survey: Survey) -> None:
+    broker = mosquitto(survey.folder, survey.authority)
+    survey.stack.enter_context(broker.running())
+    lines = each("New connection from", "New client connected", r"Client watchtower\w+ disconnected\.")
+    survey.leaves(lines, broker.url())
+    survey.leaves(lines, broker.url(), topic="$SYS/#")
+    survey.leaves(
+        lines, f"mqtts://localhost:{broker.tls_port}", user="probe", password=PASSWORD, publish="true"
+    )
+
+
 def test_nameservers(survey: Survey) -> None:
     zones = survey.stack.enter_context(Hierarchy(survey.folder).running())
     survey.dns = DnsSettings(roots=(zones.root,), trust_anchor=(read_trust_anchor(zones.anchor.strip()),))
     survey.log = survey.folder / ADDRESSES[1] / "knot.log"
     survey.leaves(NOTHING, f"dns://{ADDRESSES[1]}:{zones.port}/www.good.test")
     survey.leaves(NOTHING, "dns_zone:secure.test")
+    survey.leaves(NOTHING, f"udp://{ADDRESSES[1]}:{zones.port}", send=SOA_QUERY)
 
 
 def test_icmp(survey: Survey) -> None:

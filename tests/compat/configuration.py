@@ -31,6 +31,8 @@ KINDS = {
     },
     **{scheme: {"url": f"{scheme}://192.0.2.1"} for scheme in ("icmp", "grpcs", "wss", "rediss", "amqps")},
     "tcp": {"url": "tcp://192.0.2.1:7"},
+    "udp": {"url": "udp://192.0.2.1:7", "send": "x"},
+    "mqtt": {"url": "mqtts://192.0.2.1"},
     "postgres": {"url": "postgres://192.0.2.1/shop", "tls": "true"},
     "mysql": {"url": "mysql://192.0.2.1", "tls": "true"},
     "dns": {"dns": "example.com"},

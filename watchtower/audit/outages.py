@@ -32,7 +32,9 @@ FAILS_LATER_S: Final = 300
 """A service may live on its open connections and caches for this long after its cause has failed."""
 BY_CHANCE_MAX: Final = 0.01
 """The number of findings per audit that independent failures may be expected to produce."""
-BACKENDS: Final = frozenset({"redis", "postgres", "mysql", "amqp", "rds", "elasticache", "nat", "icmp"})
+BACKENDS: Final = frozenset(
+    {"redis", "postgres", "mysql", "amqp", "mqtt", "rds", "elasticache", "nat", "icmp"}
+)
 """The probes of databases, brokers and hosts, which call no application."""
 _DATES_MAX: Final = 5
 _ABOVE_AVERAGE: Final = 4

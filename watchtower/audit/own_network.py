@@ -30,7 +30,7 @@ _CONFIRMED_S: Final = 30
 """A failure may be recorded this long after it has ended."""
 _SAMPLE_MAX: Final = 500
 """This many services, picked by a hash of their names, show what nearly all have done."""
-_MAY_BE_NEEDED: Final = BACKENDS | {"tcp"}
+_MAY_BE_NEEDED: Final = BACKENDS | {"tcp", "udp"}
 
 
 def exclude_network_outages(records: Mapping[str, Record], settings: Settings, hosts: Hosts) -> list[Span]:

@@ -221,6 +221,7 @@ def _mysql_blocks(settings: Settings) -> Iterator[str]:
         if (
             port == _MYSQL_PORT
             and not speaks_mysql
+            and service.kind != "udp"
             and not (isinstance(target, TcpTarget) and not target.send)
         ):
             yield (
@@ -234,7 +235,7 @@ def _ssh_penalties(settings: Settings) -> Iterator[str]:
     servers: defaultdict[tuple[str, int], list[Service]] = defaultdict(list)
     for service in settings.watched:
         endpoint = service.target.endpoint()
-        if endpoint and (service.kind == "ssh" or endpoint[1] == _SSH_PORT):
+        if endpoint and service.kind != "udp" and (service.kind == "ssh" or endpoint[1] == _SSH_PORT):
             servers[endpoint].append(service)
     for (host, _), services in servers.items():
         if math.fsum(1 / service.interval_s for service in services) > 1:

@@ -61,6 +61,8 @@ class Target:
 
     proves_network: ClassVar[bool] = True
     """Whether a response shows that this peer reaches the network outside the cluster."""
+    may_ignore_probes: ClassVar[bool] = False
+    """Whether a service that is reached may send nothing at all, so that a timeout shows no closed port."""
     failure_prefix: ClassVar[str] = ""
     """The prefix of the reason when a probe gets no response."""
     has_findings: ClassVar[bool] = False

@@ -104,6 +104,8 @@ class Observation(Struct, frozen=True, kw_only=True):
     unmet_kind: ResultKind = ResultKind.CONDITION
     """The kind of failure for an unmet condition. It differs if the server only reports an upstream
     failure."""
+    source: str = ""
+    """Which of several messages the facts are from. It precedes the reason of an unmet condition."""
 
 
 class ProbeRun:

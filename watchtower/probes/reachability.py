@@ -35,7 +35,7 @@ def with_reachability(service: Service, observed: Observation, run: ProbeRun) ->
         )
     if not may_be_unreachable(service) or failure.opinion is Opinion.UNKNOWN:
         return observed
-    if why := _missing_evidence(failure, run):
+    if why := _missing_evidence(service, failure, run):
         text = f"cannot tell whether it is reachable: {why}"
         return replace(observed, failure=Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, text))
     return replace(observed, failure=_unreached(service, failure), kept={**observed.kept, FIELD: "false"})
@@ -62,13 +62,15 @@ def _unreached(service: Service, failure: Failure) -> Failure:
     return Failure(Opinion.UP, ResultKind.OK, text, basis=Basis.ABSENCE)
 
 
-def _missing_evidence(failure: Failure, run: ProbeRun) -> str:
+def _missing_evidence(service: Service, failure: Failure, run: ProbeRun) -> str:
     """Why the failure does not show that the service is unreachable, or ""."""
     if failure.untried and not run.by_proxy:
         # It comes first, because a long reason is cut.
         return f"{failure.untried}; {failure.text.replace(f'; {failure.untried}', '')}"
     if run.by_proxy or not failure.is_unanswered:
         return failure.text
+    if failure.kind is ResultKind.TIMEOUT and service.target.may_ignore_probes:
+        return f"an open port may be silent too; {failure.text}"
     if failure.kind is ResultKind.TIMEOUT and run.times()["time.dns"] + run.overhead_s > run.budget_s / 2:
         return "most of the timeout had passed before the probe could connect"
     return ""

@@ -41,6 +41,7 @@ from watchtower.probes.kinds.grpc import GrpcTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.http import probe as http
 from watchtower.probes.kinds.mail import ImapTarget, SmtpTarget
+from watchtower.probes.kinds.mqtt import MqttTarget
 from watchtower.probes.kinds.mysql import MysqlTarget
 from watchtower.probes.kinds.postgres import PostgresTarget
 from watchtower.probes.kinds.redis import RedisTarget
@@ -88,12 +89,15 @@ KINDS: Final = {
     "rediss": Row(partial(RedisTarget, tls=True), HANDSHAKE),
     "amqp": Row(partial(AmqpTarget, user="a"), LOGIN),
     "amqps": Row(partial(AmqpTarget, user="a", tls=True), HANDSHAKE),
+    "mqtt": Row(MqttTarget, LOGIN),
+    "mqtts": Row(partial(MqttTarget, tls=True), HANDSHAKE),
 }
 NOT_OVER_TCP: Final = {
     "dns",
     "dns_zone",
     "domain",
     "icmp",
+    "udp",
     "route53",
     "rds",
     "elasticache",

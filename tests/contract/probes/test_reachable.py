@@ -44,6 +44,7 @@ SCHEMES = (
     "mysql",
     "redis",
     "amqp",
+    "mqtt",
 )
 CLIENTS = SCHEMES[:5]
 """The others connect as tcp does."""

@@ -19,6 +19,10 @@ from support.children import started
 from support.cluster.processes import wait_for
 from support.ports import free_port, free_ports
 
+SOA_ZONE = "@ SOA ns hostmaster 1 60 60 60 60\n@ NS ns\nns A 192.0.2.1"
+SOA_QUERY = r"\xab\xcd\0\0\0\x01\0\0\0\0\0\0\x04shop\0\0\x06\0\x01"
+"""The `send` of a udp service that asks for the SOA record of the zone `shop`."""
+
 
 @contextlib.contextmanager
 def running(

@@ -18,6 +18,7 @@ from watchtower.probes.kinds.amqp import AmqpTarget
 from watchtower.probes.kinds.grpc import GrpcTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.mail import ImapTarget, SmtpTarget
+from watchtower.probes.kinds.mqtt import MqttTarget
 from watchtower.probes.kinds.mysql import NO_ACCOUNT, MysqlTarget
 from watchtower.probes.kinds.postgres import PostgresTarget
 from watchtower.probes.kinds.redis import RedisTarget
@@ -99,6 +100,7 @@ PROTOCOLS: dict[str, tuple[Callable[[socket.socket], None], Callable[[int, str],
     "mysql": (_mysql, lambda port, ca: MysqlTarget(host=HOST, port=port, user="u", tls=True, ca=ca)),
     "rediss": (_at_once, lambda port, ca: RedisTarget(host=HOST, port=port, tls=True, ca=ca)),
     "amqps": (_at_once, lambda port, ca: AmqpTarget(host=HOST, port=port, user="u", tls=True, ca=ca)),
+    "mqtts": (_at_once, lambda port, ca: MqttTarget(host=HOST, port=port, tls=True, ca=ca)),
     **{
         f"tls after {name}": (
             before,

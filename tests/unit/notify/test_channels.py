@@ -59,7 +59,6 @@ def test_usable_urls_are_accepted(url: str) -> None:
     ("url", "words"),
     [
         ("nosuch://host/S3cretPassw0rd", ["no notification service", "nosuch://"]),
-        ("mqtt://127.0.0.1/S3cretPassw0rd", ["MQTT", "pip install 'paho-mqtt"]),
         ("growl://S3cretPassw0rd@127.0.0.1", ["Growl", "pip install 'gntp'"]),
         ("windows://S3cretPassw0rd", ["Windows", "cannot be used on this machine"]),
         ("slack://T1JJ3T3L2/A1BRTD4JD/S3cretPassw0rd_bad", ["chat", "Token"]),

@@ -23,7 +23,7 @@ _ADDRESS: Final = re.compile(
 _SCHEME: Final = re.compile(r"[A-Za-z][\w+.-]*:(?://)?")
 _TLS_PORTS: Final = {
     "https": "443", "wss": "443", "grpcs": "443", "tls": "443",
-    "smtps": "465", "ldaps": "636", "imaps": "993", "pop3s": "995", "amqps": "5671",
+    "smtps": "465", "ldaps": "636", "imaps": "993", "pop3s": "995", "amqps": "5671", "mqtts": "8883",
 }  # fmt: skip
 _PORTS: Final = _TLS_PORTS | {
     "http": "80", "ws": "80", "ftp": "21", "ssh": "22", "sftp": "22", "smtp": "25", "pop3": "110",
@@ -98,6 +98,8 @@ def target_for(kind: KindForm, text: str) -> str:
     port = _port(kind, address)
     if kind.kind == "tcp" and not port:
         raise InvalidValue("the port is missing", "write it like db.example.com:5432 or [2001:db8::1]:5432")
+    if kind.kind == "udp" and not port:
+        raise InvalidValue("the port is missing", "write it like ntp.example.com:123 or [2001:db8::1]:123")
     endpoint = _endpoint(address.host, port)
     if "${" not in endpoint:
         try:
@@ -137,6 +139,8 @@ def _port(kind: KindForm, address: _Address) -> str:
         return ""
     if kind.kind == "tcp":
         return address.port or _PORTS.get(address.scheme, "")
+    if kind.kind == "udp":
+        return address.port
     if kind.kind == "tls":
         return address.port or _TLS_PORTS.get(address.scheme, "").replace("443", "")
     if kind.kind == "grpc":

@@ -16,6 +16,7 @@ from watchtower.probes.kind import ProbeKind
 REGISTRY: Final = {
     "http": "http.KIND",
     "tcp": "tcp.KIND",
+    "udp": "udp.KIND",
     "tls": "tls.KIND",
     "dns": "dns.KIND",
     "dns_zone": "dns_zone.KIND",
@@ -32,6 +33,7 @@ REGISTRY: Final = {
     "mysql": "mysql.KIND",
     "redis": "redis.KIND",
     "amqp": "amqp.KIND",
+    "mqtt": "mqtt.KIND",
     "rds": "aws.RDS",
     "elasticache": "aws.ELASTICACHE",
     "nat": "aws.NAT",

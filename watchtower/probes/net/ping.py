@@ -42,7 +42,7 @@ _ICMP6_FILTER: Final = (
         *(~sum(1 << kind % 32 for kind in _ICMP6_TYPES if kind // 32 == n) & 0xFFFFFFFF for n in range(8)),
     ),
 )
-_IP_RECVERR, _IPV6_RECVERR, _MSG_ERRQUEUE = 11, 25, 0x2000
+IP_RECVERR, IPV6_RECVERR, MSG_ERRQUEUE = 11, 25, 0x2000
 _IS_LINUX: Final = sys.platform == "linux"
 """On macOS there are none of these options, and an unprivileged socket receives what a raw one does."""
 
@@ -78,7 +78,7 @@ _FAMILIES: Final = {
         reply=0,
         unreachable=(3, 11),
         filter=_ICMP_FILTER,
-        error_option=(socket.IPPROTO_IP, _IP_RECVERR),
+        error_option=(socket.IPPROTO_IP, IP_RECVERR),
         ip_header_bytes=20,
     ),
     int(socket.AF_INET6): _Family(
@@ -87,7 +87,7 @@ _FAMILIES: Final = {
         reply=129,
         unreachable=(1, 3),
         filter=_ICMP6_FILTER,
-        error_option=(socket.IPPROTO_IPV6, _IPV6_RECVERR),
+        error_option=(socket.IPPROTO_IPV6, IPV6_RECVERR),
         ip_header_bytes=40,
     ),
 }
@@ -296,7 +296,7 @@ class _IcmpSocket:
             return
         for _ in range(_AT_ONCE):
             with contextlib.suppress(OSError):
-                echo, extra, _, _ = self._socket.recvmsg(_DATAGRAM_BYTES, 512, _MSG_ERRQUEUE)
+                echo, extra, _, _ = self._socket.recvmsg(_DATAGRAM_BYTES, 512, MSG_ERRQUEUE)
                 for _, kind, data in extra:
                     if kind == self._icmp.error_option[1] and len(data) >= 4:
                         self._on_error(echo, struct.unpack_from("=I", data)[0])

@@ -22,7 +22,7 @@ BOXES_MAX: Final = 24
 SUGGESTIONS_MAX: Final = 1_000
 _CONTAINS: Final = page_contains.KEY.name
 _SECTIONS: Final = {
-    "probe": (_CONTAINS, "type", "region", "user", "password", "primary", "secondary", "interval"),
+    "probe": (_CONTAINS, "type", "region", "user", "password", "topic", "primary", "secondary", "interval"),
     "notify": ("alert",),
     "conditions": ("expect", "warn", "timeout"),
     "alerts": ("needs", "severity", "runbook"),
@@ -97,7 +97,7 @@ class ServiceForm(EntryForm):
 
     def _layout(self) -> Mapping[str, Sequence[str]]:
         kind = self.kind
-        first = (kind.selector, *(kind.own if kind.kind == "heartbeat" else ()))
+        first = (kind.selector, *(kind.own if kind.kind in ("heartbeat", "udp") else ()))
         return _SECTIONS | {
             "probe": (*first, *_SECTIONS["probe"]),
             "more": ("method", "headers", "body", *kind.own, *kind.keys),
