@@ -16,6 +16,9 @@ import pytest
 from support.cluster.dependents import Database, applications
 from support.cluster.processes import Cluster, Target, running, wait_for
 from support.cluster.storms import named_in, owed
+from support.servers.daemons import SOA_QUERY, SOA_ZONE, knotd, stopped
+from support.servers.mosquitto import PASSWORD, mosquitto
+from support.servers.targets import Authority
 from support.sinks.http import HttpSink
 
 pytestmark = pytest.mark.timeout(900)
@@ -167,6 +170,40 @@ def test_one_alert_names_the_cause(site: Site, round_: int, measured: Callable[[
         measured(
             f"round {round_}, {fault.__name__}: paged after {took_s:.1f} s, closed after {closed_s:.1f} s"
         )
+
+
+@pytest.mark.full
+def test_a_broker_and_a_udp_server(site: Site, tmp_path: Path, measured: Callable[[str], None]) -> None:
+    folder = tmp_path / "servers"
+    folder.mkdir()
+    broker = mosquitto(folder, Authority(folder))
+    address, knot = site.stack.enter_context(knotd(folder, {"shop": SOA_ZONE}))
+    url = f"url: 'mqtt://probe:${{PW}}@127.0.0.1:{broker.port}'"
+    services = {
+        "broker": f"{url}, publish: true",
+        **{f"echo-{number}": f"{url}, publish: true, needs: [broker]" for number in range(12)},
+        "names": f"url: 'udp://{address}', send: '{SOA_QUERY}', expect: hex ~ ^abcd8400",
+    }
+
+    def assert_page(number: int, name: str, reason: str) -> None:
+        took_s, text = site.page(number, time.time())
+        measured(f"paged after {took_s:.1f} s: {text.splitlines()[0]}")
+        assert text.startswith(f"[DOWN] {name}"), text
+        assert reason in text, text
+        assert PASSWORD not in text
+
+    with broker.running():
+        site.start(services, {peer: {"PW": PASSWORD} for peer in "abc"})
+        with stopped(knot.pid):
+            assert_page(1, "names", "timeout after 10.0 s while waiting for the answer")
+        site.assert_all_closed(1)
+        broker.set_password("probe", "another one")
+        assert_page(2, "broker", "login refused: wrong user name or password")
+        broker.set_password("probe", PASSWORD)
+        site.assert_all_closed(2)
+    assert_page(3, "broker", "connection refused")
+    with broker.running():
+        site.assert_all_closed(3)
 
 
 def test_it_monitors_itself(site: Site) -> None:

@@ -24,6 +24,7 @@ UNSUPERVISED = (
     ("probes/health.py", "awaited by the check"),
     ("probes/kinds/http/probe.py", "the transfer takes its result, or cancels it"),
     ("probes/net/authoritative.py", "awaited by the race"),
+    ("probes/kinds/udp.py", "awaited by the race"),
     ("probes/kinds/postgres/cancellation.py", "a request that fails is dropped; awaited at shutdown"),
     ("web/api/heartbeat.py", "awaited by every request with this ping"),
     ("chaos/guardian.py", "thread: only reaps a process"),

@@ -79,7 +79,9 @@ def test_a_bare_url_logs_in_and_publishes_nothing(broker: Mosquitto, device: Dev
 def test_refused_logins(broker: Mosquitto) -> None:
     url = f"mqtt://127.0.0.1:{broker.port}"
     check(
-        probe_url(url, user="probe", password="wrong"), "down", "login refused: wrong user name or password.*"
+        probe_url(url, user="probe", password="outdated"),
+        "down",
+        "login refused: wrong user name or password.*",
     )
     check(probe_url(url), "down", r"login refused: not authorized without a user \(code 5\)")
 
@@ -104,9 +106,14 @@ def test_many_probes_get_their_own_message_and_leave_nothing(broker: Mosquitto, 
     check(probe_url(broker.url(), topic="watchtower/+", timeout=SHORT), "down", "no message on .*")
 
 
-@pytest.mark.parametrize("user", ["reader", "writer"])
-def test_an_acl_that_drops_the_message(broker: Mosquitto, user: str) -> None:
-    result = probe_url(broker.url(user), publish="true", timeout=SHORT)
+def test_an_acl_that_forbids_writing(broker: Mosquitto) -> None:
+    """Whether Mosquitto closes the connection or only drops the message depends on its version."""
+    result = probe_url(broker.url("reader"), publish="true", timeout=SHORT)
+    check(result, "down", "the .*published message.*; the user may lack .*permission.*")
+
+
+def test_an_acl_that_drops_the_message(broker: Mosquitto) -> None:
+    result = probe_url(broker.url("writer"), publish="true", timeout=SHORT)
     assert (result.opinion, result.kind) == ("down", "timeout")
     assert result.text == (
         "the published message did not come back within the timeout of 1.5 s; "
@@ -266,7 +273,7 @@ def test_misbehaving_brokers(handler: Handler, pattern: str) -> None:
     check(scripted(handler, publish="true"), "down", pattern)
 
 
-def test_a_broker_that_hangs_is_not_taken_for_an_acl() -> None:
+def test_a_broker_that_hangs_after_the_login() -> None:
     text = "the broker did not acknowledge the {} within .*"
     check(scripted(subscribed(hang), topic="a", timeout=SHORT), "down", text.format("subscription"))
     foreign = subscribed(say(SUBACK + b"\x30\4\0\1ax"))

@@ -140,6 +140,7 @@ def test_every_field_of_a_kind_can_be_used(kind: str) -> None:
         "dnssec": "secure",
         "multi_az": "true",
         "reachable": "false",
+        "retained": "false",
         "redirects": "0",
         **dict.fromkeys(("wal.behind", "wal.retained"), "3"),
         **dict.fromkeys(("zones", "cross_zone"), "2"),

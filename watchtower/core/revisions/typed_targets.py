@@ -90,8 +90,8 @@ def target_for(kind: KindForm, text: str) -> str:
     if kind.selector != "url" or "://" not in kind.examples[0]:
         return text
     address, fix = _parsed(text), f"write it like {kind.examples[-1 if kind.kind == 'http' else 0]}"
-    takes_path = "/" in kind.examples[0].partition("://")[2]
-    if takes_path and text.partition("://")[0].lower() in kind.schemes and "://" in text:
+    takes_login_or_path = any(mark in kind.examples[0].partition("://")[2] for mark in "@/")
+    if takes_login_or_path and text.partition("://")[0].lower() in kind.schemes and "://" in text:
         return text
     if address is None:
         raise InvalidValue("not a host, an address or a URL", fix)
@@ -107,7 +107,7 @@ def target_for(kind: KindForm, text: str) -> str:
         except InvalidValue as error:  # its own advice is that for HTTP
             raise InvalidValue(error.what, fix) from None
     # A login and a path that were meant for another protocol must not be sent with this one.
-    is_meant = takes_path and (not address.scheme or (address.scheme in _WEB and kind.kind in _WEB))
+    is_meant = takes_login_or_path and (not address.scheme or (address.scheme in _WEB and kind.kind in _WEB))
     login, rest = (address.login, address.rest) if is_meant else ("", "")
     return f"{_scheme(kind, address)}://{login}{endpoint}{rest}"
 

@@ -222,7 +222,7 @@ KIND: Final = ProbeKind(
     schemes=("udp",),
     parse_url=parse_udp_target,
     fields=(*times("dns"), IP, REACHABLE, BANNER, Field("hex", "text")),
-    cost_ms=0.20,
+    cost_ms=0.25,
     syntax=("udp://host:port",),
     succeeds="an answer to `send`",
 )

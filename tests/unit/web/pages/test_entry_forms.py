@@ -210,6 +210,8 @@ def test_a_new_channel_gets_the_chosen_alerts_and_takes_none_away(
         ("http", "auth.oauth2.client_secret", "hunter3"),
         ("http", "url", "https://hunter3hunter3hunter3@a.test/?code=hunter4hunter4hunter4"),
         ("tcp", "send", "AUTH hunter3"),
+        ("udp", "send", "AUTH hunter3"),
+        ("mqtt", "url", "mqtt://ann:hunter3@a.test"),
         ("redis", "password", "hunter3"),
         ("redis", "sentinel_password", "hunter3"),
         ("amqp", "management", "https://ann:hunter3@a.test"),

@@ -14,7 +14,7 @@ from watchtower.probes.kinds.login_urls import parse_login_url
 
 _TOPIC_BYTES_MAX: Final = 1_024
 _SHARED: Final = ("$share/", "$queue/")
-_EXAMPLE: Final = "mqtt://user@host, with the topic in `topic:`"
+_EXAMPLE: Final = "mqtt://host, with the topic in `topic:`"
 
 
 def _read_topic(text: str) -> str:
@@ -85,7 +85,7 @@ KIND: Final = ProbeKind(
         IP,
         REACHABLE,
     ),
-    cost_ms=0.40,
+    cost_ms=0.45,
     syntax=("mqtt://[user[:password]@]host[:1883]", "mqtts://...[:8883]"),
     succeeds="a login; with `topic` or `publish`, a message",
     article="an",

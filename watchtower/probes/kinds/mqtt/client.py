@@ -67,17 +67,19 @@ class Client:
         self._packets = 0
         self._announced_bytes = 0
         self._unread_bytes = 0
-        self.unacknowledged = ""
-        """The request that the broker has yet to acknowledge, in words."""
+        self.request = ""
+        """The latest request, in words."""
+        self.is_acknowledged = False
 
     async def subscribe(self, topic: str) -> None:
         """Ask for the messages of `topic`, at QoS 0, so that the broker awaits no acknowledgements."""
-        self.unacknowledged = "the subscription"
+        self.request = "the subscription"
         await self._connection.send(_packet(_SUBSCRIBE, _SUBSCRIBE_ID + _string(topic) + b"\0"))
 
     async def publish(self, topic: str, payload: bytes) -> None:
-        """Publish at QoS 1, whose acknowledgement tells a broker that drops it from one that hangs."""
-        self.unacknowledged = "the published message"
+        """Publish at QoS 1, so that a broker that has acknowledged it is known not to hang."""
+        self.request = "the published message"
+        self.is_acknowledged = False
         await self._connection.send(_packet(_PUBLISH | _QOS_1, _string(topic) + _PUBLISH_ID + payload))
 
     async def receive(self) -> Message | None:
@@ -90,11 +92,11 @@ class Client:
             return _message(first, size_bytes, body)
         is_suback = (first, body[:2], size_bytes) == (_SUBACK, _SUBSCRIBE_ID, 3)
         is_puback = (first, body) == (_PUBACK, _PUBLISH_ID)
-        if not (self.unacknowledged and (is_suback or is_puback)):
+        if self.is_acknowledged or not (is_suback or is_puback):
             raise ProtocolError(f"unexpected MQTT packet of type {first >> 4}")
         if is_suback and body[2] >= _FAILURE:
             raise RefusalError("the broker refuses the subscription; check the user's permissions")
-        self.unacknowledged = ""
+        self.is_acknowledged = True
         return None
 
     async def _read_packet(self) -> tuple[int, int, bytes]:

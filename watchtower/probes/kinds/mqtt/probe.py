@@ -97,10 +97,10 @@ class _Dialogue:
         except LocalError as error:
             return self._fail(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, f"{error}: narrow the topic")
         except (EOFError, ConnectionError):
-            if not client.unacknowledged:
+            if client.is_acknowledged and not self._target.publish:
                 raise
-            # Version 3.1.1 has no other way to refuse a message, and some brokers refuse subscriptions so.
-            text = f"the broker closed the connection after {client.unacknowledged}"
+            # Some brokers refuse a request in this way. Mosquitto 2.0.11 even acknowledges a message first.
+            text = f"the broker closed the connection after {client.request}"
             return self._fail(Opinion.DOWN, ResultKind.RESET, f"{text}; the user may lack a permission")
 
     async def _echo(self, client: Client) -> DialogueResult:
@@ -108,7 +108,7 @@ class _Dialogue:
         topic = f"{parent}/{self._client_id}"
         payload = self._client_id.encode()
         await client.subscribe(topic)
-        while client.unacknowledged:
+        while not client.is_acknowledged:
             await client.receive()
         await client.publish(topic, payload)
         while message := await self._next(client):
@@ -192,11 +192,11 @@ class _Dialogue:
 
     def _time_out(self, client: Client, missing: str, hint: str) -> DialogueResult:
         within = f"within the timeout of {self._run.budget_s:.1f} s"
-        if client.unacknowledged:
-            text = f"the broker did not acknowledge {client.unacknowledged} {within}"
-        else:
-            text = f"{missing} {within}; {hint}"
-        return self._fail(Opinion.DOWN, ResultKind.TIMEOUT, text)
+        if not client.is_acknowledged:
+            missing = f"the broker did not acknowledge {client.request}"
+            # RabbitMQ 3.10 ignores a message that the user may not publish.
+            hint = "it hangs, or the user lacks a permission"
+        return self._fail(Opinion.DOWN, ResultKind.TIMEOUT, f"{missing} {within}; {hint}")
 
     def _fail(self, opinion: Opinion, kind: ResultKind, text: str) -> DialogueResult:
         self.failure = Failure(opinion, kind, text)
