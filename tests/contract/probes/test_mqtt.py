@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
+from support.cli.config_files import load_text
 from support.cluster.processes import wait_for
 from support.ports import free_port
 from support.probes.probing import probe_all, probe_once, probe_url
@@ -162,10 +163,11 @@ def test_a_later_message_does_not_turn_a_warning_into_an_outage(broker: Mosquitt
         )
 
 
-def test_waiting_in_vain_is_not_response_time(broker: Mosquitto, device: Device) -> None:
+def test_time_ends_with_the_message(broker: Mosquitto, device: Device) -> None:
     device.retain("lamp", "dim")
     result = probe_url(broker.url(), topic="lamp", expect="time < 1s", warn="body == on", timeout=SHORT)
     check(result, "degraded", 'retained message on lamp: body is "dim".*')
+    assert result.duration_ms > 1000, "the next probe would seem overdue"
 
 
 def test_the_age_of_a_retained_message(broker: Mosquitto, device: Device) -> None:
@@ -304,6 +306,12 @@ def test_the_password_in_a_message_is_masked(broker: Mosquitto, device: Device) 
     result = probe_url(broker.url(), topic="leak/+", expect="not body contains login")
     assert result.opinion == "down"
     assert "battery" not in repr(result)
+
+
+def test_a_variable_in_the_option_for_the_password_is_escaped(tmp_path: Path) -> None:
+    text = "services:\n  mq: mqtt://probe@mq?password=${PW}\n"
+    target = load_text(tmp_path, text, peer=None, environ={"PW": "a&user=b #"}).services["mq"].target
+    assert tuple(target.secrets()) == ("a&user=b #",)
 
 
 @pytest.mark.parametrize(

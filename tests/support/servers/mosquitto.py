@@ -15,7 +15,7 @@ from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion
 from support.cluster.processes import wait_for
 from support.ports import free_ports
-from support.servers.databases import running, wait_for_port
+from support.servers.databases import running
 from support.servers.targets import Authority
 
 PASSWORD = "battery-stäple"
@@ -45,7 +45,6 @@ class Mosquitto:
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         with running(["/usr/sbin/mosquitto", "-c", f"{self.folder}/mosquitto.conf"], self.folder) as self.pid:
-            wait_for_port(self.port, self.pid)
             wait_for(
                 lambda: self.log().count(" running\n") > self.log().count(" terminating\n"), 20, "it runs"
             )

@@ -168,7 +168,8 @@ def test_the_kind_completes_what_is_typed(tmp_path: Path, kind: str, typed: str,
     form = _form(tmp_path, "", {"kind": kind, "name": "new", selector: typed})
     assert form.changes() == {selector: wanted}
     assert "secret" not in form.shown[selector]
-    load_text(tmp_path, with_services(FILE, {"new": form.changes()}), peer=None)
+    required = {"send": "x"} if kind == "udp" else {}
+    load_text(tmp_path, with_services(FILE, {"new": form.changes() | required}), peer=None)
 
 
 @pytest.mark.parametrize("typed", ["my router", "192.0.2.300", "a:b:c", "https://"])

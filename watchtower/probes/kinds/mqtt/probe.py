@@ -52,7 +52,6 @@ class _Candidate(Struct, frozen=True):
     message: Message
     facts: dict[str, Any]
     fit: _Fit
-    arrived_s: float
 
 
 async def probe(target: MqttTarget, tools: Tools, run: ProbeRun) -> Observation:
@@ -127,8 +126,6 @@ class _Dialogue:
             return self._time_out(client, f"no message on {_shown(self._target.topic)}", hint)
         choose = self._worst if _forbids_only(run) else self._best
         chosen = await choose(client, self._rated(first))
-        # Waiting in vain for another message is not response time.
-        run.overhead_s += max(run.elapsed_s() - chosen.arrived_s, 0.0)
         message = chosen.message
         what = f"{'retained message' if message.is_retained else 'message'} on {_shown(message.topic)}"
         if chosen.fit is not _Fit.MEETS:
@@ -172,23 +169,29 @@ class _Dialogue:
         async def message() -> Message:
             # One chunk can hold hundreds of messages, whose conditions must not starve other probes.
             await asyncio.sleep(0)  # noqa: TID251 - yields to the event loop
-            while (received := await client.receive()) is None:
+            while (packet := await client.receive()) is None:
                 pass
-            return received
+            return packet
 
         if self._rating_s > _RATING_MAX_S:
             raise LocalError(f"the probe tests messages for at most {_RATING_MAX_S:.0f} s")
-        return await read_unless_idle(message, self._run, is_awaited=is_awaited)
+        overhead_s = self._run.overhead_s
+        received = await read_unless_idle(message, self._run, is_awaited=is_awaited)
+        if is_awaited:
+            # The wait stays in the duration. Otherwise each probe of a service with a standing warning would
+            # seem overdue, and make the other peers probe too.
+            self._run.overhead_s = overhead_s
+        return received
 
     def _rated(self, message: Message) -> _Candidate:
         run = self._run
         arrived_s = run.elapsed_s()
         # A time in a message that was long awaited is later than the start of the probe.
-        facts = {"now": run.begun.wall + arrived_s, **_facts(message)}
-        fit = _fit({"ip": run.ip, **run.times(), **facts}, run)
+        facts = {"now": run.begun.wall + arrived_s, **run.times(), **_facts(message)}
+        fit = _fit({"ip": run.ip, **facts}, run)
         self._rating_s += run.elapsed_s() - arrived_s
         self._has_seen_live |= not message.is_retained
-        return _Candidate(message, facts, fit, arrived_s)
+        return _Candidate(message, facts, fit)
 
     def _time_out(self, client: Client, missing: str, hint: str) -> DialogueResult:
         within = f"within the timeout of {self._run.budget_s:.1f} s"
