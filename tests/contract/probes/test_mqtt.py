@@ -148,6 +148,7 @@ def test_a_live_message_is_awaited(broker: Mosquitto, device: Device, live: str)
         "no live message within the timeout; retained message on pump/state: retained is true.*",
     )
     with device.repeating("pump/state", "starting", "on"):
+        check(probe_url(broker.url(), topic="pump/state", expect=live), "up", "message on pump/state .*")
         check(
             probe_url(broker.url(), topic="pump/+", expect=[live, "body == on"]),
             "up",
