@@ -105,7 +105,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     """The kind of failure for an unmet condition. It differs if the server only reports an upstream
     failure."""
     source: str = ""
-    """Which of several messages the facts are from. It precedes the reason of an unmet condition."""
+    """What precedes the reason of an unmet condition: which message it is about, or a program's error."""
 
 
 class ProbeRun:

@@ -194,7 +194,7 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
     if observed.cause is not None and reason.opinion in (Opinion.DOWN, Opinion.DEGRADED):
         reason = with_cause(reason, observed.cause)
         kept = {**kept, "finding": health.finding(observed.cause.text)}
-    if observed.source and reason.kind is ResultKind.CONDITION:
+    if reason.kind is ResultKind.CONDITION and not reason.text.startswith(observed.source):
         reason = replace(reason, text=f"{observed.source}: {reason.text}")
     if reason.unmet:
         kept = {**kept, "unmet": reason.unmet}

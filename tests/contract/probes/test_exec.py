@@ -123,6 +123,17 @@ def test_a_condition_on_exit_replaces_the_convention(script: Write) -> None:
     assert run(target, expect=(fine,)).opinion is Opinion.UP
     other = run(script("exit 1"), expect=(fine,))
     assert (other.opinion, other.text) == (Opinion.DOWN, "exit is 1 (expected one of 0 7)")
+    explained = run(script("echo No route. >&2; exit 1"), expect=(fine,))
+    assert explained.text == "No route: exit is 1 (expected one of 0 7)"
+
+
+def test_json_is_the_whole_output(script: Write) -> None:
+    """A `|` does not end it, and output that was cut proves nothing."""
+    few = (condition("json.jobs < 5", "json.jobs", "<", 5.0),)
+    assert run(script("""echo '{"name": "a|b",'; echo '"jobs": 4}'"""), expect=few).opinion is Opinion.UP
+    assert run(script("""echo '{"jobs": 5}'"""), expect=few).opinion is Opinion.DOWN
+    assert run(script("echo OK"), expect=few).opinion is Opinion.DOWN
+    assert run(script("seq 9999"), expect=few).opinion is Opinion.UNKNOWN
 
 
 def test_the_worse_of_exit_code_and_conditions_counts(script: Write) -> None:

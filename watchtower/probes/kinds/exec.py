@@ -26,8 +26,8 @@ from watchtower.core.probing.excerpts import mask_secrets
 from watchtower.core.secret import Secret
 from watchtower.core.targets import Target
 from watchtower.core.values import ARGUMENTS_MAX, read_argument
-from watchtower.probes.kind import BODY, Field, ProbeKind, times
-from watchtower.probes.probe import Failure, Observation, ProbeRun, unmet
+from watchtower.probes.kind import BODY, JSON, Field, ProbeKind, times
+from watchtower.probes.probe import Failure, Observation, ProbeRun, json_facts, unmet
 from watchtower.probes.subprocesses import OUTPUT_BYTES_MAX, Completed, environment
 
 if TYPE_CHECKING:
@@ -62,6 +62,8 @@ KEPT_MAX: Final = 16
 _LATE_SHARE: Final = 0.1
 """After waiting longer than this share of its timeout for a slot, a program has too little time left."""
 _SHORTEST_SECRET: Final = 4
+_ERROR_SHOWN_MAX: Final = 100
+_CUT: Final = f"only the first {OUTPUT_BYTES_MAX // 1024} KiB of the output are read"
 _NOT_IN_A_FIELD: Final = re.compile(r"[\s=!<>~]")
 _START_ERRORS: Final = {
     errno.ENOENT: "there is no such program, or no such interpreter (see its #! line)",
@@ -204,10 +206,11 @@ async def probe(target: ExecTarget, tools: Tools, run: ProbeRun) -> Observation:
             f"{target.program}: {_START_ERRORS.get(number) or error.strerror or 'cannot be started'}"
         )
     run.enter("")
-    output = parse_output(_masked(process.stdout, target))
+    stdout = _masked(process.stdout, target)
+    output = parse_output(stdout)
     # The reason is on the last line of stderr, after any traceback.
     error_line = _masked(process.stderr, target).strip().rpartition("\n")[2]
-    return _observation(process, output, output.line or error_line, run)
+    return _observation(process, stdout, output, output.line or error_line, run)
 
 
 class Metric(Struct, frozen=True, kw_only=True):
@@ -288,7 +291,7 @@ def _float(written: str) -> float:
     return float(written.replace(",", ".").replace("\u066b", "."))
 
 
-def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -> Observation:
+def _observation(process: Completed, stdout: str, output: Output, line: str, run: ProbeRun) -> Observation:
     if process.flooded or process.signal:
         return _inconclusive(_kill_reason(process, run) + (f": {line}" if line else ""))
     numbers = {_field(metric.label): metric.value for metric in output.metrics if metric.value is not None}
@@ -298,6 +301,8 @@ def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -
         **run.times(),
         **numbers,
     }
+    if any(clause.field.startswith(("json", "length(")) for one in run.conditions for clause in one.clauses):
+        facts |= {"json.unclear": _CUT} if process.cut_bytes else json_facts(stdout)
     facts |= _unreadable_facts(process, output, facts, run)
     reason = _exit_failure(process.code, line)
     has_exit_condition = any(
@@ -309,6 +314,8 @@ def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -
         kept=_kept(process, output, numbers, run),
         failure=None if has_exit_condition else _unless_condition_fails(reason, facts, run),
         default=reason,
+        # No condition can show standard error, which often has the only explanation of an exit code.
+        source=clean(line, _ERROR_SHOWN_MAX).rstrip(".") if process.code and not output.line else "",
     )
 
 
@@ -316,7 +323,7 @@ def _unreadable_facts(
     process: Completed, output: Output, facts: Mapping[str, Any], run: ProbeRun
 ) -> dict[str, str]:
     """Reasons for metrics that conditions use and that could not be read; they do not count as absent."""
-    cut = f"only the first {OUTPUT_BYTES_MAX // 1024} KiB of the output are read" if process.cut_bytes else ""
+    cut = _CUT if process.cut_bytes else ""
     found = {"body.cut": cut} if cut else {}
     unread = {_field(label) for label in output.unread}
     unknown = {_field(metric.label) for metric in output.metrics if metric.value is None}
@@ -418,6 +425,7 @@ KIND: Final = ProbeKind(
         Field("exit", "number", "exit code"),
         *times(),
         BODY,
+        JSON,
         Field("perf.<label>", "number", "number, without its unit", read_name=_read_perf_field),
     ),
     cost_ms=1.2,  # a shell that prints one line; most programs take more
