@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
-import socket
-import socketserver
 import subprocess
 import sys
-import threading
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from support.ports import free_port
 from support.probes.probing import probe_url
 from support.servers.daemons import SOA_QUERY, SOA_ZONE, knotd, stopped
+from support.servers.udp import server
 
 from watchtower.config.loader import service_from_url
 from watchtower.core.model import Result
@@ -24,34 +20,6 @@ from watchtower.probes.kinds import udp
 
 CLOSED = "reachable == false"
 UNKNOWN = "cannot tell whether it is reachable"
-
-
-@contextlib.contextmanager
-def server(
-    answer: Callable[[bytes], bytes | None], host: str = "127.0.0.1", port: int = 0, *, sender: str = ""
-) -> Iterator[str]:
-    """The URL of a server. With `sender` it answers from another socket, at that address."""
-
-    class Handler(socketserver.BaseRequestHandler):
-        def handle(self) -> None:
-            data, sock = self.request
-            if (reply := answer(data)) is None:
-                return
-            with socket.socket(type=socket.SOCK_DGRAM) as other:
-                other.bind((sender or "127.0.0.1", 0))
-                (other if sender else sock).sendto(reply, self.client_address)
-
-    class Server(socketserver.UDPServer):
-        address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-
-    with Server((host, port), Handler) as running:
-        thread = threading.Thread(target=running.serve_forever, args=(0.01,))
-        thread.start()
-        try:
-            yield f"udp://{f'[{host}]' if ':' in host else host}:{running.server_address[1]}"
-        finally:
-            running.shutdown()
-            thread.join()
 
 
 def check(result: Result, opinion: str, pattern: str) -> None:

@@ -40,6 +40,7 @@ class Mosquitto:
     port: int
     tls_port: int
     mutual_port: int
+    websocket_port: int
     pid: int = 0
 
     @contextlib.contextmanager
@@ -114,7 +115,7 @@ class Device:
 
 def mosquitto(folder: Path, authority: Authority) -> Mosquitto:
     """A broker that is yet to be started. Its certificate is good for localhost."""
-    broker = Mosquitto(folder, *free_ports(3))
+    broker = Mosquitto(folder, *free_ports(4))
     pem = authority.pem("localhost")
     (folder / "acl").write_text(_ACL)
     (folder / "passwords").touch()
@@ -135,5 +136,8 @@ keyfile {pem}
 cafile {authority.ca_file}
 require_certificate true
 use_identity_as_username true
+listener {broker.websocket_port} 127.0.0.1
+protocol websockets
+socket_domain ipv4
 """)
     return broker

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import sqlite3
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from ruamel.yaml import YAML
+from support.cli.kuma import imported
 
 from watchtower.cli.main import main
 from watchtower.config.conditions import parse_condition
@@ -19,31 +18,7 @@ from watchtower.core.probing.conditions import judge
 from watchtower.probes.evaluation import failure_of
 from watchtower.probes.probe import Observation
 
-Rows = list[dict[str, Any]]
-MONITOR = {"name": "shop", "type": "http", "url": "https://shop.test/", "interval": 60, "active": 1}
 HOOK = {"name": "hook", "config": json.dumps({"type": "webhook", "webhookURL": "https://hook.test/"})}
-
-
-def fill(connection: sqlite3.Connection, monitors: Rows, **tables: Rows) -> None:
-    """Create tables with the columns that the rows use."""
-    for table, rows in {"monitor": [MONITOR | one for one in monitors], "notification": [], **tables}.items():
-        columns = sorted({column for row in rows for column in row})
-        connection.execute(f'create table "{table}" ({", ".join(["id", *columns])})')
-        insert = f'insert into "{table}" values (?{", ?" * len(columns)})'  # noqa: S608 - the test's own names
-        connection.executemany(insert, [(id_, *map(row.get, columns)) for id_, row in enumerate(rows, 1)])
-    connection.commit()
-
-
-def imported(folder: Path, monitors: Rows, **tables: Rows) -> tuple[Any, str]:
-    """The configuration and the report. The rows are still in the write-ahead log, as while Kuma runs."""
-    with closing(sqlite3.connect(folder / "kuma.db")) as connection:
-        connection.execute("pragma journal_mode = wal")
-        fill(connection, monitors, **tables)
-        result = CliRunner().invoke(main, ["import", "kuma", str(folder)], catch_exceptions=False)
-    assert result.exit_code == 0, result.stderr
-    (folder / "out.yaml").write_bytes(result.stdout_bytes)
-    load(folder / "out.yaml", peer=None, environ={})
-    return YAML(typ="safe").load(result.stdout), result.stderr
 
 
 def json_query(text: str) -> dict[str, Any]:
@@ -214,6 +189,10 @@ def test_the_request_is_that_of_kuma(tmp_path: Path) -> None:
             {"auth": {"basic": {"user": "key", "password": ""}}},
         ),
         ({"type": "port", "hostname": "::1", "port": 22}, {"url": "tcp://[::1]:22"}),
+        ({"type": "mqtt", "hostname": "a.test", "mqtt_topic": "a", "timeout": 5}, {"timeout": "48s"}),
+        ({"type": "mqtt", "hostname": "a.test", "mqtt_topic": "$share/all/a/#"}, {"topic": "a/#"}),
+        ({"type": "mqtt", "hostname": "mqtts://a.test", "mqtt_topic": "a#"}, {"url": "mqtts://a.test:8883"}),
+        ({"type": "mqtt", "hostname": "a.test", "mqtt_password": "p"}, {"url": "tcp://a.test:1883"}),
         ({"type": "push", "maxretries": 2, "retry_interval": 60}, {"heartbeat": "1m", "grace": "2m"}),
         (
             {"type": "postgres", "database_connection_string": "postgres://db/a?sslmode=require"},
@@ -238,6 +217,12 @@ def test_settings_are_carried_over(tmp_path: Path, monitor: Any, keys: Any) -> N
         {"upside_down": 1, "type": "push"},
         {"upside_down": 1, "type": "json-query", "json_path": "$sum(a)"},
         {"upside_down": 1, "type": "mqtt", "hostname": "a.test"},
+        {"upside_down": 1, "type": "mqtt", "hostname": "a.test", "mqtt_topic": "a"},
+        {"upside_down": 1, "type": "gamedig", "game": "rust", "hostname": "a.test", "port": 1},
+        {"type": "gamedig", "game": "rust", "hostname": "a.test", "port": 1, "gamedig_given_port_only": 0},
+        {"type": "gamedig", "game": "quake3", "hostname": "a.test", "port": 1},
+        {"type": "snmp", "hostname": "a.test", "snmp_oid": "-h", "radius_password": "hunter2"},
+        {"type": "docker", "docker_container": "shop"},
         {"type": "new"},
         {"headers": "{hunter2"},
         {"interval": "x"},
@@ -496,7 +481,8 @@ def test_the_states_of_a_container(tmp_path: Path, state: dict[str, Any], opinio
     services = load(tmp_path / "out.yaml", peer=None, environ={}).services
     running = {"Status": "running", "Running": True, "Paused": False, "Restarting": False}
     answer = Observation(
-        text="", facts={"reachable": True, "status": 200, "json": {"State": running | state}}
+        text="",
+        facts={"reachable": True, "status": 200, "json": {"State": running | state, "RestartCount": 0}},
     )
 
     def opinion_of(name: str) -> str:

@@ -24,7 +24,7 @@ _FIELDS: Final = {
     "CERTIFICATE_EXPIRATION": "cert.expires",
     "DOMAIN_EXPIRATION": "domain.expires",
 }
-_BODIES: Final = {"tcp": "banner", "ws": "message", "dns": "answers"}
+_BODIES: Final = {"tcp": "banner", "udp": "banner", "ws": "message", "dns": "answers"}
 _ANY_STATUS: Final = {
     "http": "status >= 100",
     "ws": "status >= 100",

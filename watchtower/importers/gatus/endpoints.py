@@ -17,7 +17,7 @@ from watchtower.importers.variables import MARKER
 from watchtower.probes.kinds.domain import registered_domain
 
 _KINDS: Final = {"https": "http", "wss": "ws", "grpcs": "grpc", "starttls": "smtp"} | {
-    kind: kind for kind in ("http", "ws", "grpc", "tcp", "tls", "icmp", "ssh")
+    kind: kind for kind in ("http", "ws", "grpc", "tcp", "udp", "tls", "icmp", "ssh")
 }
 _INTERVAL_S: Final = 60
 _TIMEOUT_S: Final = 10
@@ -75,7 +75,7 @@ class Endpoint:
             self._connection()
         elif kind == "ws":
             self.settings["send"] = self._body()
-        elif kind == "tcp":
+        elif kind in ("tcp", "udp"):
             self.settings["send"] = self._body().translate(
                 {92: r"\\", 10: r"\n", 13: r"\r", 9: r"\t", 0: r"\0"}
             )
@@ -98,8 +98,13 @@ class Endpoint:
         if MARKER.match(scheme):
             self.notes.append("its URL begins with a variable and is assumed to be HTTP")
             scheme = "https"
-        if scheme in ("udp", "sctp"):
-            raise CannotImport(f"there is no probe for {scheme.upper()}; a program in `exec:` can check it")
+        if scheme == "sctp":
+            raise CannotImport("there is no probe for SCTP; a program in `exec:` can check it")
+        if scheme == "udp" and not self._source.text("body"):
+            raise CannotImport(
+                "without a body Gatus sends nothing, and is up even if nothing listens; "
+                "add a udp:// service with a `send` that the server answers"
+            )
         if scheme not in _KINDS:
             raise CannotImport("its URL has no known scheme")
         if _LOCAL.match(url):
@@ -197,6 +202,10 @@ class Endpoint:
         except Inverted:
             if kind == "dns":
                 raise CannotImport("it expects no answer, but a silent DNS server is always down") from None
+            if kind == "udp":
+                raise CannotImport(
+                    "it expects no answer, but silence does not show that a UDP port is closed"
+                ) from None
             if conditions[1:]:
                 self.lost.append("it must be unreachable, so its other conditions are left out")
             lines = [UNREACHABLE]

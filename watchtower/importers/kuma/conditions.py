@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from typing import Final
 
+from watchtower.config.conditions import parse_condition
+from watchtower.core.keys import InvalidValue
 from watchtower.core.probing.conditions import PATTERN_MAX
 from watchtower.importers.kuma.database import Row
 from watchtower.importers.kuma.jsonata import NUMBER, Choice, Query
@@ -17,6 +20,10 @@ _NUMBER: Final = re.compile(NUMBER)
 _JSON_SYNTAX: Final = re.compile(r'":\S|[{\[,]"|"[}\]]')
 _TAG: Final = re.compile(r"<[/!]?[A-Za-z]")
 _ESCAPABLE: Final = re.compile(r"[^\x00-\x7f]+|[<>]|\\[&+]|\\x27")
+_OID: Final = re.compile(r"[012](?:\.[0-9]+){4,}")
+"""It has more parts than an IP address."""
+_PRINTED_AS_IS: Final = re.compile(r'(?:(?!["\\|])[ -~])*')
+"""snmpget escapes quotes and backslashes, and prints only ASCII. In a program's output, `|` ends the text."""
 _OPERATORS: Final = {"equals": "==", "lt": "<", "gt": ">", "lte": "<=", "gte": ">=", "contains": "contains"}
 _PATTERNS: Final = {"starts_with": "^{}", "ends_with": "{}$", "equals": "^{}$", "contains": "{}"}
 
@@ -142,10 +149,57 @@ def _on_json(field: str, operator: str, value: str, condition: str) -> list[str]
     return [condition]
 
 
+def mqtt_conditions(monitor: Row, lost: list[str]) -> list[str] | None:
+    """The conditions on a message. Kuma's own conditions replace its keyword and its query."""
+    if monitor.decoded("conditions", []):
+        return monitor_conditions(monitor, "body", lost)
+    if monitor["mqtt_check_type"] == "json-query":
+        # The operator is left over from another type: MQTT always tests for equality.
+        return _checked_query(Row(monitor, json_path_operator="=="), "mqtt", lost) or None
+    if not (word := monitor.text("mqtt_success_message")):
+        return None
+    # Kuma 1 has no such column, and compares the whole message.
+    return [f"body {'contains' if 'mqtt_check_type' in monitor else '=='} {operand(word)}"]
+
+
+def snmp_conditions(monitor: Row, lost: list[str]) -> list[str]:
+    """The conditions on the output of snmpget, which exits with 0 even if the OID does not exist."""
+    lines = ["exit == 0", 'not body contains "No Such"']
+    value = monitor.text("expected_value")
+    operator = monitor["json_path_operator"] or "=="
+    if monitor.text("json_path").strip() not in ("", "$"):
+        lost.append(f"the query `{monitor.text('json_path')}` is not checked, only that the OID exists")
+    elif not _PRINTED_AS_IS.fullmatch(value):
+        lost.append("the value is not checked, only that the OID exists: snmpget prints such text otherwise")
+    elif _OID.fullmatch(value) and operator in ("==", "!="):
+        # An OID is printed with a leading dot, and text in quotes.
+        pattern = rf"body ~ ^[.\x22]?{literal_pattern(value)}\x22?$"
+        lines.append(pattern if operator == "==" else f"not {pattern}")
+    else:
+        lines += _checked_query(Row(monitor, upside_down=0), "exec", lost)
+    return lines
+
+
+def _checked_query(monitor: Row, kind: str, lost: list[str]) -> list[str]:
+    """The lines of the JSON query; none if it cannot be converted."""
+    try:
+        lines = _json_query(monitor, lost)
+        for line in lines:
+            parse_condition(line, kind)  # One invalid line would cost the whole service.
+    except (CannotImport, InvalidValue) as error:
+        why = error.what if isinstance(error, InvalidValue) else error
+        lost.append(f"the query `{monitor.text('json_path')}` is not checked: {why}")
+        return []
+    return lines
+
+
 def monitor_conditions(monitor: Row, field: str, lost: list[str]) -> list[str] | None:
-    """The conditions of Kuma 2, on the `answers` of DNS or the `value` of a query."""
+    """The conditions of Kuma 2, on the `answers` of DNS, the `value` of a query or the `body` of MQTT."""
     entries = [Row(entry) for entry in monitor.decoded("conditions", [])]
-    clauses = [_clause(entry, field, monitor.text("dns_resolve_type")) for entry in entries]
+    if field == "body":
+        clauses = [_message_clause(entry, monitor) for entry in entries]
+    else:
+        clauses = [_clause(entry, field, monitor.text("dns_resolve_type")) for entry in entries]
     joints = {entry["andOr"] for entry in entries[1:]}
     if len(joints) > 1 or not all(clauses):
         lost.append("its conditions are not checked: they are nested, mix `and` with `or`, or are unknown")
@@ -160,6 +214,21 @@ def monitor_conditions(monitor: Row, field: str, lost: list[str]) -> list[str] |
     if is_negated:
         return ["answers exists", *lines]
     return lines or None
+
+
+def _message_clause(entry: Row, monitor: Row) -> str:
+    """A clause on the message, or on the value at a plain path in it; "" for any other."""
+    clause = ""
+    with suppress(CannotImport, InvalidValue):
+        if entry["variable"] == "message":
+            clause = _clause(entry, "body", "")
+        elif entry["variable"] == "json_value":
+            query = Query(monitor.text("json_path"))
+            if not (isinstance(query.result, Choice) or query.result.function or query.lost):
+                clause = _clause(entry, query.result.field, "")
+        parse_condition(clause, "mqtt")
+        return clause
+    return ""
 
 
 def _clause(entry: Row, field: str, record_type: str) -> str:

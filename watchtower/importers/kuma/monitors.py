@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import secrets
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Any, Final
 
 from watchtower.core.rules.matching import PATTERNS_MAX
 from watchtower.importers.kuma.database import Database, Row, converting
-from watchtower.importers.kuma.probes import probes_of
-from watchtower.importers.limits import TIMEOUT_S, changed, fit
+from watchtower.importers.kuma.probes import WAIT_SHARE, Probe, probes_of, timeout_of
+from watchtower.importers.limits import changed, fit
 from watchtower.importers.result import Result
 from watchtower.importers.text import duration, first_host, slug
 from watchtower.probes.kinds.domain import registered_domain
 
 INTERVAL_S: Final = 60
-_FORM_TIMEOUT_S: Final = 48
 _KUMA_GRACE_S: Final = 1
 _GRACE_S: Final = 5
 _JSONATA: Final = (
@@ -73,7 +73,11 @@ class Monitors:
         changes: list[str] = []
         repeat = fit("repeat", repeat_s, changes) if repeat_s else ""
         shared = {
-            **(_grace(monitor, changes) if monitor["type"] == "push" else _timing(monitor, changes)),
+            **(
+                _grace(monitor, changes)
+                if monitor["type"] == "push"
+                else _timing(monitor, probes[0], changes)
+            ),
             "group": " / ".join(group.text("name").strip() for group in groups) or None,
             "labels": self._labels(monitor, lost) or None,
             # Only a route can set reminders, and `alert:` would take precedence over it.
@@ -100,13 +104,9 @@ class Monitors:
                 and (domain := registered_domain(host, is_public=True))
             ):
                 self._domains[domain].update(alert)
-            if monitor["type"] == "json-query":
-                self._result.note_service(key, _JSONATA)
+            self._result.note_service(key, *_notes(monitor, probe))
             if "heartbeat" in probe:
                 self._result.sections.setdefault("http", {"ping_key": secrets.token_urlsafe(24)})
-                self._result.note_service(
-                    key, "the job must call a new address: see `watchtower heartbeat list`"
-                )
 
     def _add_domains(self) -> None:
         """Kuma notifies once for a domain, however many monitors are below it."""
@@ -146,6 +146,17 @@ def matches(keys: list[str]) -> list[dict[str, list[str]]]:
     return [{"service": keys[start : start + PATTERNS_MAX]} for start in range(0, len(keys), PATTERNS_MAX)]
 
 
+def _notes(monitor: Row, probe: Probe) -> Iterator[str]:
+    if monitor["type"] == "json-query":
+        yield _JSONATA
+    if monitor["type"] == "snmp":
+        yield "install snmpget on each peer; Debian's package is `snmp`"
+    if "topic" in probe and probe["expect"]:
+        yield "any message within the timeout may meet the conditions; Kuma tested only the first"
+    if "heartbeat" in probe:
+        yield "the job must call a new address: see `watchtower heartbeat list`"
+
+
 def _grace(monitor: Row, changes: list[str]) -> dict[str, Any]:
     retries_s = int(monitor["maxretries"] or 0) * int(monitor["retry_interval"] or monitor["interval"])
     if not retries_s:
@@ -153,14 +164,10 @@ def _grace(monitor: Row, changes: list[str]) -> dict[str, Any]:
     return {"grace": retries_s or _GRACE_S}
 
 
-def _timing(monitor: Row, changes: list[str]) -> dict[str, Any]:
+def _timing(monitor: Row, probe: Probe, changes: list[str]) -> dict[str, Any]:
     interval_s = int(monitor["interval"])
-    # Kuma fills in 80% of the interval by itself. So long a wait would delay every alert about a hung server.
-    timeout_s = float(monitor["timeout"] or 0) or 0.8 * interval_s
-    is_default = timeout_s == _FORM_TIMEOUT_S or abs(timeout_s - 0.8 * interval_s) < 1
-    if is_default and min(timeout_s, interval_s) > TIMEOUT_S:
-        changes.append(changed("timeout", TIMEOUT_S, timeout_s, "the default") + ", Kuma's default")
-        timeout_s = TIMEOUT_S
+    # Kuma waits that long for a message, whatever the timeout, and a device may need all of it.
+    timeout_s = WAIT_SHARE * interval_s if "topic" in probe else timeout_of(monitor, changes)
     timing: dict[str, Any] = {"interval": interval_s, "timeout": timeout_s}
     if (retries := int(monitor["maxretries"] or 0)) > 0:
         timing["confirm"] = {

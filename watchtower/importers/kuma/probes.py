@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,6 +14,7 @@ from watchtower.errors import ConfigError
 from watchtower.importers.http_differences import REDIRECTS
 from watchtower.importers.kuma import conditions
 from watchtower.importers.kuma.database import Database, Row
+from watchtower.importers.limits import DURATIONS_S, TIMEOUT_S, changed
 from watchtower.importers.logic import UNREACHABLE, either, negated
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import host_port, slug, user_info
@@ -23,10 +25,23 @@ _CONTENT_TYPES: Final = {"xml": "text/xml; charset=utf-8", "form": "application/
 _ACCEPT: Final = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 """Kuma's header without its image types. Some servers have a page only for those who ask for HTML."""
 _OPTIONS_MAX: Final = 30
+WAIT_SHARE: Final = 0.8
+"""The share of the interval that Kuma waits by default."""
+_FORM_TIMEOUT_S: Final = 48
+_NTP_REQUEST: Final = r"\x1b" + r"\0" * 47
+_STRATUM_LIMIT, _UNSYNCHRONIZED = 5, 16
+_VALVE_QUERY: Final = r"\xff\xff\xff\xffTSource Engine Query\0"
+_VALVE_GAMES: Final = (
+    "abioticfactor", "arkse", "arma3", "armareforger", "ase", "ats", "avorion", "barotrauma", "conanexiles",
+    "corekeeper", "counterstrike16", "counterstrike2", "cs16", "cs2", "cscz", "csgo", "css", "dod", "dods",
+    "dst", "enshrouded", "ets2", "garrysmod", "hl2d", "hl2dm", "hll", "icarus", "insurgency",
+    "insurgencysandstorm", "killingfloor2", "l4d", "l4d2", "left4dead", "left4dead2", "mordhau",
+    "projectzomboid", "przomboid", "rust", "sonsoftheforest", "sotf", "soulmask", "spaceengineers",
+    "starbound", "svencoop", "teamfortress2", "tf2", "theforest", "unturned", "valheim", "vrising",
+)  # fmt: skip
+"""Common games that answer Valve's query, by their present and former names in GameDig."""
 _UNSUPPORTED: Final = {
     "radius": "there is no RADIUS probe; use `exec` with check_radius",
-    "snmp": "there is no SNMP probe; use `exec` with check_snmp",
-    "ntp": "there is no NTP probe; use `exec` with check_ntp_time",
     "steam": "there is no probe for Steam's API",
     "system-service": "it checks a unit on Kuma's own machine; let that machine send heartbeats",
     "manual": "its status is set by hand, so nothing is probed",
@@ -52,9 +67,25 @@ def probes_of(monitor: Row, database: Database, lost: list[str]) -> list[Probe]:
     return [probe | {"expect": _upside_down(probe, lost)} for probe in probes]
 
 
+def timeout_of(monitor: Row, changes: list[str]) -> float:
+    """The timeout in seconds. A difference from Kuma's is added to `changes`."""
+    interval_s = int(monitor["interval"])
+    # Kuma fills in 80% of the interval by itself. So long a wait would delay every alert about a hung server.
+    timeout_s = float(monitor["timeout"] or 0) or WAIT_SHARE * interval_s
+    is_default = timeout_s == _FORM_TIMEOUT_S or abs(timeout_s - WAIT_SHARE * interval_s) < 1
+    if is_default and min(timeout_s, interval_s) > TIMEOUT_S:
+        changes.append(changed("timeout", TIMEOUT_S, timeout_s, "the default") + ", Kuma's default")
+        return TIMEOUT_S
+    return timeout_s
+
+
 def _upside_down(probe: Probe, lost: list[str]) -> list[str]:
     """The conditions that hold while the probe would fail."""
     expect = probe.get("expect")
+    if "exec" in probe:
+        return negated(probe["expect"])
+    if probe.get("url", "").startswith(("mqtt", "udp")):
+        raise CannotImport("it is upside down, and silence cannot count as up")
     if "dns" in probe:
         lost.append("it is down if the server fails or does not answer, whereas in Kuma it was up")
         return negated(expect or ["answers exists"])
@@ -207,10 +238,18 @@ def _push(monitor: Row, _lost: list[str]) -> Probe:
 
 def _docker(monitor: Row, host: Row, lost: list[str]) -> Probe:
     if host["docker_type"] != "tcp":
-        raise CannotImport("it uses the Docker socket of Kuma's machine; use `exec` with `docker inspect`")
+        raise CannotImport(
+            "it uses the Docker socket of Kuma's machine, which the peers cannot reach; "
+            'follow "Docker containers" in the guide "Monitor services"'
+        )
     daemon = re.sub("^tcp:", "http:", host.required("docker_daemon")).rstrip("/")
     if daemon.startswith("https:"):
         lost.append("certificates in Kuma's folder docker-tls are not read; set `ca`, `cert` and `key`")
+    warn = [
+        "not json.State.Health.Status == starting",
+        # A container that crashes after some seconds is `running` nearly all the time.
+        "json.RestartCount == 0 or json.State.StartedAt older 1m",
+    ]
     return {
         "url": f"{daemon}/containers/{quote(monitor.required('docker_container'), safe='')}/json",
         "expect": [
@@ -219,7 +258,28 @@ def _docker(monitor: Row, host: Row, lost: list[str]) -> Probe:
             "json.State.Status == running",
             "not json.State.Health.Status == unhealthy",
         ],
-        "warn": None if monitor["upside_down"] else "not json.State.Health.Status == starting",
+        "warn": None if monitor["upside_down"] else warn,
+    }
+
+
+def _snmp(monitor: Row, lost: list[str]) -> Probe:
+    oid, version = monitor.required("snmp_oid"), monitor.text("snmp_version") or "2c"
+    if not re.fullmatch(r"\.?[0-9]+(?:\.[0-9]+)+", oid) or version not in ("1", "2c", "3"):
+        raise CannotImport("its OID or its SNMP version is not valid")
+    if version == "3":
+        login = ["-l", "noAuthNoPriv", "-u", monitor.required("snmp_v3_username")]
+    else:
+        # Kuma keeps the community in this column.
+        login = ["-c", monitor.text("radius_password") or "public"]
+    address = host_port(monitor.required("hostname"), monitor["port"] or 161)
+    # With its transport, no host name can be taken for an option.
+    agent = f"{'udp6' if address.startswith('[') else 'udp'}:{address}"
+    # snmpget tries once a second, and must give up before the timeout in order to say why.
+    timeout_s = min(timeout_of(monitor, []), int(monitor["interval"]), DURATIONS_S["timeout"][1])
+    retries = max(0, math.floor(timeout_s) - 2)
+    return {
+        "exec": ["/usr/bin/snmpget", f"-v{version}", *login, "-m", "", "-Oqvtan", f"-r{retries}", agent, oid],
+        "expect": conditions.snmp_conditions(monitor, lost),
     }
 
 
@@ -295,14 +355,59 @@ def _sqlserver(monitor: Row, lost: list[str]) -> Probe:
 
 
 def _mqtt(monitor: Row, lost: list[str]) -> Probe:
-    address = _with_port(monitor.required("hostname"), monitor["port"] or 1883)
-    return _connection(address, "the MQTT login and the message of the topic", lost)
+    host = monitor.required("hostname")
+    scheme = host.partition("://")[0] if host.startswith(("mqtts://", "ws://", "wss://")) else "mqtt"
+    address = _with_port(host, monitor["port"] or {"mqtts": 8883, "ws": 80, "wss": 443}.get(scheme, 1883))
+    if scheme.startswith("ws"):
+        lost.append("only the WebSocket is checked, not the MQTT login and the message of the topic")
+        path = quote(monitor.text("mqtt_websocket_path").removeprefix("/"), safe="/?&=%")
+        return {"url": f"{scheme}://{address}/{path}", "headers": {"Sec-WebSocket-Protocol": "mqtt"}}
+    url = f"{scheme}://{address}"
+    login = {key: monitor.text(f"mqtt_{column}") for key, column in (("user", "username"), ("password",) * 2)}
+    login = {key: value for key, value in login.items() if value}
+    if not _is_valid(url, login):
+        return _connection(address, "the MQTT login, which is not valid, and the message of the topic", lost)
+    topic = re.sub(r"^\$(?:share/[^/]+|queue)/", "", monitor.text("mqtt_topic"))
+    if not _is_valid(url, {"topic": topic}):
+        lost.append("only the login is checked, because the topic is missing or not valid")
+        return {"url": url, **login}
+    if topic != monitor["mqtt_topic"]:
+        lost.append("its subscription is not shared, so that it takes no message from other subscribers")
+    return {"url": url, **login, "topic": topic, "expect": conditions.mqtt_conditions(monitor, lost)}
+
+
+def _is_valid(url: str, keys: Probe) -> bool:
+    try:
+        service_from_url(url, options=keys)
+    except ConfigError:
+        return False
+    return True
 
 
 def _game(monitor: Row, lost: list[str]) -> Probe:
-    if monitor["game"] != "minecraft":
-        raise CannotImport("there is no probe for game servers, most of which use UDP")
-    return _connection(_address(monitor), "the game", lost)
+    if monitor["game"] == "minecraft":
+        return _connection(_address(monitor), "the game", lost)
+    if monitor["game"] not in _VALVE_GAMES:
+        raise CannotImport("the query of this game is not known; add a udp:// service that sends it")
+    if not (monitor["port"] and monitor.get("gamedig_given_port_only", True)):
+        raise CannotImport(
+            f"Kuma guesses its query port; add a udp:// service for that port with `send: '{_VALVE_QUERY}'`"
+        )
+    # The answer is the server's description, in its present or old form or in parts, or a challenge.
+    answers = "hex ~ ^(ffffffff(49|6d|41)|feffffff)"
+    return {"url": f"udp://{_address(monitor)}", "send": _VALVE_QUERY, "expect": [answers]}
+
+
+def _ntp(monitor: Row, lost: list[str]) -> Probe:
+    lost.append("the offset and the root dispersion are not checked; for the offset, `exec` check_ntp_time")
+    limit = min(int(monitor["ntp_stratum_threshold"] or _STRATUM_LIMIT), _UNSYNCHRONIZED)
+    # The stratum is the second of 48 bytes. 0 means that the server has no time, or refuses to give it.
+    strata = "".join(f"{stratum:x}" for stratum in range(1, max(limit, 2)))
+    return {
+        "url": f"udp://{host_port(monitor.required('hostname'), monitor['port'] or 123)}",
+        "send": _NTP_REQUEST,
+        "expect": [f"hex ~ ^..0[{strata}].{{92}}"],
+    }
 
 
 def _kafka(monitor: Row, lost: list[str]) -> list[Probe]:
@@ -369,6 +474,8 @@ _SINGLE: Final[dict[str, Callable[[Row, list[str]], Probe]]] = {
     "redis": _database,
     "sqlserver": _sqlserver,
     "mqtt": _mqtt,
+    "snmp": _snmp,
+    "ntp": _ntp,
     "gamedig": _game,
     "grpc-keyword": _grpc,
     "real-browser": _browser,
