@@ -25,7 +25,7 @@ from packaging.version import Version
 ROOT = Path(__file__).resolve().parent.parent
 GROUPS = ("quick", "rest")
 PROJECT, LOCK = ROOT / "pyproject.toml", ROOT / "requirements.txt"
-EXTRAS = ("amqp", "aws", "grpc", "docs", "test", "lint")
+EXTRAS = ("amqp", "aws", "grpc", "mongodb", "docs", "test", "lint")
 BOUND = re.compile(r"(?P<name>[\w.-]+)(?:~=[\d.]+|>=(?P<floor>[\d.]+),<(?P<ceiling>[\d.]+))")
 LOCKED = re.compile(r"^([\w.-]+)==([\w.+!-]+)", re.MULTILINE)
 

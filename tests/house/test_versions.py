@@ -66,7 +66,7 @@ def test_only_tight_dependencies_exclude_their_next_minor_version() -> None:
         major, minor, _ = numbers(locked[canonicalize_name(wanted.name)])
         return f"{major}.{minor + 1}" not in wanted.specifier
 
-    assert {one.name for one in asked_for("amqp", "aws", "grpc") if is_tight(one)} == TIGHT
+    assert {one.name for one in asked_for("amqp", "aws", "grpc", "mongodb") if is_tight(one)} == TIGHT
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_only_an_exact_pin_holds_back_the_search_for_newer_releases() -> None:
 def test_every_imported_package_is_declared() -> None:
     """No module relies on a package that is only a transitive dependency."""
     brought_by = packages_distributions()
-    wanted = {canonicalize_name(one.name) for one in asked_for("amqp", "aws", "grpc")}
+    wanted = {canonicalize_name(one.name) for one in asked_for("amqp", "aws", "grpc", "mongodb")}
     refuse(
         {
             f"{where(path)}: {name}"

@@ -33,7 +33,7 @@ FAILS_LATER_S: Final = 300
 BY_CHANCE_MAX: Final = 0.01
 """The number of findings per audit that independent failures may be expected to produce."""
 BACKENDS: Final = frozenset(
-    {"redis", "postgres", "mysql", "amqp", "mqtt", "rds", "elasticache", "nat", "icmp"}
+    {"redis", "postgres", "mysql", "mongodb", "amqp", "mqtt", "rds", "elasticache", "nat", "icmp"}
 )
 """The probes of databases, brokers and hosts, which call no application."""
 _DATES_MAX: Final = 5

@@ -48,7 +48,7 @@ SECRET_FILE_BYTES_MAX: Final = 65_536
 _REFERENCE: Final = re.compile(r"\$\$\{|\$\{([^{}]*)\}|\$\{")
 _USER_INFO: Final = re.compile(r"[A-Za-z][\w+.-]*://([^/?#]*)@")
 _PASSWORD_OPTION: Final = re.compile(
-    r"(?i:postg|mysql|mariadb|redis|valkey|amqp|mqtt)[\w+]*://[^?]*\?(?:.*&)?(?i:password)=[^&]*"
+    r"(?i:postg|mysql|mariadb|mongodb|redis|valkey|amqp|mqtt)[\w+]*://[^?]*\?(?:.*&)?(?i:password)=[^&]*"
 )
 _BOM: Final = "\ufeff"
 """The byte order mark."""

@@ -25,7 +25,20 @@ from watchtower.core.model import Result
 CLOSED = "reachable == false"
 UNKNOWN = "cannot tell whether it is reachable"
 CLIENTS = ("tcp", "http", "https", "ws", "wss")
-SCHEMES = (*CLIENTS, "tls", "smtp", "imap", "ssh", "grpc", "postgres", "mysql", "redis", "amqp", "mqtt")
+SCHEMES = (
+    *CLIENTS,
+    "tls",
+    "smtp",
+    "imap",
+    "ssh",
+    "grpc",
+    "postgres",
+    "mysql",
+    "mongodb",
+    "redis",
+    "amqp",
+    "mqtt",
+)
 V6 = "2001:db8::5"
 NO_V6 = f"not tried: {V6} (no route)"
 

@@ -41,6 +41,7 @@ from watchtower.probes.kinds.grpc import GrpcTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.http import probe as http
 from watchtower.probes.kinds.mail import ImapTarget, SmtpTarget
+from watchtower.probes.kinds.mongodb import MongoTarget
 from watchtower.probes.kinds.mqtt import MqttTarget
 from watchtower.probes.kinds.mysql import MysqlTarget
 from watchtower.probes.kinds.postgres import PostgresTarget
@@ -85,6 +86,8 @@ KINDS: Final = {
     "postgres over TLS": Row(partial(PostgresTarget, user="a", database="b", tls=True), ANSWER),
     "mysql": Row(partial(MysqlTarget, user="a"), ANSWER, server_first=True),
     "mysql over TLS": Row(partial(MysqlTarget, user="a", tls=True), ANSWER, server_first=True),
+    "mongodb": Row(MongoTarget, LOGIN),
+    "mongodb over TLS": Row(partial(MongoTarget, tls=True), HANDSHAKE),
     "redis": Row(partial(RedisTarget, password=Secret("x")), LOGIN),
     "rediss": Row(partial(RedisTarget, tls=True), HANDSHAKE),
     "amqp": Row(partial(AmqpTarget, user="a"), LOGIN),

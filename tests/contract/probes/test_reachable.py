@@ -43,6 +43,7 @@ SCHEMES = (
     "postgres",
     "mysql",
     "redis",
+    "mongodb",
     "amqp",
     "mqtt",
 )

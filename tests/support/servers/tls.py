@@ -18,6 +18,7 @@ from watchtower.probes.kinds.amqp import AmqpTarget
 from watchtower.probes.kinds.grpc import GrpcTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.mail import ImapTarget, SmtpTarget
+from watchtower.probes.kinds.mongodb import MongoTarget
 from watchtower.probes.kinds.mqtt import MqttTarget
 from watchtower.probes.kinds.mysql import NO_ACCOUNT, MysqlTarget
 from watchtower.probes.kinds.postgres import PostgresTarget
@@ -98,6 +99,7 @@ PROTOCOLS: dict[str, tuple[Callable[[socket.socket], None], Callable[[int, str],
         lambda port, ca: PostgresTarget(host=HOST, port=port, user="u", database="d", tls=True, ca=ca),
     ),
     "mysql": (_mysql, lambda port, ca: MysqlTarget(host=HOST, port=port, user="u", tls=True, ca=ca)),
+    "mongodb": (_at_once, lambda port, ca: MongoTarget(host=HOST, port=port, tls=True, ca=ca)),
     "rediss": (_at_once, lambda port, ca: RedisTarget(host=HOST, port=port, tls=True, ca=ca)),
     "amqps": (_at_once, lambda port, ca: AmqpTarget(host=HOST, port=port, user="u", tls=True, ca=ca)),
     "mqtts": (_at_once, lambda port, ca: MqttTarget(host=HOST, port=port, tls=True, ca=ca)),

@@ -38,7 +38,7 @@ def test_declarations_import_no_large_library() -> None:
     """A peer with workers reads the configuration without the libraries of the probes."""
     program = "import sys, watchtower.config.schema as s; s.json_schema(); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert not {"pycurl", "dns", "h2", "pamqp", "aiohttp"} & set(done.stdout.split())
+    assert not {"pycurl", "dns", "h2", "pamqp", "bson", "aiohttp"} & set(done.stdout.split())
 
 
 @pytest.mark.slow
@@ -50,7 +50,7 @@ kinds.get("peer")
 print(*sys.modules)
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert not {"pycurl", "dns", "h2", "pamqp", "botocore"} & set(done.stdout.split())
+    assert not {"pycurl", "dns", "h2", "pamqp", "bson", "botocore"} & set(done.stdout.split())
 
 
 @pytest.mark.slow

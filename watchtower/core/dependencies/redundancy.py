@@ -13,7 +13,7 @@ from watchtower.core.probing import conditions
 from watchtower.core.schema.parts import Part
 from watchtower.core.settings import Service
 
-REPLICATED_PROBES: Final = ("redis", "postgres", "mysql", "amqp", "rds", "elasticache", "nat")
+REPLICATED_PROBES: Final = ("redis", "postgres", "mysql", "mongodb", "amqp", "rds", "elasticache", "nat")
 """The kinds of probe that can count replicas."""
 MANAGED_PROBES: Final = ("postgres", "mysql")
 """These servers report a manual failover even if a manager such as Patroni would promote a replica."""

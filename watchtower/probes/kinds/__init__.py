@@ -32,6 +32,7 @@ REGISTRY: Final = {
     "postgres": "postgres.KIND",
     "mysql": "mysql.KIND",
     "redis": "redis.KIND",
+    "mongodb": "mongodb.KIND",
     "amqp": "amqp.KIND",
     "mqtt": "mqtt.KIND",
     "rds": "aws.RDS",

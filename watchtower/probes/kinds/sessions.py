@@ -159,8 +159,7 @@ async def _first_session(target: LoginTarget, tools: Tools, run: ProbeRun, login
         return await open_session(target, waiting[0][0], tools, run, login)
     failures = []
     while waiting:
-        # A host that hangs leaves time for the others, and a long list leaves enough for each.
-        share = min(1 / min(len(waiting), 4), _LAST_SHARE)
+        share = share_of_time(len(waiting))
         endpoint, how = waiting.pop(0)
         try:
             async with asyncio.timeout(run.left_s() * share):
@@ -169,7 +168,13 @@ async def _first_session(target: LoginTarget, tools: Tools, run: ProbeRun, login
             waiting.append((endpoint, replace(login, check=None)))
         except FAILURES as error:
             failures.append(failure_at(endpoint, error, target, run))
-    return _combined(failures)
+    return combined(failures)
+
+
+def share_of_time(hosts: int) -> float:
+    """The share of the remaining time for the first of so many hosts."""
+    # A host that hangs leaves time for the others, and a long list leaves enough for each.
+    return min(1 / min(hosts, 4), _LAST_SHARE)
 
 
 def failure_at(endpoint: Endpoint, error: BaseException, target: LoginTarget, run: ProbeRun) -> Failure:
@@ -185,7 +190,7 @@ def failure_at(endpoint: Endpoint, error: BaseException, target: LoginTarget, ru
     return replace(reason, text=f"{format_address(endpoint)}: {text}")
 
 
-def _combined(failures: Sequence[Failure]) -> Failure:
+def combined(failures: Sequence[Failure]) -> Failure:
     """Combine the failures. The result is unknown if a host could not be probed, since it may work."""
     shown = sorted(failures, key=lambda one: one.opinion is not Opinion.UNKNOWN)[:_REASONS_SHOWN]
     text = "; ".join(one.text for one in shown)

@@ -76,7 +76,7 @@ async def probe(target: DnsTarget, tools: Tools, run: ProbeRun) -> Observation:
     if target.is_authoritative:
         return await _probe_nameservers(target, name_text(query.message.question[0].name), tools, run)
     servers = [host_and_port(server) for server in target.servers] or system_servers()
-    reply = await _query(query, servers, tools, run)
+    reply = await first_reply(query, servers, tools, run)
     run.enter("")
     if not target.servers:  # the whole probe is a lookup at this machine's nameservers
         run.lookup_s = run.elapsed_s()
@@ -147,7 +147,7 @@ def _empty_answer(reply: SourcedAnswer, rdtype: str) -> Failure:
     return Failure(Opinion.DOWN, ResultKind.DNS, f"CNAME {answer.alias}: {text}" if is_of_alias else text)
 
 
-async def _query(
+async def first_reply(
     query: Question, servers: Sequence[tuple[str, int]], tools: Tools, run: ProbeRun
 ) -> SourcedAnswer | Failure:
     """The first conclusive reply. Failing that, the last reply, or the reason why there was none."""

@@ -1,4 +1,4 @@
-"""SCRAM-SHA-256 (RFC 5802, 7677) as PostgreSQL implements it.
+"""SCRAM (RFC 5802, 7677) as PostgreSQL implements it. MongoDB's probe uses it too.
 
 The server is untrusted: it must prove that it knows the password too, and may not demand more than ROUNDS_MAX
 rounds. docs/internals/probing.md says why no library does this.
@@ -15,7 +15,7 @@ import ssl
 import stringprep
 import unicodedata
 from functools import lru_cache
-from typing import Final
+from typing import Final, Literal
 
 from watchtower.probes.failures import LocalError, ProtocolError, RefusalError
 from watchtower.probes.net.certificates import read
@@ -33,17 +33,28 @@ _PROHIBITED: Final = (
 class Exchange:
     """The client side of one SCRAM exchange: `first()`, `proof()`, then `check()`."""
 
-    def __init__(self, password: str, nonce: str, binding: bytes = b"") -> None:
-        self.mechanism = "SCRAM-SHA-256-PLUS" if binding else "SCRAM-SHA-256"
+    def __init__(
+        self,
+        password: str,
+        nonce: str,
+        binding: bytes = b"",
+        *,
+        user: str = "",
+        digest: Literal["sha1", "sha256"] = "sha256",
+        rounds_min: int = 1,
+    ) -> None:
+        self.mechanism = f"SCRAM-SHA-{digest.removeprefix('sha')}" + ("-PLUS" if binding else "")
+        self._digest = digest
+        self._rounds_min = rounds_min
         self._header = b"p=tls-server-end-point,," if binding else b"n,,"
         self._binding = base64.b64encode(self._header + binding).decode()
         self._password = saslprep(password)
         self._nonce = nonce
-        self._bare = f"n=,r={nonce}"
+        self._bare = f"n={user.replace('=', '=3D').replace(',', '=2C')},r={nonce}"
         self._signature = b""
 
     def first(self) -> bytes:
-        """The client-first message. The user name is in the startup message."""
+        """The client-first message. PostgreSQL takes the user name from the startup message instead."""
         return self._header + self._bare.encode()
 
     def proof(self, challenge: bytes) -> bytes:
@@ -56,17 +67,17 @@ class Exchange:
         nonce = fields.get("r", "")
         if not nonce.startswith(self._nonce) or nonce == self._nonce or len(salt) > _SALT_BYTES_MAX:
             raise ProtocolError("invalid nonce or salt in the SCRAM challenge")
-        if rounds < 1:
+        if rounds < self._rounds_min:
             raise ProtocolError("invalid SCRAM iteration count")
         if rounds > ROUNDS_MAX:
             raise LocalError(
                 f"requires {fields['i'][:20]} SCRAM iterations; the probe's limit is {ROUNDS_MAX}"
             )
-        client_key, server_key = _keys(self._password, salt, rounds)
+        client_key, server_key = _keys(self._password, salt, rounds, self._digest)
         bare = f"c={self._binding},r={nonce}"
         whole = b",".join((self._bare.encode(), challenge, bare.encode()))
-        self._signature = hmac.digest(server_key, whole, "sha256")
-        mask = hmac.digest(hashlib.sha256(client_key).digest(), whole, "sha256")
+        self._signature = hmac.digest(server_key, whole, self._digest)
+        mask = hmac.digest(hashlib.new(self._digest, client_key).digest(), whole, self._digest)
         proven = bytes(left ^ right for left, right in zip(client_key, mask, strict=True))
         return f"{bare},p={base64.b64encode(proven).decode()}".encode()
 
@@ -81,10 +92,10 @@ class Exchange:
 
 
 @lru_cache(maxsize=_KEYS_KEPT)
-def _keys(password: bytes, salt: bytes, rounds: int) -> tuple[bytes, bytes]:
+def _keys(password: bytes, salt: bytes, rounds: int, digest: str) -> tuple[bytes, bytes]:
     """The client and server keys, cached because they dominate the cost of a login and rarely change."""
-    salted = hashlib.pbkdf2_hmac("sha256", password, salt, rounds)
-    return hmac.digest(salted, b"Client Key", "sha256"), hmac.digest(salted, b"Server Key", "sha256")
+    salted = hashlib.pbkdf2_hmac(digest, password, salt, rounds)
+    return hmac.digest(salted, b"Client Key", digest), hmac.digest(salted, b"Server Key", digest)
 
 
 def _attributes(data: bytes) -> dict[str, str]:
