@@ -35,6 +35,7 @@ KINDS = {
     "mqtt": {"url": "mqtts://192.0.2.1"},
     "postgres": {"url": "postgres://192.0.2.1/shop", "tls": "true"},
     "mysql": {"url": "mysql://192.0.2.1", "tls": "true"},
+    "mongodb": {"url": "mongodb://192.0.2.1/?tls=true"},
     "dns": {"dns": "example.com"},
     "dns_zone": {"dns_zone": "example.com"},
     "domain": {"domain": "example.com"},

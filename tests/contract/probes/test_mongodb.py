@@ -139,7 +139,7 @@ def test_tls_is_verified(start: Start, tmp_path: Path) -> None:
     assert probe_url(by_name + "?tls=true").kind is ResultKind.TLS
     assert probe_url(url(server, rest=ca)).kind is ResultKind.TLS
     assert_result(probe_url(url(server, rest=f"{ca}&tlsAllowInvalidHostnames=true")), UP, "writable")
-    assert probe_url(url(server, rest="?tlsAllowInvalidHostnames=true")).kind is ResultKind.TLS
+    assert probe_url(url(server, rest="?tls=true&tlsAllowInvalidHostnames=true")).kind is ResultKind.TLS
     assert_result(probe_url(by_name), DOWN, "requires TLS: add `tls=true`")
 
 
@@ -151,6 +151,7 @@ def test_tls_is_verified(start: Start, tmp_path: Path) -> None:
         (struct.pack("<iiii", 2**23, 1, 1, 2013), "a reply of 8388608 bytes"),
         (struct.pack("<iiii", 3, 1, 1, 2013), "not a MongoDB server"),
         (message({"ok": 1})[:-1] + b"\1", "invalid reply to isMaster"),
+        ({"ismaster": True, "lastWrite": {"lastWriteDate": "2026-01-01T00:00:00"}}, "invalid reply"),
         ({"ismaster": []}, "invalid reply to isMaster"),
         ({"ismaster": False, "setName": "a", "hosts": ["a"] * 51}, "invalid reply to isMaster"),
         ({"ismaster": False, "setName": "a", "hosts": ["a b"]}, "names a member without a valid address"),
@@ -339,6 +340,13 @@ def test_redundancy_that_cannot_be_read_is_unknown(server: StandIn) -> None:
     assert (result.opinion, "grant the role clusterMonitor" in result.text) == (UNKNOWN, True)
     server.hello = {"ismaster": True, "msg": "isdbgrid"}
     assert probe_url(url(server), warn=ANY).opinion is UNKNOWN
+
+
+def test_a_mongos_needs_its_shards(server: StandIn) -> None:
+    server.hello = {"ismaster": True, "msg": "isdbgrid"}
+    assert_result(probe_url(url(server)), UP, "mongos ")
+    server.replies["listDatabases"] = error(50)
+    assert_result(probe_url(url(server)), DOWN, "a shard or the config servers do not answer")
 
 
 def test_a_majority_that_stays_behind_blocks_writes(server: StandIn) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import re
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
@@ -47,6 +49,9 @@ def redundancy(url: str) -> tuple[object, ...]:
 @pytest.fixture(scope="module")
 def standalone() -> Iterator[Mongo]:
     with mongo() as server:
+        assert probe_url(f"mongodb://{server.address}").text.startswith("requires a login"), (
+            "without any user"
+        )
         server.add_users()
         server.admin("createUser", "old", "shop", pwd=PASSWORD, roles=[], mechanisms=["SCRAM-SHA-1"])
         server.admin("createUser", "a=b,c", pwd=ODD, roles=[])
@@ -73,6 +78,28 @@ def test_logins(standalone: Mongo) -> None:
     ):
         assert_like_pymongo(f"mongodb://{login}{standalone.address}/{rest}", text)
     assert redundancy(url_of(standalone, user="plain")) == (0, "none", None)
+
+
+def test_probes_leave_nothing_but_lines_about_the_connection(standalone: Mongo) -> None:
+    log = standalone.folder / "log"
+
+    def held() -> tuple[int, int]:
+        status = standalone.admin("serverStatus")
+        return status["logicalSessionRecordCache"]["activeSessionsCount"], status["metrics"]["cursor"][
+            "totalOpened"
+        ]
+
+    def lines() -> Counter[tuple[str, str]]:
+        new = log.read_bytes()[logged:].splitlines()
+        return Counter((line["s"], line["msg"]) for line in map(json.loads, new))
+
+    before, logged = held(), log.stat().st_size
+    for _ in range(50):
+        assert probe_url(url_of(standalone), warn=ANY).opinion is Opinion.UP
+    wait_for(lambda: lines()["I", "Connection ended"] >= 50, 10, "every connection is closed")
+    assert [level for (level, _), count in lines().items() if count >= 25] == ["I"] * 5
+    # The server and pymongo make a few of their own.
+    assert all(now - then < 10 for now, then in zip(held(), before, strict=True))
 
 
 def test_tls(tmp_path: Path) -> None:
@@ -171,4 +198,4 @@ def test_mongos_without_its_shard() -> None:
         shard.kill()
         result = probe_url(url)
         assert result.opinion is Opinion.DOWN
-        assert result.text.startswith("mongos cannot reach every shard")
+        assert result.text.startswith("a shard or the config servers do not answer mongos")

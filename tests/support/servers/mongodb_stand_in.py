@@ -86,7 +86,7 @@ class StandIn(Listener):
         digest, password = "sha256", saslprep(self.password)
         if session["mechanism"] == "SCRAM-SHA-1":
             digest = "sha1"
-            password = hashlib.md5(f"{self.user}:mongo:{self.password}".encode()).hexdigest()  # noqa: S324
+            password = hashlib.md5(f"{self.user}:mongo:{self.password}".encode()).hexdigest()  # noqa: S324 - the protocol
         salted = hashlib.pbkdf2_hmac(digest, password.encode(), b"salt", self.rounds)
         last, _, proof = said.partition(",p=")
         whole, key = f"{session['said']},{last}".encode(), hmac.digest(salted, b"Client Key", digest)

@@ -104,6 +104,7 @@ def test_allowed(tmp_path: Path, text: str) -> None:
         "services: {s: {url: 'postgres://a.test?sslcert=HERE/ca.pem&SSL_KEY=HERE/named'}}",
         "services: {s: 'mysql://a.test?ssl-ca=HERE/ca.pem&ssl-ca=HERE/open/link'}",
         "services: {s: 'rediss://a.test?ssl_certfile=HERE/named'}",
+        "services: {s: 'mongodb://a.test/?tlsCAFile=HERE/named'}",
         "services: {s: 'amqps://a.test?cacertfile=HERE/named'}",
         "notify: {n: 'slack://a/b/c?x=1;%54emplate=HERE/named'}",
         "notify: {n: 'slack://a/b/c?template=HERE/open/%252e%252e/named'}",

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from pymongo.common import URI_OPTIONS_VALIDATOR_MAP
 from pymongo.uri_parser import parse_uri
 
-from watchtower.config.loader import service_from_url
+from watchtower.config.loader import load, service_from_url
 from watchtower.core.keys import InvalidValue
 from watchtower.errors import ConfigError
 from watchtower.probes.kinds.mongodb import parse_mongodb_target
@@ -37,7 +39,7 @@ def test_a_url_means_what_it_means_to_pymongo(url: str) -> None:
     )
     assert ours.is_direct == options.get("directconnection", False)
     assert ours.verify != options.get("tlsallowinvalidcertificates", False)
-    assert ours.tls == options.get("tls", not ours.verify)
+    assert ours.tls == options.get("tls", False)
 
 
 def test_the_options_of_pymongo_are_known_unless_they_need_more_than_the_probe_has() -> None:
@@ -66,6 +68,13 @@ def test_srv_turns_tls_on_and_has_no_address() -> None:
     assert not parse_mongodb_target("mongodb+srv://shop.example.com/?tls=false").tls
 
 
+def test_a_variable_may_hold_any_password(tmp_path: Path) -> None:
+    file, password = tmp_path / "watchtower.yaml", "p@ss/w#rd?,:"
+    file.write_text("services: {a: 'mongodb+srv://u:${PW}@a.example.com', b: 'mongodb://u:${PW}@a,b/shop'}")
+    services = load(file, peer=None, environ={"PW": password}).services
+    assert [services[name].target.password.reveal() for name in "ab"] == [password, password]
+
+
 def test_the_url_of_cosmos_db() -> None:
     url = "mongodb://a:key==@a.example.com:10255/?ssl=true&replicaSet=globaldb&maxIdleTimeMS=1&appName=@a@"
     assert parse_mongodb_target(url).app_name == "@a@"
@@ -77,7 +86,7 @@ def test_the_url_of_cosmos_db() -> None:
         ("mongodb+srv://u:hunter2@a.example.com:27017", "one DNS name, without a port"),
         ("mongodb+srv://u:hunter2@a.example.com,b.example.com", "one DNS name"),
         ("mongodb://u:hunter2@a,b/?directConnection=true", "only one host"),
-        ("mongodb://u:hunter2@a/?tls=false&tlsInsecure=true", "need TLS"),
+        ("mongodb://u:hunter2@a/?tls=false&tlsInsecure=false", "need TLS"),
         ("mongodb://u:hunter2@a/?replicaSett=a", "did you mean `replicaSet=`"),
         ("mongodb://u:hunter2@a/?authMechanism=GSSAPI", "not supported"),
         ("mongodb://u:hunter2@a/?tlsCertificateKeyFilePassword=hunter2", "not supported"),

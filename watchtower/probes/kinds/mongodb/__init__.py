@@ -50,6 +50,11 @@ class MongoTarget(LoginTarget, frozen=True, kw_only=True, tag="mongodb"):
 
     tls_hint = "add `tls=true` to the options of the URL"
 
+    @property
+    def has_login(self) -> bool:
+        """Whether there is a password or a certificate to log in with."""
+        return self.password is not None or self.mechanism == X509
+
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
         """Report a login that is incomplete."""
         target = self.with_keys(keys)
@@ -90,7 +95,7 @@ _TUNING: Final = (
     "maxStalenessSeconds", "localThresholdMS", "heartbeatFrequencyMS", "serverMonitoringMode",
     "serverSelectionTryOnce", "socketCheckIntervalMS", "waitQueueMultiple", "enableOverloadRetargeting",
     "srvMaxHosts", "uuidRepresentation", "tz_aware", "connect", "useNewUrlParser", "useUnifiedTopology",
-    "tlsDisableOCSPEndpointCheck", "tlsDisableCertificateRevocationCheck",
+    "tlsDisableOCSPEndpointCheck", "tlsDisableCertificateRevocationCheck", "gssapiServiceName",
 )  # fmt: skip
 """Options of MongoDB's drivers that change neither the primary nor who is trusted."""
 _OPTIONS: Final[dict[str, Option]] = {
@@ -127,12 +132,12 @@ def parse_mongodb_target(text: str) -> MongoTarget:
 
 
 def _with_tls(fields: Fields) -> Fields:
-    """As in the drivers, an option about certificates turns TLS on."""
-    is_implied = not fields.keys().isdisjoint(("ca", "cert", "verify", "ssl_mode"))
+    """As in pymongo, an option that names a certificate or asks for verification turns TLS on."""
+    is_implied = any(map(fields.get, ("ca", "cert", "verify"))) or fields.get("ssl_mode") == ""
     if not fields.get("tls", is_implied):
         if is_implied:
             raise InvalidValue("the options of this URL need TLS", "write `tls=true`")
-        return fields
+        return {**fields, "ssl_mode": ""}
     if not fields.get("verify", True):
         return {**fields, "tls": True, "ca": "", "ssl_mode": ""}
     return {**fields, "tls": True}
@@ -145,7 +150,7 @@ KIND: Final = ProbeKind(
     parse_url=parse_mongodb_target,
     fields=(*LOGIN_TIMES, *REDUNDANCY, *CERTIFICATE, IP, REACHABLE),
     requires=("mongodb", "pymongo"),
-    cost_ms=0.8,
+    cost_ms=1.0,
     syntax=("mongodb://[user:password@]host[:27017][/database]", "mongodb+srv://..."),
     succeeds="a login at a writable primary",
     mistaken_schemes=("mongo",),

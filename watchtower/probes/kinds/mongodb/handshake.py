@@ -6,7 +6,6 @@ import hashlib
 import platform
 import secrets
 import unicodedata
-from datetime import datetime
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -14,7 +13,7 @@ from msgspec import Meta, Struct
 from watchtower import __version__
 from watchtower.probes.failures import ProtocolError, RefusalError
 from watchtower.probes.kinds.mongodb import SHA_1, SHA_256, X509, MongoTarget
-from watchtower.probes.kinds.mongodb.wire import CommandError, Reply, run_command
+from watchtower.probes.kinds.mongodb.wire import CommandError, Date, Reply, run_command
 from watchtower.probes.kinds.postgres.scram import Exchange
 from watchtower.probes.net.connection import Connection
 
@@ -28,8 +27,8 @@ _Names = Annotated[tuple[str, ...], Meta(max_length=MEMBERS_MAX)]
 
 
 class _LastWrite(Struct, frozen=True, rename="camel"):
-    last_write_date: datetime | None = None
-    majority_write_date: datetime | None = None
+    last_write_date: Date | None = None
+    majority_write_date: Date | None = None
 
 
 class Hello(Struct, frozen=True, rename="camel"):

@@ -1,9 +1,9 @@
-"""The MongoDB probe: find the primary, log in, and run a command that needs the login."""
+"""The MongoDB probe: find the primary, and log in there."""
 
 from __future__ import annotations
 
 import ssl
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
@@ -22,6 +22,10 @@ from watchtower.probes.redundancy import is_wanted
 
 if TYPE_CHECKING:
     from watchtower.probes.tools import Tools
+
+
+_NO_ANSWER: Final = (6, 50, 133)
+"""HostUnreachable, MaxTimeMSExpired and FailedToSatisfyReadPreference."""
 
 
 class _BuildInfo(Struct, frozen=True):
@@ -45,8 +49,9 @@ async def probe(target: MongoTarget, tools: Tools, run: ProbeRun) -> Observation
     try:
         await log_in(connection, hello, seeded)
         connection.begin("query")
-        await _check_access(server, seeded, run)
-        version = (await run_command(connection, {"buildInfo": 1}, _BuildInfo)).version
+        if hello.is_router or not target.has_login:
+            await _check_access(server, target, run)
+        version = await _version(server)
         facts = await _redundancy(server, run) if is_wanted(run) else {}
     finally:
         connection.hang_up()
@@ -56,22 +61,31 @@ async def probe(target: MongoTarget, tools: Tools, run: ProbeRun) -> Observation
 
 
 async def _check_access(server: Server, target: MongoTarget, run: ProbeRun) -> None:
-    """`hello` and `ping` need neither a login nor a shard. This needs both, but no privilege."""
+    """`hello` and `ping` succeed without a login, and at a mongos without shards. This command does not."""
     command = {
         "listDatabases": 1,
         "nameOnly": True,
-        "authorizedDatabases": True,
         "filter": {"name": "admin"},
-        # The server gives up first, so that nothing keeps running there, and it can say why.
+        # With this it needs no privilege, and would also pass at a server that has no users yet.
+        "authorizedDatabases": target.has_login,
+        # The server gives up first, so that nothing keeps running there.
         "maxTimeMS": max(int(run.left_s() * 800), 1),
     }
     try:
         await run_command(server.connection, command, Reply)
     except CommandError as error:
-        if error.code == UNAUTHORIZED and not (target.password or target.mechanism):
+        if error.code == UNAUTHORIZED and not target.has_login:
             raise RefusalError("requires a login: set `user` and `password`") from None
-        what = "mongos cannot reach every shard" if server.hello.is_router else "listDatabases failed"
-        raise RefusalError(f"{what}: {error}") from None
+        if server.hello.is_router and error.code in _NO_ANSWER:
+            raise RefusalError(f"a shard or the config servers do not answer mongos: {error}") from None
+        raise RefusalError(f"listDatabases failed: {error}") from None
+
+
+async def _version(server: Server) -> str:
+    try:
+        return (await run_command(server.connection, {"buildInfo": 1}, _BuildInfo)).version
+    except CommandError:
+        return ""
 
 
 async def _redundancy(server: Server, run: ProbeRun) -> dict[str, Any]:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
 from watchtower.core.formatting import duration, listed
 from watchtower.core.probing.excerpts import shortened
-from watchtower.probes.failures import RefusalError
+from watchtower.probes.failures import ProtocolError, RefusalError
 from watchtower.probes.kinds.mongodb.handshake import MEMBERS_MAX, Hello
-from watchtower.probes.kinds.mongodb.wire import UNAUTHORIZED, CommandError, run_command
+from watchtower.probes.kinds.mongodb.wire import UNAUTHORIZED, CommandError, Date, run_command
 from watchtower.probes.kinds.writes import stalled
 from watchtower.probes.net.connection import Connection
 from watchtower.probes.probe import ProbeRun
@@ -30,8 +29,8 @@ class _MemberStatus(Struct, frozen=True, rename="camel"):
     name: str
     state: int
     health: float = 1.0
-    optime_date: datetime | None = None
-    last_applied_wall_time: datetime | None = None
+    optime_date: Date | None = None
+    last_applied_wall_time: Date | None = None
 
 
 class _Status(Struct, frozen=True):
@@ -64,7 +63,7 @@ class _Member(Struct, frozen=True, kw_only=True):
     priority: float
     is_replica: bool
     """It is meant to be a current copy: neither the primary, nor an arbiter, nor delayed."""
-    applied: datetime | None
+    applied: Date | None
     lag_s: float
 
     @property
@@ -99,8 +98,9 @@ async def read_redundancy(connection: Connection, hello: Hello, run: ProbeRun) -
         return Redundancy(replicas=0, failover="none", note=note, failover_note=note).facts()
     try:
         members, still = await _settled_members(connection, run)
-    except CommandError as error:
-        return unreadable("grant the role clusterMonitor" if error.code == UNAUTHORIZED else str(error))
+    except ProtocolError as error:
+        is_denied = isinstance(error, CommandError) and error.code == UNAUTHORIZED
+        return unreadable("grant the role clusterMonitor" if is_denied else str(error))
     if not any(member.state == _PRIMARY for member in members):
         return unreadable("the primary has just stepped down")
     voters = sum(member.is_voter for member in members)
@@ -129,7 +129,7 @@ async def _settled_members(connection: Connection, run: ProbeRun) -> tuple[list[
     config = (await run_command(connection, {"replSetGetConfig": 1}, _ConfigReply)).config
     readings: list[list[_Member]] = []
 
-    async def behind() -> set[tuple[str, datetime | None]]:
+    async def behind() -> set[tuple[str, Date | None]]:
         readings.append(_members(await run_command(connection, {"replSetGetStatus": 1}, _Status), config))
         return {(one.name, one.applied) for one in readings[-1] if one.is_following and one.lag_s > 1}
 
@@ -165,7 +165,7 @@ def _members(status: _Status, config: _Config) -> list[_Member]:
     return members
 
 
-def _applied(member: _MemberStatus) -> datetime | None:
+def _applied(member: _MemberStatus) -> Date | None:
     """When the primary wrote what the member has applied last. `optimeDate` is up to a heartbeat older."""
     return member.last_applied_wall_time or member.optime_date
 

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar
+from datetime import datetime
+from typing import Annotated, Any, Final, TypeVar
 
 import bson
 import msgspec
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import BSONError
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from watchtower.probes.failures import ProtocolError, RefusalError
 from watchtower.probes.net.connection import ANSWER_BYTES_MAX, Connection, excerpt, quoted
@@ -31,6 +32,7 @@ _CODEC: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_CLAMP,
     unicode_decode_error_handler="replace",
 )
+Date = Annotated[datetime, Meta(tz=True)]
 _Reply = TypeVar("_Reply", bound=Struct)
 
 
@@ -61,6 +63,7 @@ async def run_command(
         reply = msgspec.convert(document, Reply)
         if not reply.ok:
             raise CommandError(excerpt(reply.errmsg) or f"error {reply.code}", reply.code)
+        # Servers choose freely between whole and floating-point numbers.
         return msgspec.convert(document, shape, strict=False)
     except (BSONError, msgspec.ValidationError):
         raise ProtocolError(f"invalid reply to {next(iter(command))}") from None
