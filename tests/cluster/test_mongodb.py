@@ -26,7 +26,7 @@ class Site:
         stack.callback(shop.close)
         url = url_of(*reversed(self.members), options="replicaSet=rs0")
         services = (
-            f"orders: {{url: '{url}', warn: [replicas >= 2, lag < 30s]}}\n"
+            f"orders: {{url: '{url}', warn: [replicas >= 1, lag < 30s]}}\n"
             f"shop: {{url: '{shop.url}', needs: [orders]}}"
         )
         self.cluster = Cluster(folder, services=services, notify=f"hook: json://127.0.0.1:{self._sink.port}/")
@@ -69,7 +69,7 @@ def test_a_lost_secondary_and_a_lost_majority_are_notified_once_each(site: Site)
     site.settle("no primary: 1 of 3 members")
 
     degraded, down = site.messages()
-    assert degraded.startswith("[DEGRADED] orders (1 replica, minimum 2): one failure away")
+    assert degraded.startswith("[DEGRADED] orders (0 replicas, minimum 1): one failure away")
     assert f"{third.address} is unreachable; too few voters are left" in degraded
     assert down.startswith("[WORSE] orders now DOWN")
     assert all(cause in down for cause in ("majority", second.address, third.address))
@@ -82,4 +82,4 @@ def test_a_failover_is_no_outage(site: Site) -> None:
     wait_for(site.messages, 90, "the lost member is notified")
     site.settle(f"{primary.address} is unreachable")
     (message,) = site.messages()
-    assert message.startswith("[DEGRADED] orders (1 replica, minimum 2)")
+    assert message.startswith("[DEGRADED] orders (0 replicas, minimum 1)")

@@ -296,7 +296,7 @@ PASSIVE, DELAYED = {"priority": 0}, {"priority": 0, "secondaryDelaySecs": 3600, 
         ([], (0, 0, "none", None)),
         ([{}], (1, 0, "none", None)),
         ([{}, {"priority": 2}], (2, 0, "automatic", "m2")),
-        ([{}, GONE], (1, 0, "none", None)),
+        ([{}, GONE], (0, 0, "none", None)),
         ([{}, {"votes": 0, **PASSIVE}], (2, 0, "none", None)),
         ([{}, ARBITER], (1, 0, "automatic", "m1")),
         ([GONE, ARBITER], (0, 0, "none", None)),
@@ -324,8 +324,8 @@ def test_the_first_write_after_an_idle_period_is_no_lag(server: StandIn) -> None
 def test_losses_name_their_cause(server: StandIn) -> None:
     server.lead({}, GONE)
     result = probe_url(url(server), warn="replicas >= 2")
-    assert_result(result, Opinion.DEGRADED, "1 replica, minimum 2; m2 is unreachable; too few voters")
-    assert result.facts["finding"] == "no-failover"
+    assert_result(result, Opinion.DEGRADED, "0 replicas, minimum 2; m2 is unreachable; too few voters")
+    assert result.facts["finding"] == "no-replica"
     server.lead(GONE, GONE)
     assert_result(
         probe_url(url(server), warn=ANY), DOWN, "the primary has lost its majority: m1 is unreachable"

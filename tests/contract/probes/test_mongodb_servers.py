@@ -149,8 +149,8 @@ def test_a_replica_set_through_an_election() -> None:
             elected = probe_url(url, timeout="40s", interval="60s")
             assert elected.opinion is Opinion.UP, elected.text
             assert first.address not in elected.text
-            probe_until(f"1 replica.*{first.address} is unreachable", url, warn="replicas >= 2")
-            assert redundancy(url) == (1, "none", None)
+            probe_until(f"0 replicas.*{first.address} is unreachable", url, warn="replicas >= 2")
+            assert redundancy(url) == (0, "none", None)
         probe_until("^primary", url, warn="replicas == 2")
 
 

@@ -110,8 +110,10 @@ async def read_redundancy(connection: Connection, hello: Hello, run: ProbeRun) -
         raise RefusalError(f"the primary has lost its majority: {listed(faults, 3)}")
     working = [member for member in members if member.is_following and not _fault(member, still)]
     failover, successor, obstacle = _failover(working, votes, voters)
+    # As for Galera and quorum queues, so that `replicas >= 1` warns when the next failure is an outage.
+    has_lost_its_margin = votes < voters and failover == "none"
     return Redundancy(
-        replicas=len(working),
+        replicas=0 if has_lost_its_margin else len(working),
         lag_s=max((member.lag_s for member in members if member.is_following), default=0.0),
         failover=failover,
         successor=successor,
