@@ -40,6 +40,7 @@ from watchtower.core.targets import HeartbeatTarget, Trusting
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 from watchtower.probes import kinds
+from watchtower.probes.kinds.packages import INSTALLED
 from watchtower.probes.once import probe_once
 
 BAR_WIDTH: Final = 32
@@ -62,6 +63,8 @@ class ProbeCommand(NagiosCommand):
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the URL schemes below the options."""
         self.epilog = f"Schemes: {', '.join(scheme for kind in kinds.every() for scheme in kind.schemes)}."
+        if names := INSTALLED.names():
+            self.epilog += f" Kinds from other packages: {', '.join(names)}."
         super().format_epilog(ctx, formatter)
 
 

@@ -51,11 +51,14 @@ from watchtower.config.document import Scalar, Table, find
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
+from watchtower.config.services import package_forms
 from watchtower.config.sources import INCLUDE, REVISION, Source
 from watchtower.core.formatting import clean, listed
+from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
+from watchtower.probes.kinds.packages import INSTALLED
 from watchtower.revisions.flatten import PULLED, flatten, read_files
 
 _NUMBER: Final = click.IntRange(min=1)
@@ -157,6 +160,11 @@ def config() -> None:
 @config.command
 def schema() -> None:
     """Print the JSON Schema of the configuration file, for editors."""
+    for name in INSTALLED.names():
+        try:
+            package_forms(name)
+        except InvalidValue as error:
+            note(f"left out: {error.what}")
     click.echo(json.dumps(json_schema(), indent=2))
 
 

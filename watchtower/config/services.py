@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, cached_property
 from importlib.util import find_spec
 from math import inf
@@ -20,7 +21,7 @@ from watchtower.config.conditions import condition_list
 from watchtower.config.parts import PART_FIELDS, SERVICE_KEYS
 from watchtower.config.placement import PeersType, placed
 from watchtower.config.steps import BEFORE
-from watchtower.core.formatting import suggestion
+from watchtower.core.formatting import shown_key, suggestion
 from watchtower.core.keys import (
     SYNONYMS,
     Fault,
@@ -41,6 +42,7 @@ from watchtower.core.values import FLAG, any_case
 from watchtower.probes import kinds
 from watchtower.probes.kind import ProbeKind
 from watchtower.probes.kinds.http import HttpTarget
+from watchtower.probes.kinds.packages import INSTALLED, check_target, described
 
 _RESERVED_KEYS: Final = (
     "criticality",
@@ -87,6 +89,8 @@ DEFAULTS: Final = Section(
     ),
     *(_COMMON[name] for name in ("severity", *_PROBED_ONLY)),
 )
+
+_COMMON_NAMES: Final = frozenset(("url", "expect", "warn", *_RESERVED_KEYS, *_COMMON, *SERVICE_KEYS))
 
 
 class ValidService(Struct, frozen=True):
@@ -163,7 +167,8 @@ class ServiceType(Type):
         """The kind itself may be wrong, so the key must be public in every kind that has it."""
         key = path[0] if path else "url"
         if key not in self._forms_by_key:
-            return False
+            having = [form for form in loaded_forms() if key in form.keys]
+            return bool(having) and all(form.is_public(path) for form in having)
         if len(path) <= 1:
             return key in self._public_keys
         return all(form.is_public(path) for form in self._forms_by_key[key])
@@ -183,12 +188,14 @@ class ServiceType(Type):
         }
 
     def json_schema(self) -> JsonSchema:
-        """Any form of any kind."""
-        return {"anyOf": [form.json_schema() for form in forms()]}
+        """Any form of any kind that is built in or loaded."""
+        return {"anyOf": [form.json_schema() for form in (*forms(), *loaded_forms())]}
 
 
 class Form(Section):
     """The keys of a service of one kind, selected either by `url` or by the kind's own key."""
+
+    project = "watchtower-ha"
 
     def __init__(self, kind: ProbeKind, selector: str) -> None:
         self.kind, self.selector = kind, selector
@@ -235,7 +242,7 @@ class Form(Section):
         if self.kind.requires and find_spec(self.kind.requires[1]) is None:
             extra, module = self.kind.requires
             what = f"{self.kind.name} services need the package `{module}`, which is not installed here"
-            fix = f"pip install 'watchtower-ha[{extra}]', for the user that runs the peer"
+            fix = f"pip install '{self.project}[{extra}]', for the user that runs the peer"
             faults.append(Fault((*path, self.selector), InvalidValue(what, fix)))
         values = super().parse(content, path, faults, known)
         if len(faults) == before:
@@ -257,19 +264,100 @@ class Form(Section):
             return InvalidValue(
                 f"`{name}` belongs to {which} services, but this one is {kind.name}", "remove it"
             )
-        return super().unknown(name)
+        error = super().unknown(name)
+        if kinds.is_built_in(kind.name) and INSTALLED.has(kind.name):
+            return InvalidValue(
+                f"{error.what}; the built-in kind {kind.name} hides that of a package", error.fix
+            )
+        return _exclusion([self.selector, name]) if name != kind.name and INSTALLED.has(name) else error
+
+
+class PackageForm(Form):
+    """The form of a kind from another package, whose bugs become errors of the service."""
+
+    def __init__(self, kind: ProbeKind, selector: str) -> None:
+        super().__init__(kind, selector)
+        self._entry = INSTALLED.entry(kind.name)
+        self.project = self._entry.project
+
+    def parse(
+        self, content: object, path: KeyPath, faults: list[Fault], known: KnownValues | None = None
+    ) -> dict[str, Any]:
+        """As in Form."""
+        before = len(faults)
+        try:
+            values = super().parse(content, path, faults, known)
+            if len(faults) == before:
+                check_target(values["target"], self.kind)
+        except InvalidValue:
+            raise
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - a bug of the package
+            raise self._entry.error(f"cannot read this service: {described(error)}") from None
+        return values
 
 
 _form = cache(Form)
 
 
 def forms() -> Iterator[Form]:
-    """Every form of every kind."""
+    """Every form of every built-in kind."""
     for kind in kinds.every():
-        if kind.schemes:
-            yield _form(kind, "url")
-        if kind.selector:
-            yield _form(kind, kind.name)
+        yield from (_form(kind, selector) for selector in _selectors(kind))
+
+
+def _selectors(kind: ProbeKind) -> Iterator[str]:
+    if kind.schemes:
+        yield "url"
+    if kind.selector:
+        yield kind.name
+
+
+def loaded_forms() -> Iterator[Form]:
+    """The forms of the kinds from other packages that are in use. This imports none."""
+    for name in sorted(INSTALLED.loaded):
+        with suppress(InvalidValue):
+            yield from package_forms(name).values()
+
+
+def package_forms(name: str) -> dict[str, Form]:
+    """Import a kind from another package, and return its forms by selector. Raises InvalidValue."""
+    if kinds.is_built_in(name):
+        raise INSTALLED.entry(name).error("has the name of a built-in kind")
+    if name in _COMMON_NAMES:
+        raise INSTALLED.entry(name).error("has the name of a key that every service has")
+    return _package_forms(INSTALLED.load(name))
+
+
+@cache
+def _package_forms(kind: ProbeKind) -> dict[str, Form]:
+    entry = INSTALLED.entry(kind.name)
+    try:
+        found: dict[str, Form] = {selector: PackageForm(kind, selector) for selector in _selectors(kind)}
+        for form in found.values():
+            form.json_schema()
+        clash = next(_clashes(kind, found), "")
+    except Exception as error:  # noqa: BLE001 - a bug of the package
+        raise entry.error(f"has invalid keys: {described(error)}") from None
+    if clash:
+        raise entry.error(clash)
+    return found
+
+
+def _clashes(kind: ProbeKind, own_forms: Mapping[str, Form]) -> Iterator[str]:
+    """What a kind from another package must not share with the built-in kinds."""
+    for name in Section(kind.target, *kind.keys).keys:
+        if name in _COMMON_NAMES:
+            yield f"has the key `{name}`, which every service has"
+        if name == kind.name or (name in kinds.REGISTRY and kinds.get(name).selector):
+            yield f"has the key `{name}`, which selects a kind"
+    # Masking goes by the name of a key, also on a peer that lacks the package.
+    shown = {name for form in forms() for name in form.keys if form.is_public([name])}
+    hidden = {name for form in forms() for name in form.keys if not form.is_public([name])}
+    for form in own_forms.values():
+        for name in form.keys:
+            if name in shown - hidden and not form.is_public([name]):
+                yield f"has the secret key `{name}`, which is not secret in a built-in kind"
+    yield from (f"has the built-in scheme {one}" for one in kind.schemes if kinds.by_scheme(one))
 
 
 def _select(given: Mapping[str, Any]) -> Form:
@@ -279,16 +367,39 @@ def _select(given: Mapping[str, Any]) -> Form:
         if name in given and (name == "url" or kinds.get(name).selector)
     ]
     if len(selectors) > 1:
-        raise InvalidValue(
-            f"`{'` and `'.join(selectors)}` exclude each other",
-            "keep one, and make the other a separate service",
-        )
+        raise _exclusion(selectors)
     if not selectors:
+        if form := _select_package(given):
+            return form
         _explain_missing_selector(given)
     elif selectors != ["url"]:
         return _form(kinds.get(selectors[0]), selectors[0])
     url = given.get("url")
-    return _form(kind_of_url(url) if isinstance(url, str) else kinds.get("http"), "url")
+    kind = kind_of_url(url) if isinstance(url, str) else kinds.get("http")
+    return _form(kind, "url") if kinds.is_built_in(kind.name) else package_forms(kind.name)["url"]
+
+
+def _exclusion(selectors: Sequence[str]) -> InvalidValue:
+    return InvalidValue(
+        f"`{'` and `'.join(selectors)}` exclude each other", "keep one, and make the other a separate service"
+    )
+
+
+def _select_package(given: Mapping[str, Any]) -> Form | None:
+    """The form that a key selects. The name of another package may be just one of its keys."""
+    errors, fitting = [], []
+    for name in filter(INSTALLED.has, sorted(given, key=_COMMON_NAMES.__contains__)):
+        try:
+            form = package_forms(name).get(name)
+        except InvalidValue as error:
+            errors.append(error)
+            continue
+        if form and given.keys() <= form.keys.keys():
+            return form
+        fitting += [form] if form else []
+    if errors and not fitting:
+        raise errors[0]
+    return next(iter(fitting), None)
 
 
 def _explain_missing_selector(given: Mapping[str, Any]) -> None:
@@ -298,7 +409,13 @@ def _explain_missing_selector(given: Mapping[str, Any]) -> None:
     }
     if name := next((name for name in given if SYNONYMS.get(name) in examples), None):
         raise InvalidValue(f"`{name}` is called `{SYNONYMS[name]}` here", f"write `{SYNONYMS[name]}:`")
-    if any(suggestion(name, examples).startswith("did") for name in given):
+    known = {name for form in forms() for name in form.keys}
+    unknown = [name for name in given if name not in known and re.fullmatch(r"[a-z]\w*", name)]
+    hints = [hint for name in given if (hint := suggestion(name, examples)).startswith("did")]
+    if unknown and not any("`url`" in hint for hint in hints):
+        what = f"no kind `{shown_key(unknown[0])}` is built in or installed"
+        raise InvalidValue(what, "; else ".join([*hints[:1], "install its package, or add `url:`"]))
+    if hints:
         return
     *others, last = examples.values()
     raise InvalidValue("the service has nothing to probe", f"add `{'`, `'.join(others)}` or `{last}`")
@@ -316,9 +433,15 @@ def kind_of_url(url: str) -> ProbeKind:
     scheme = match[1].lower()
     if found := kinds.by_scheme(scheme):
         return found
+    for name in INSTALLED.owners(scheme):
+        if (
+            form := package_forms(name).get("url")
+        ) and scheme in form.kind.schemes + form.kind.driver_schemes:
+            return form.kind
     known = [name for kind in kinds.every() for name in kind.schemes or (kind.name,)]
     meant = next((kind.name for kind in kinds.every() if scheme in kind.mistaken_schemes), scheme)
-    raise InvalidValue("unsupported URL scheme", suggestion(meant, known))
+    what = "unsupported URL scheme: it is neither built in nor from an installed package"
+    raise InvalidValue(what, suggestion(meant, (*known, *INSTALLED.names())))
 
 
 class ServiceBuilder:

@@ -33,6 +33,20 @@ class Secret:
         return hash(("Secret", self._value))
 
 
+def encode_secret(value: object) -> str:
+    """The `enc_hook` of msgspec for what is sent to a worker."""
+    if isinstance(value, Secret):
+        return value.reveal()
+    raise TypeError(f"a {type(value).__name__} cannot be sent to a worker")
+
+
+def decode_secret(wanted: type, value: object) -> Secret:
+    """The `dec_hook` that reverses `encode_secret`."""
+    if wanted is Secret and isinstance(value, str):
+        return Secret(value)
+    raise TypeError(f"cannot decode a {wanted.__name__} from a {type(value).__name__}")
+
+
 class Insertion(Struct, frozen=True):
     """What `${}` has read from a `file`, or from a variable if that is "". `key` is the first to use it.
 

@@ -146,6 +146,8 @@ class ProbeRun:
         """The attempts to connect to them. It is empty once one has succeeded."""
         self.is_reached = False
         """The service has accepted a connection or answered, whatever happened afterwards."""
+        self.is_reading = False
+        """A Connection waits for data, or did so when the probe was cancelled."""
         self.address = ""
         self.by_proxy = False
         """The host being resolved and connected to is a proxy."""

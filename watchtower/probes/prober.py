@@ -10,12 +10,14 @@ import contextlib
 import importlib
 import re
 from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
-from typing import Final
+from concurrent.futures import Future
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
+from watchtower.core.keys import InvalidValue
 from watchtower.core.model import OF_THE_PROBE, Opinion, Result, ResultKind
 from watchtower.core.probing import health
 from watchtower.core.probing.excerpts import SECRET_MIN, mask_secrets
@@ -23,10 +25,12 @@ from watchtower.core.rules import reachability
 from watchtower.core.settings import PEERS_MAX, SERVICES_MAX, Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target
+from watchtower.outbound.threads import NoThreadError, Threads
 from watchtower.probes import kinds, redundancy
 from watchtower.probes.evaluation import LOGIN_FACT, failure_at_login, failure_of, with_cause
 from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kind import Probe
+from watchtower.probes.kinds.packages import IMPORT_MAX_S, PackedTarget
 from watchtower.probes.probe import (
     CURRENT,
     SLOW_LOOKUP_S,
@@ -38,6 +42,9 @@ from watchtower.probes.probe import (
 )
 from watchtower.probes.reachability import with_reachability
 from watchtower.probes.tools import Tools
+
+if TYPE_CHECKING:
+    from watchtower.probes.package_probes import PackageProbes
 
 _BETWEEN: Final = re.compile(r"[\s=;,&\"']+")
 _NO_ADDRESS: Final = (
@@ -56,18 +63,23 @@ class Prober:
 
     def __init__(self, clock: Clock, me: str, link_up: Callable[[str], bool], storage_path: str = "") -> None:
         self._clock = clock
-        self._tools = Tools(clock, me, link_up, storage_path)
+        self._new_tools = partial(Tools, clock, me, link_up, storage_path)
+        self._tools = self._new_tools()
+        self._packages: dict[str, Future[PackageProbes]] = {}
         self._probes: dict[type[Target], Probe] = {}
 
     def prepare(self, services: Iterable[Service]) -> None:
         """Import the kinds of `services` in advance, because that can block the loop for seconds."""
         for service in {type(one.target): one for one in services}.values():
-            self._preload(service)
+            if kinds.is_built_in(service.kind):
+                self._preload(service)
 
     async def probe(self, service: Service, deadline_boot: float) -> Result:
         """Probe once, and return by `deadline_boot`."""
         target_type = type(service.target)
         if target_type not in self._probes:
+            if not kinds.is_built_in(service.kind):
+                return await self._probe_by_package(service, deadline_boot)
             deadline_boot += self._preload(service)
         # A second attempt to import is part of the probe, so that its error becomes the result.
         probe = self._probes.get(target_type) or (
@@ -95,7 +107,45 @@ class Prober:
 
     async def close(self) -> None:
         """Close connections and stop resolving."""
+        for loading in self._packages.values():
+            if loading.done() and loading.exception() is None:
+                await loading.result().close()
         await self._tools.close()
+
+    async def _probe_by_package(self, service: Service, deadline_boot: float) -> Result:
+        """Probe a kind from another package. The time for its import is added to the deadline."""
+        began, target = self._clock.now(), service.target
+        name = target.name if isinstance(target, PackedTarget) else service.kind
+        try:
+            async with asyncio.timeout(IMPORT_MAX_S):
+                probes = await asyncio.wrap_future(self._package(name))
+            if isinstance(target, PackedTarget):
+                service = replace(service, target=target.unpacked())
+        except InvalidValue as error:
+            why = f"{error.what} ({error.fix})"
+        except (TimeoutError, NoThreadError):
+            why = f"the kind `{name}` is not imported yet"
+        else:
+            deadline_boot += self._clock.now().boot - began.boot
+            return await run_probe(probes.probe, service, self._tools, deadline_boot, keeps_deadline=True)
+        return Result(
+            service=service.name,
+            opinion=Opinion.UNKNOWN,
+            kind=ResultKind.INCONCLUSIVE,
+            text=clean(why),
+            at_wall=began.wall,
+            duration_ms=0.0,
+        )
+
+    def _package(self, name: str) -> Future[PackageProbes]:
+        """Import a kind in a thread. After a failure it is tried again: it may have been installed since."""
+        from watchtower.probes.package_probes import PackageProbes  # noqa: PLC0415 - few files need it
+
+        loading = self._packages.get(name)
+        if loading is None or (loading.done() and loading.exception()):
+            loading = Threads("import").submit(partial(PackageProbes, name, self._new_tools))
+            self._packages[name] = loading
+        return loading
 
     def _preload(self, service: Service) -> float:
         """Import the kind before the probe is timed. Returns how long that took."""
@@ -113,15 +163,17 @@ class Prober:
         return probe
 
 
-async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot: float) -> Result:
-    """Run `probe` on the target of `service`, and return by `deadline_boot`.
+async def run_probe(
+    probe: Probe, service: Service, tools: Tools, deadline_boot: float, *, keeps_deadline: bool = False
+) -> Result:
+    """Run `probe` on the target of `service`, and return by `deadline_boot`, which it may keep itself.
 
     Invariant: whatever the target does, there is one result, and no secret of the target is in it.
     """
     run = ProbeRun(tools.clock, deadline_boot, service.expect, service.warn)
     run.service = service
     run.secrets = secrets_of(service.target)
-    observed = await _observe(probe, service, tools, run)
+    observed = await _observe(probe, service, tools, run, None if keeps_deadline else run.budget_s)
     run.enter("")
     if run.local_error and run.is_shortage_shared:
         tools.resources.note_shortage(run.local_error, tools.clock.now().boot)
@@ -134,11 +186,13 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
     return result
 
 
-async def _observe(probe: Probe, service: Service, tools: Tools, run: ProbeRun) -> Observation:
+async def _observe(
+    probe: Probe, service: Service, tools: Tools, run: ProbeRun, limit_s: float | None
+) -> Observation:
     """What the probe sees within its deadline. An error or a timeout is an observation too."""
     token = CURRENT.set(run)
     try:
-        async with asyncio.timeout(run.budget_s):
+        async with asyncio.timeout(limit_s):
             await tools.check_files(service.target, run)
             return await probe(service.target, tools, run)
     except FAILURES as error:

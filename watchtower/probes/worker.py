@@ -27,11 +27,12 @@ from msgspec import Struct
 
 from watchtower.clock import SystemClock, wait_event
 from watchtower.core.model import Opinion, Result
-from watchtower.core.secret import Secret
+from watchtower.core.secret import decode_secret, encode_secret
 from watchtower.core.settings import HttpSettings, ProbeSettings, Service, Settings
 from watchtower.core.status import ProbeStats
 from watchtower.core.targets import Target
 from watchtower.probes import kinds
+from watchtower.probes.kinds.packages import PackedTarget
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.subprocesses import can_find_orphans
 from watchtower.process import end_with, release_free_memory
@@ -358,23 +359,17 @@ def share_of(settings: Settings, services: dict[str, Service], probe: ProbeSetti
     )
 
 
-def _encode_secret(value: Any) -> str:
-    if isinstance(value, Secret):
-        return value.reveal()
-    raise TypeError(f"a {type(value).__name__} cannot be sent to a worker")
+def _decode_value(wanted: type, value: Any) -> Any:
+    if wanted is not Target:
+        return decode_secret(wanted, value)
+    if kinds.is_built_in(value["kind"]):
+        return msgspec.convert(value, kinds.get(value["kind"]).target, dec_hook=_decode_value)
+    return PackedTarget(name=value["kind"], content=msgspec.msgpack.encode(value))
 
 
-def _decode_secret(wanted: type, value: Any) -> Any:
-    if wanted is Secret and isinstance(value, str):
-        return Secret(value)
-    if wanted is Target:
-        return msgspec.convert(value, kinds.get(value["kind"]).target, dec_hook=_decode_secret)
-    raise TypeError(f"cannot decode a {wanted.__name__} from a {type(value).__name__}")
-
-
-_ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=_encode_secret)
+_ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=encode_secret)
 decode_request: Final[Callable[[bytes], Request]] = msgspec.msgpack.Decoder(
-    Request, dec_hook=_decode_secret
+    Request, dec_hook=_decode_value
 ).decode
 decode_report: Final[Callable[[bytes], Batch | Programs]] = msgspec.msgpack.Decoder(Batch | Programs).decode
 

@@ -248,11 +248,11 @@ class ConfigEditor:
         """The keys of an entry in the current text; None if there is none."""
         return await self._entry(await self._text(), name, section)
 
-    async def forms(self, section: str) -> tuple[KindForm, ...]:
-        """The keys of every kind of entry in a section."""
+    async def forms(self, section: str, picked: str = "") -> tuple[KindForm, ...]:
+        """The keys of every kind of entry in a section. That of another package is imported if `picked`."""
         if section != SERVICES:
             return channel_forms() if section == CHANNELS else page_forms()
-        return await to_thread(kind_forms, await self._other_sections(), self._parse)
+        return await to_thread(kind_forms, await self._other_sections(), self._parse, picked)
 
     async def dependents(self, name: str, after: ServiceDraft | None = None) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""

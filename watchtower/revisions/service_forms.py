@@ -10,12 +10,15 @@ from watchtower.config.document import Parse, parse
 from watchtower.config.masking import parsed
 from watchtower.config.parts import SERVICE_KEYS
 from watchtower.config.schema import CHANNEL_KEYS
-from watchtower.config.services import Form, forms
+from watchtower.config.services import Form, forms, loaded_forms, package_forms
 from watchtower.core.formatting import joined
-from watchtower.core.keys import Key, ListOf, MapOf, Section
+from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section
 from watchtower.core.revisions.editing import FormKey, KindForm
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.values import FLAG
+from watchtower.errors import ConfigError
+from watchtower.probes import kinds
+from watchtower.probes.kinds.packages import INSTALLED
 from watchtower.revisions.channel_edits import MAIL_MODES
 from watchtower.revisions.service_edits import masked_content
 
@@ -38,12 +41,23 @@ _MAIL: Final = (
 )
 
 
-def kind_forms(text: str, parse: Parse = parse) -> tuple[KindForm, ...]:
-    """The form of each kind in registry order, with the `defaults:` of a valid text. Imports every kind."""
+def kind_forms(text: str, parse: Parse = parse, picked: str = "") -> tuple[KindForm, ...]:
+    """The form of each kind in registry order, with the `defaults:` of a valid text. Raises ConfigError.
+
+    A kind from another package has only its name, unless it is in use or `picked`.
+    """
+    names = [name for name in INSTALLED.names() if not kinds.is_built_in(name)]
+    try:
+        if picked in names:
+            package_forms(picked)
+    except InvalidValue as error:
+        raise ConfigError(f"{error.what}; {error.fix}") from None
     tree = parsed(text, parse)
     section = tree.entries.get("defaults")
     defaults = (masked_content(tree, section.value) if section else None) or {}
-    return tuple(_described(form, defaults) for form in forms())
+    described = [_described(form, defaults) for form in (*forms(), *loaded_forms())]
+    others = [name for name in names if all(one.kind != name for one in described)]
+    return (*described, *(KindForm(kind=name, selector="", keys={}, allowed=(), own=()) for name in others))
 
 
 def channel_forms() -> tuple[KindForm, ...]:

@@ -87,7 +87,7 @@ asyncio.run(run())
     assert done.stdout.split() == ["False", "True", "5.0"]
 
 
-def test_the_documented_kind_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_documented_kind_works_as_a_built_in_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One module and one registry entry suffice from the file through the worker's pipe to the result."""
     page = (Path(__file__).parents[3] / "docs/internals/extending.md").read_text()
     module = ModuleType(f"{kinds.__name__}.spool")

@@ -237,8 +237,8 @@ class Editor(Protocol):
     async def entry(self, name: str, section: str = SERVICES) -> ServiceEntry | None:
         """The keys of an entry in the current text; None if there is none."""
 
-    async def forms(self, section: str) -> tuple[KindForm, ...]:
-        """The keys of every kind of entry in a section."""
+    async def forms(self, section: str, picked: str = "") -> tuple[KindForm, ...]:
+        """The keys of every kind of entry in a section. That of another package is imported if `picked`."""
 
     async def dependents(self, name: str, after: ServiceDraft | None = None) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""

@@ -192,10 +192,12 @@ class Connection:
         if self._read_bytes > READ_BYTES_MAX:
             # Reading buffered data never yields, so a flood would starve other probes.
             await asyncio.sleep(0)  # noqa: TID251 - yields to the event loop
+        self._run.is_reading = True
         if self._tls is not None:
             chunk = await self._tls.receive(LINE_BYTES_MAX)
         else:
             chunk = await asyncio.get_running_loop().sock_recv(self._socket, LINE_BYTES_MAX)
+        self._run.is_reading = False
         if chunk and not self._phase:
             self._run.enter("transfer")
         self._read_bytes += len(chunk)

@@ -231,7 +231,7 @@ class ConfigPages:
         with self._api.editor() as editor:
             written = await sort.read(editor, name or original) if name or original else None
             keys = cloned(written or {}) if original else written or {}
-            forms = await editor.forms(sort.section)
+            forms = await editor.forms(sort.section, sent.get("pick") or sent.get("kind", ""))
         form = sort(forms, self._snapshot().settings, name, keys, sent, original=original)
         return form, written is not None
 
