@@ -40,8 +40,8 @@ def test_a_package_on_three_peers(tmp_path: Path) -> None:
         def page(query: str, **form: str) -> str:
             data = urllib.parse.urlencode(form).encode() or None
             headers = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
-            request = urllib.request.Request(f"{url}/config/service{query}", data, headers)  # noqa: S310 - http
-            with urllib.request.urlopen(request, timeout=90) as answer:  # noqa: S310 - http
+            request = urllib.request.Request(f"{url}/config/service{query}", data, headers)  # noqa: S310 - it begins with http
+            with urllib.request.urlopen(request, timeout=90) as answer:  # noqa: S310 - it begins with http
                 return answer.read().decode()
 
         def result(peer: str, service: str = "mail") -> str:
@@ -55,7 +55,7 @@ def test_a_package_on_three_peers(tmp_path: Path) -> None:
 
             shutil.copytree(built, sites["c"], dirs_exist_ok=True)
             assert page("", kind="spool", name="tried", spool=str(mail), act="try").count("0 files") == 3
-            assert "cannot" not in typed(add)
+            assert "in force on a, b, c" in typed(add)
             peers.wait_verdict("mail", "up")
             wait_for(lambda: all("0 files" in result(peer) for peer in "abc"), 20, "a result of each peer")
             assert f'value="{mail}"' in page("?name=mail")
@@ -70,7 +70,7 @@ def test_a_package_on_three_peers(tmp_path: Path) -> None:
             peers.stop("c")
             peers.start("c")
             wait_for(
-                lambda: "cannot run revision 1: services.mail: no kind" in peers.log("c"), 30, "c's error"
+                lambda: "cannot run revision 2: services.mail: no kind" in peers.log("c"), 30, "c's error"
             )
             peers.wait_ready("c")
             assert not [one for one in sink.received if "mail" in str(one.json.get("service"))]

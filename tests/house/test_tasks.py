@@ -22,6 +22,7 @@ UNSUPERVISED = (
     ("history/shared.py", "awaited by every request for the list of certificates"),
     ("audit/map_check.py", "awaited by every request for the inferences"),
     ("probes/health.py", "awaited by the check"),
+    ("probes/package_probes.py", "awaited by the probe, which makes any failure its result"),
     ("probes/kinds/http/probe.py", "the transfer takes its result, or cancels it"),
     ("probes/net/authoritative.py", "awaited by the race"),
     ("probes/kinds/udp.py", "awaited by the race"),

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from watchtower.config.conditions import ALL_OPERATORS
 from watchtower.config.document import Parse, Problem, Scalar, Sequence, Span, Table, Tree, parse, problem_at
 from watchtower.config.schema import FILE
+from watchtower.config.services import import_kind
 from watchtower.config.sources import REVISION, Source, normalized
 from watchtower.core.formatting import invisible, plural
 from watchtower.core.keys import JsonSchema, KeyPath
@@ -104,13 +105,33 @@ def refusal(text: str, tree: Tree | None, problems: list[Problem]) -> InvalidCon
 
 
 def parsed(text: str, parse: Parse = parse) -> Table:
-    """The tree of a revision's text. Raises InvalidConfig."""
+    """The tree of a revision's text, whose kinds are then known to the masking. Raises InvalidConfig."""
     text = normalized(text)
     tree, problems = parse(text, 0)
     if isinstance(tree, Table) and not problems:
+        _import_kinds(tree)
         return tree
     what = "the file must be a mapping of keys like `services:`"
     raise refusal(text, tree, problems or [problem_at(Span(1, 1, 1, 2), (), what)])
+
+
+def _import_kinds(tree: Table) -> None:
+    """All keys of a kind from another package count as secret until it is imported."""
+    section = tree.entries.get("services")
+    entries = section.value.entries.values() if section and isinstance(section.value, Table) else ()
+    for keys, scheme in dict.fromkeys(_selection(entry.value) for entry in entries):
+        import_kind(keys, scheme)
+
+
+def _selection(service: Tree) -> tuple[tuple[str, ...], str]:
+    """What selects the kind of a service: its keys, or the scheme of its URL."""
+    if not isinstance(service, Table):
+        return (), (service.written or "").partition(":")[0] if isinstance(service, Scalar) else ""
+    keys = service.folded.content if service.folded else service.entries
+    if "url" not in keys:
+        return tuple(keys), ""
+    url = keys["url"]
+    return ((), str(url).partition(":")[0]) if service.folded else _selection(url.value)
 
 
 def secret_ranges(path: KeyPath, value: str, *, as_before: bool = False) -> list[tuple[int, int]]:

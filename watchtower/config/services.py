@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, cached_property
 from importlib.util import find_spec
@@ -21,7 +21,7 @@ from watchtower.config.conditions import condition_list
 from watchtower.config.parts import PART_FIELDS, SERVICE_KEYS
 from watchtower.config.placement import PeersType, placed
 from watchtower.config.steps import BEFORE
-from watchtower.core.formatting import shown_key, suggestion
+from watchtower.core.formatting import suggestion
 from watchtower.core.keys import (
     SYNONYMS,
     Fault,
@@ -42,7 +42,7 @@ from watchtower.core.values import FLAG, any_case
 from watchtower.probes import kinds
 from watchtower.probes.kind import ProbeKind
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.kinds.packages import INSTALLED, check_target, described
+from watchtower.probes.kinds.packages import INSTALLED, KIND_NAME, check_target, described
 
 _RESERVED_KEYS: Final = (
     "criticality",
@@ -51,6 +51,7 @@ _RESERVED_KEYS: Final = (
 )
 _PROBED_ONLY: Final = ("interval", "timeout", "jitter", "confirm", "recover", "certificate_warning")
 _STORED_INTERVAL_S: Final = 60.0
+_KINDS_NAMED_MAX: Final = 3
 _URL_DOC: Final = (
     "what to probe, see [kinds](#kinds); user info in an http(s) or ws(s) URL is sent as a header; "
     "passwords in URLs are not shown"
@@ -379,6 +380,15 @@ def _select(given: Mapping[str, Any]) -> Form:
     return _form(kind, "url") if kinds.is_built_in(kind.name) else package_forms(kind.name)["url"]
 
 
+def import_kind(keys: Sequence[str], scheme: str) -> None:
+    """Import the package that the scheme of a service selects, or else one of its keys, if any."""
+    with suppress(InvalidValue):
+        if scheme:
+            kind_of_url(f"{scheme}://")
+        elif not any(name in kinds.REGISTRY and kinds.get(name).selector for name in keys):
+            _select_package(dict.fromkeys(keys))
+
+
 def _exclusion(selectors: Sequence[str]) -> InvalidValue:
     return InvalidValue(
         f"`{'` and `'.join(selectors)}` exclude each other", "keep one, and make the other a separate service"
@@ -409,16 +419,22 @@ def _explain_missing_selector(given: Mapping[str, Any]) -> None:
     }
     if name := next((name for name in given if SYNONYMS.get(name) in examples), None):
         raise InvalidValue(f"`{name}` is called `{SYNONYMS[name]}` here", f"write `{SYNONYMS[name]}:`")
-    known = {name for form in forms() for name in form.keys}
-    unknown = [name for name in given if name not in known and re.fullmatch(r"[a-z]\w*", name)]
-    hints = [hint for name in given if (hint := suggestion(name, examples)).startswith("did")]
-    if unknown and not any("`url`" in hint for hint in hints):
-        what = f"no kind `{shown_key(unknown[0])}` is built in or installed"
-        raise InvalidValue(what, "; else ".join([*hints[:1], "install its package, or add `url:`"]))
-    if hints:
+    _reject_unknown_kind(given, examples)
+    if any(suggestion(name, examples).startswith("did") for name in given):
         return
     *others, last = examples.values()
     raise InvalidValue("the service has nothing to probe", f"add `{'`, `'.join(others)}` or `{last}`")
+
+
+def _reject_unknown_kind(given: Mapping[str, Any], selectors: Collection[str]) -> None:
+    """Raises InvalidValue if a key may select a kind whose package is missing. Any of several may."""
+    known = {name for form in forms() for name in form.keys}
+    unknown = [name for name in given if name not in known and KIND_NAME.fullmatch(name)]
+    hints = [hint for name in unknown if (hint := suggestion(name, selectors)).startswith("did")]
+    if unknown and not any("`url`" in hint for hint in hints):
+        what = f"no kind `{'` or `'.join(unknown[:_KINDS_NAMED_MAX])}` is built in or installed"
+        fix = f"{hints[0]} If not, install its package" if hints else "install its package, or add `url:`"
+        raise InvalidValue(what, fix)
 
 
 def kind_of_url(url: str) -> ProbeKind:

@@ -152,11 +152,12 @@ def test_keys_are_checked_and_in_the_schema(site: Path) -> None:
 def test_only_secret_keys_are_masked_unless_the_package_is_missing(site: Path) -> None:
     services = f"a: {{url: 'odd://x', does: nothing, token: {SECRET}, pin: {SECRET}}}"
     assert "neither built in nor from an installed package" in refusal(site, services)
-    assert "no kind `ntp` is built in or installed" in refusal(site, f"a: {{ntp: x, pin: {SECRET}}}")
+    assert "no kind `ntp` or `pin` is built in or installed" in refusal(site, f"a: {{ntp: x, pin: {SECRET}}}")
     assert mask(f"services: {{{services}}}").count("__secret_") == 3
     install(site)
-    loaded(site, services)
     assert mask(f"services: {{{services}}}").count("__secret_") == 2
+    install(site, "spool", SPOOL)
+    assert "__secret_" not in mask("services: {a: {pattern: '*.eml', spool: /var/mail}}")
 
 
 def spool_with(old: str, new: str) -> str:

@@ -33,7 +33,7 @@ GROUP: Final = "watchtower.kinds"
 IMPORT_MAX_S: Final = 10.0
 SCAN_KEPT_S: Final = 5.0
 """A file may have hundreds of services of a missing kind, and a scan reads a file of every package."""
-_NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,31}")
+KIND_NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,31}")
 _REPAIR: Final = "repair that package, and restart the peer if it runs"
 
 
@@ -160,7 +160,7 @@ def _entry_points() -> dict[str, list[Entry]]:
                 found.setdefault(point.name, []).append(
                     Entry(point.name, project, point.module, point.attr or "")
                 )
-    return {name: entries for name, entries in found.items() if _NAME.fullmatch(name)}
+    return {name: entries for name, entries in found.items() if KIND_NAME.fullmatch(name)}
 
 
 def _import(entry: Entry) -> Future[ProbeKind]:
