@@ -9,7 +9,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from support.cli.commands import in_process
+from support.cli.commands import in_process, watchtower
 from support.cluster.processes import ADMIN_TOKEN, Cluster, running, wait_for
 from support.probes.packages import install_example
 from support.sinks.http import HttpSink
@@ -59,6 +59,13 @@ def test_a_package_on_three_peers(tmp_path: Path) -> None:
             peers.wait_verdict("mail", "up")
             wait_for(lambda: all("0 files" in result(peer) for peer in "abc"), 20, "a result of each peer")
             assert f'value="{mail}"' in page("?name=mail")
+
+            pulled = Path(shutil.copy(peers.file("a"), tmp_path / "pulled.yaml"))
+            own = {"WT_HTTP": url[7:], "WT_DISK": str(tmp_path / "none"), "PYTHONPATH": str(built)}
+            done = watchtower(
+                "config", "pull", "--config", str(pulled), "--url", url, "--token", ADMIN_TOKEN, **own
+            )
+            assert str(mail) in pulled.read_text(), done
 
             shutil.rmtree(sites["c"])
             workers = Path(f"/proc/{peers.processes['c'].pid}/task/{peers.processes['c'].pid}/children")
