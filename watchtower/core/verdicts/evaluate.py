@@ -723,13 +723,24 @@ def _cluster_verdict(
         return blind
     if unhealthy and is_alone:  # a single peer has no incident of its own
         return unknown.unhealthy_alone(unhealthy[0], problem, view, now)
-    return blind or _completeness(state, settings)
+    return blind or _completeness(state, settings, view, now)
 
 
-def _completeness(state: State, settings: Settings) -> Verdict:
+def _completeness(state: State, settings: Settings, view: View, now: Instant) -> Verdict:
     """The status of a cluster that has no other problem."""
     if reason := unknown.missing_secrets_text(settings):
         return Verdict(level=Level.DEGRADED, reason=reason, since_wall=state.founded_wall)
+    voters = settings.cluster.voter_names
+    behind = [peer for peer in voters if is_behind(state.revisions, state.row(peer).revision)]
+    # The wait begins again when this peer restarts, which must not resolve the incident.
+    if not state.open_incident(CLUSTER_SUBJECT):
+        behind = [peer for peer in behind if _other_config_reason(peer, state, view, now)]
+    if len(voters) > 1 and len(behind) > len(voters) // 2:
+        reason = (
+            f"{len(behind)} of {len(voters)} peers do not run revision {base_of(state.revisions)}, "
+            "so the services that it adds are not monitored"
+        )
+        return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
     return Verdict(level=Level.UP, reason="the cluster can monitor every service")
 
 
