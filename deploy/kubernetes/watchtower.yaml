@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: 57846b659ff654b1
+# Checksum: 56908b0d8c6807c8
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
