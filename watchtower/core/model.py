@@ -112,8 +112,6 @@ class Basis(StrEnum):
     TRANSPORT = "transport"
     ABSENCE = "absence"
     """The probe succeeded because it reached nothing, as it also would on a peer without a network."""
-    EARLIER = "earlier"
-    """No request was made. The result repeats a refused login, which must not be retried yet."""
 
 
 class Result(Struct, frozen=True, kw_only=True, gc=False):
@@ -122,8 +120,8 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     `text`: one line of at most EVIDENCE_TEXT_MAX characters, without control characters or credentials.
     `phases_ms`: whichever of resolve, connect, tls, first_byte, transfer, login and query the probe has.
     `facts`: the values that conditions test, kept for metrics and the API. `basis` applies only to the kinds
-    CONDITION and OK, unless it is EARLIER. `without_lookup`: the result if a slow or unanswered lookup is not
-    held against the service; None if that changes nothing. `conditions`: the `warn` conditions that failed.
+    CONDITION and OK. `without_lookup`: the result if a slow or unanswered lookup is not held against the
+    service; None if that changes nothing. `conditions` identifies the `warn` conditions that have failed.
     `certificates`: by server, those of its chain that matter; `is_verified` if all were accepted.
     """
 

@@ -99,7 +99,6 @@ _NO_CONNECTION: Final = _ANY_FAILURE | NO_NETWORK | {Cause.PROCESS}
 _EXPLAINED_BY: Final[dict[ResultKind | Basis, frozenset[Cause]]] = {
     ResultKind.STATUS: _ANY_FAILURE,
     Basis.CONTENT: _ANY_FAILURE,
-    Basis.EARLIER: _ANY_FAILURE,
     Basis.DATE: _ANY_FAILURE | {Cause.CLOCK},
     Basis.TRANSPORT: _NO_CONNECTION | {Cause.LAG},
     ResultKind.TIMEOUT: _NO_CONNECTION | {Cause.LAG},

@@ -35,7 +35,6 @@ _ANSWERED: Final = (
     ResultKind.PROTOCOL,
 )
 """Results that prove a response from the other side, good or bad."""
-_WITHOUT_ANSWER: Final = (Basis.ABSENCE, Basis.EARLIER)
 CONTROL_PROBES: Final = 3
 """How many services get an extra probe to check that the network works."""
 UNPROVABLE_PROBES: Final = 50
@@ -138,7 +137,7 @@ class Proof:
             self._local.add(result.service)
         else:
             self._local.discard(result.service)
-        if result.kind in _ANSWERED and target.proves_network and result.basis not in _WITHOUT_ANSWER:
+        if result.kind in _ANSWERED and target.proves_network and result.basis is not Basis.ABSENCE:
             # A proxy on this machine may have generated the error page itself.
             if is_local or (is_near and result.opinion is Opinion.DOWN):
                 self._local_answer_boot = now_boot

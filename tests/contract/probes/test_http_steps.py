@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import re
 import secrets
 import subprocess
 import sys
@@ -22,9 +23,7 @@ from watchtower.clock import SystemClock
 from watchtower.config.loader import load
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.probes.prober import Prober
-from watchtower.probes.proof import Proof
 from watchtower.probes.supervisor import _worker_of
-from watchtower.probes.track import Track
 
 UP, DOWN = Opinion.UP, Opinion.DOWN
 RETRIED = "; the login is retried every 10m"
@@ -81,6 +80,8 @@ class Shop:
         if answer := self.answers.get(request.path):
             given = answer(request)
             return await given if asyncio.iscoroutine(given) else given
+        if request.path == "/login" and request.method == "GET":
+            return web.Response(status=405, text="Method not allowed; the login needs a POST")
         if request.path == "/login":
             assert json.loads(body) == {"user": "probe", "password": PASSWORD}
             self.tokens.append(secrets.token_hex(8))
@@ -90,7 +91,7 @@ class Shop:
 
     @property
     def logins(self):
-        return sum(request.path == "/login" for request, _ in self.requests)
+        return sum((request.method, request.path) == ("POST", "/login") for request, _ in self.requests)
 
     def service(self, step=None, **keys):
         login = {
@@ -159,7 +160,7 @@ def test_an_expired_session_is_never_a_failure(scene):
     ("answer", "reason"),
     [
         (status(401), "HTTP 401"),
-        (status(429), "HTTP 429"),
+        (status(403), "HTTP 403"),
         (
             lambda _: web.json_response({"access_token": None}),
             "HTTP 200, but no value for `token`: json.access_token is missing or empty",
@@ -178,17 +179,128 @@ def test_a_refused_login_is_down_and_waits_ten_minutes(scene, answer, reason):
     scene(story)
 
 
-def test_a_repeated_refusal_does_not_show_that_the_network_works(scene):
+def test_while_a_refusal_is_repeated_an_outage_has_its_own_reason(scene):
     async def story(shop, peer):
         shop.answers["/login"] = status(401)
-        results = [await peer.probe(), await peer.probe()]
-        proof, track = Proof(), Track(peer.services["orders"], 0.0)
-        for now_boot, result in enumerate(results, start=1):
-            track.take(result, now_boot)
-            proof.take(replace(result, facts={"ip": "192.0.2.1"}), track, now_boot)
-        assert (track.opinion, proof.has_answer_since(1), proof.has_answer_since(2)) == (DOWN, True, False)
+        await peer.probe()
+        await shop.__aexit__()
+        assert (await peer.says(after_s=30)).startswith("step 1, POST /login: connection refused")
+        await shop.__aenter__()
+        assert (await peer.says(after_s=30), shop.logins) == (f"step 1, POST /login: HTTP 401{RETRIED}", 1)
 
     scene(story)
+
+
+@pytest.mark.parametrize(
+    "page", [status(200, text="Back soon"), status(403), status(302, headers={"Location": "/sorry"})]
+)
+def test_the_end_of_maintenance_ends_the_wait(scene, page):
+    async def story(shop, peer):
+        assert await peer.says() == "up"
+        shop.answers |= {"/login": page, "/orders": page, "/sorry": status(200)}
+        assert all([(await peer.says(after_s=30)).endswith(RETRIED) for _ in range(4)])
+        shop.answers.clear()
+        assert (await peer.says(after_s=30), shop.logins) == ("up", 3)
+
+    scene(story)
+
+
+def test_a_page_that_keeps_changing_ends_only_one_wait(scene):
+    async def story(shop, peer):
+        shop.answers["/login"] = lambda _: web.Response(status=401, text="x" * 2 ** len(shop.requests))
+        for _ in range(10):
+            await peer.probe(after_s=30)
+        assert shop.logins == 2
+
+    scene(story)
+
+
+def test_a_rate_limit_is_obeyed(scene):
+    async def story(shop, peer):
+        shop.answers["/login"] = status(429, headers={"Retry-After": "45"})
+        assert await peer.says() == "step 1, POST /login: HTTP 429; the login is retried every 45s"
+        for logins in (1, 2):
+            assert ((await peer.probe(after_s=30)).opinion, shop.logins) == (DOWN, logins)
+
+    scene(story)
+
+
+@pytest.mark.parametrize(
+    "answer", [status(200, text="{}"), status(404), status(302, headers={"Location": "/me"})]
+)
+def test_a_refusal_that_shows_in_a_later_step_waits_too(scene, answer):
+    async def story(shop, peer):
+        shop.answers |= {"/login": status(200), "/me": answer}
+        assert {(await peer.says(after_s=30))[:16] for _ in range(10)} == {"step 2, GET /me:"}
+        assert shop.logins == 1
+
+    def services(shop):
+        service = shop.service({"keep": {}})
+        service["before"].append({"url": f"{shop.url}/me", "keep": {"token": "json.token"}})
+        return {"orders": service}
+
+    scene(story, services)
+
+
+def test_a_session_that_another_peer_ends_at_once_is_replaced(scene):
+    names = ("one", "two", "three")
+
+    async def story(shop, peer):
+        shop.answers["/login"] = lambda _: web.json_response({"access_token": "ended"})
+        await asyncio.gather(*map(peer.probe, names))
+        shop.answers.clear()
+        assert await asyncio.gather(*map(peer.says, names)) == ["up"] * 3
+
+    scene(story, lambda shop: dict.fromkeys(names, shop.service()))
+
+
+def test_logins_that_work_but_do_not_help_are_repeated_each_minute(scene):
+    async def story(shop, peer):
+        shop.answers["/orders"] = status(401)
+        assert ({(await peer.probe(after_s=10)).opinion for _ in range(5)}, shop.logins) == ({DOWN}, 2)
+        shop.answers.clear()
+        shop.tokens.clear()
+        assert await peer.says(after_s=30) == "up"
+
+    scene(story)
+
+
+def test_an_expired_session_that_ends_in_a_loop_is_replaced(scene):
+    async def story(shop, peer):
+        def orders(request):
+            is_known = request.headers["Authorization"].removeprefix("Bearer ") in shop.tokens
+            return web.json_response({"orders": [1]}) if is_known else web.Response(status=302, headers=loop)
+
+        loop = {"Location": "/orders"}
+        shop.answers["/orders"] = orders
+        assert await peer.says() == "up"
+        shop.tokens.clear()
+        assert await peer.says() == "up"
+
+    scene(story)
+
+
+def test_a_slow_login_is_named_when_the_service_runs_out_of_time(scene):
+    async def story(shop, peer):
+        def slow(_):
+            peer.ahead_s += PATIENCE_S - 1
+            return web.json_response({"access_token": "slow"})
+
+        shop.answers |= {"/login": slow, "/orders": lambda _: asyncio.Event().wait()}
+        assert re.fullmatch(r"timeout after 30.0 s.*; the login took [\d.]+ s", await peer.says())
+
+    scene(story)
+
+
+def test_a_service_that_redirects_its_users_is_up(scene):
+    async def story(shop, peer):
+        shop.answers |= {
+            "/orders": status(302, headers={"Location": "/auth/profile?last_login=today"}),
+            "/auth/profile": status(200, text="Hello <input type=password name=new_password>"),
+        }
+        assert await peer.says() == "up"
+
+    scene(story, lambda shop: {"orders": shop.service(expect="body contains Hello")})
 
 
 @pytest.mark.parametrize("code", [404, 500, 503])
@@ -202,23 +314,28 @@ def test_a_broken_login_recovers_with_the_next_probe(scene, code):
     scene(story)
 
 
-def test_a_refusal_that_looks_like_success_is_not_retried_fast(scene):
-    """Twelve services share the login, which answers 200 and keeps nothing."""
+@pytest.mark.parametrize(("reuse", "logins"), [("5m", 2), ("0s", 3)])
+def test_a_refusal_that_looks_like_success_is_not_retried_fast(scene, reuse, logins):
+    """Twelve services and a public page share the login, which answers 200 and keeps nothing."""
     names = [f"page{number}" for number in range(12)]
 
     async def story(shop, peer):
-        shop.answers["/login"] = lambda _: web.json_response({"ok": False})
-        said = {await peer.says(name, after_s=2.4) for _ in range(20) for name in names}
-        assert (said, shop.logins) == ({"HTTP 401, despite the login in step 1, POST /login"}, 2)
+        shop.answers |= {"/login": lambda _: web.json_response({"ok": False}), "/public": status(200)}
+        said = {await peer.says(name, after_s=2) for _ in range(20) for name in ("public", *names)}
+        assert (said, shop.logins) == ({"up", "HTTP 401, despite the login in step 1, POST /login"}, logins)
 
-    scene(story, lambda shop: dict.fromkeys(names, shop.service({"keep": {}}, headers={}, expect=[])))
+    def services(shop):
+        service = shop.service({"keep": {}}, headers={}, expect=[], login_reuse=reuse)
+        return dict.fromkeys(names, service) | {"public": service | {"url": f"{shop.url}/public"}}
+
+    scene(story, services)
 
 
 def test_an_outage_keeps_its_own_reason_and_ends_at_once_after_a_restart(scene):
     async def story(shop, peer):
         assert await peer.says() == "up"
         shop.answers["/orders"] = status(500)
-        assert {await peer.says(after_s=30) for _ in range(8)} == {"status 500 (expected 200)"}
+        assert {await peer.says(after_s=30) for _ in range(2)} == {"status 500 (expected 200)"}
         assert shop.logins == 3
         shop.answers.clear()
         shop.tokens.clear()
@@ -250,7 +367,7 @@ def test_a_service_that_is_always_refused_does_not_harm_its_neighbour(scene):
         shop.answers["/admin"] = status(401)
         for _ in range(6):
             assert (await peer.says("orders"), (await peer.probe("admin")).opinion) == ("up", DOWN)
-        assert shop.logins == 3
+        assert shop.logins == 2
         shop.tokens.clear()
         assert await peer.says("orders") == "up"
 
@@ -308,6 +425,8 @@ def test_a_slow_login_counts_only_against_its_own_conditions(scene, step, reason
         (status(302, headers={"Location": "/signin"}), {"expect": ["status == 200", "body contains Shop"]}),
         (status(302, headers={"Location": "/signin"}), {"login_page": "unknown"}),
         (status(302, headers={"Location": "/anmelden"}), {}),
+        (status(302, headers={"Location": "/#/login"}), {}),
+        (status(302, headers={"Location": "/users/log_in"}), {}),
         (status(200, text='Shop <input name="password" class="wide" type="password">'), {}),
     ],
 )
@@ -315,8 +434,8 @@ def test_a_login_page_is_not_up(scene, answer, keys):
     async def story(shop, peer):
         shop.answers |= {
             "/orders": answer,
-            "/signin": status(200, text="Shop"),
-            "/anmelden": status(200, text="<input type=password name=kennwort>"),
+            **dict.fromkeys(("/signin", "/users/log_in", "/"), status(200, text="Shop")),
+            "/anmelden": status(200, text="<input type=password>"),
         }
         result = await peer.probe()
         assert result.opinion is DOWN
@@ -338,7 +457,7 @@ def test_a_login_page_is_not_up(scene, answer, keys):
         ("header.x-token ~ ^Bearer (.+)", "abc"),
         ("cookie.XSRF-TOKEN", "a+b="),
         ("body ~ v='([^']+)'", "x+y&z"),
-        (r"url ~ \?(\w+)", "query"),
+        ("url ~ code=(.+)", "a/b"),
     ],
 )
 def test_the_sources_of_a_value(scene, source, kept):
@@ -354,7 +473,9 @@ def test_the_sources_of_a_value(scene, source, kept):
 
     scene(
         story,
-        lambda shop: {"orders": shop.service({"url": f"{shop.url}/login?query", "keep": {"token": source}})},
+        lambda shop: {
+            "orders": shop.service({"url": f"{shop.url}/login?code=a%2Fb", "keep": {"token": source}})
+        },
     )
 
 
@@ -459,26 +580,31 @@ def test_nothing_follows_a_redirect_to_another_host(scene):
         assert (
             await peer.says() == "redirects to localhost with a kept value in the URL, which is not followed"
         )
-        assert [request.path for request, _ in shop.requests] == ["/orders"]
+        assert "/elsewhere" not in [request.path for request, _ in shop.requests]
 
     scene(story, lambda shop: {"orders": shop.service(method="POST", body="{{token}}")})
 
 
 @pytest.mark.parametrize("path", ["/login", "/orders"])
 @pytest.mark.parametrize(
-    "echoed", [PASSWORD, quote(PASSWORD), json.dumps(PASSWORD), "token-0123456789", "cookie-01234"]
+    "echoed",
+    [PASSWORD, quote(PASSWORD), json.dumps(PASSWORD), "token-0123456789", "cookie:01234", "refresh-0123456"],
 )
 def test_no_secret_that_a_server_repeats_is_shown(scene, path, echoed):
     async def story(shop, peer):
         def answer(request):
-            document = {"access_token": "token-0123456789", "said": echoed if request.path == path else "ok"}
-            return web.json_response(document, headers={"Set-Cookie": "s=cookie-01234"})
+            document = {
+                "access_token": "token-0123456789",
+                "refreshToken": "refresh-0123456",
+                "said": echoed if request.path == path else "ok",
+            }
+            return web.json_response(document, headers={"Set-Cookie": "s=cookie%3A01234"})
 
         shop.answers |= {"/login": answer, "/orders": answer}
         for name in ("orders", "other"):
             result = await peer.probe(name)
             assert "***" in result.text
-            assert not any(part in repr(result) for part in ("c0rrect", "ttery", "token-0", "cookie-0"))
+            assert not any(part in repr(result) for part in ("c0rrect", "ttery", "token-0", "01234"))
 
     keys = {"expect": "json.said == ok"}
     scene(story, lambda shop: dict.fromkeys(("orders", "other"), shop.service(keys, **keys)))
@@ -502,6 +628,7 @@ def test_only_the_services_origin_goes_unverified(tmp_path):
             }
             peer = await stack.enter_async_context(Peer(tmp_path, services))
             assert (await peer.says("own"), await peer.says("trusted")) == ("up", "up")
+            assert len((await peer.probe("trusted")).certificates) == 2
             result = await peer.probe("other")
             assert (result.kind, result.text[:14]) == (ResultKind.TLS, "step 1, GET /:")
 

@@ -493,6 +493,7 @@ def test_a_suite_that_logs_in_becomes_one_service(tmp_path: Path) -> None:
         ("/logout", "/items/1", "`leave` has `always-run`"),
         ("https://a.test/api/login", "ws://a.test/login", "only HTTP requests"),
         ("method: POST\n", "client: {insecure: true}\n", "`enter` has a `client` of its own"),
+        ("users/[CONTEXT].id", "users[CONTEXT].id", "a stored value in a URL seems to be a path"),
         ('id: "[BODY].id"', 'id: "[IP]"', "`[IP]` cannot be kept"),
         ("[CONTEXT].auth.token", "[CONTEXT].token", "`[CONTEXT].token` is neither stored"),
     ],

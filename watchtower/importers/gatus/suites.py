@@ -76,6 +76,12 @@ class Suite:
             steps.append({key: value for key, value in keys.items() if value or value is False})
         if not any(isinstance(one["timeout"], str) for one in requests):
             last.settings["timeout"] = min(sum(one["timeout"] for one in requests), self._timeout_s)
+        if any(re.search(r"[A-Za-z0-9]\{\{", one["url"]) for one in requests):
+            raise CannotImport("a stored value in a URL seems to be a path, but its slashes would be escaped")
+        if any(one.get("method") == "POST" for one in steps):
+            last.notes.append(
+                "its POST steps are taken for logins or queries: check that they create nothing"
+            )
         last.settings |= {"before": steps, "login_reuse": "0s"}
         last.notes.append(
             "each probe of each peer runs all its steps; remove `login_reuse` to run them less often"

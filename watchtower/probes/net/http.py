@@ -13,7 +13,7 @@ import os
 import re
 import socket
 import ssl
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
@@ -229,18 +229,21 @@ class HttpResponse(Struct, frozen=True, kw_only=True):
 
 
 class Visit(Struct, frozen=True):
-    """A request in a session, which has these cookies and `kept` values."""
+    """A request in a session, which has these cookies and `kept` values for the service at `host`."""
 
     request: HttpRequest
     cookies: Cookies
     kept: Sequence[str]
+    host: str
 
     def check_redirect(self, step: HttpRequest) -> None:
         """Raise ProtocolError if the URL of a redirect would carry a kept value to another host."""
         url = str(step.url)
         # A URL to return to is encoded once more.
         forms = (url, unquote(url), unquote(unquote(url)))
-        if step.host != self.request.host and any(value in form for value in self.kept for form in forms):
+        if step.host not in (self.request.host, self.host) and any(
+            value in form for value in self.kept for form in forms
+        ):
             raise ProtocolError(
                 f"redirects to {step.host} with a kept value in the URL, which is not followed"
             )
@@ -461,6 +464,12 @@ class Cookies:
     def items(self) -> list[tuple[str, str]]:
         """The name and value of every cookie."""
         return [(one.name, one.value or "") for one in self._jar or ()]
+
+    def secrets(self) -> Iterator[str]:
+        """The values, also decoded. A short word is a setting, and masking it would garble reasons."""
+        for value in (one.value or "" for one in self._jar or ()):
+            if not re.fullmatch("[A-Za-z]{0,11}", value):
+                yield from (value, unquote(value.strip('"')))
 
     def is_full(self) -> bool:
         """Whether there are more cookies than a browser keeps for a site."""

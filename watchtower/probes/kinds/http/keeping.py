@@ -26,6 +26,10 @@ _PUBLIC_FIELDS: Final = re.compile(
 )
 """Their values are not masked, because the same words occur in reasons. Any other can be a password."""
 _JSON_MEMBER: Final = re.compile(r'"((?:\\.|[^"\\])*)"(?:\s*:\s*("(?:\\.|[^"\\])*"|[0-9]+))?')
+_TOKEN: Final = re.compile(
+    rb'(?:token|secret|jwt|session|session_?id|key)"\s*:\s*"([^"]{12,})"', re.IGNORECASE
+)
+_TOKENS_MAX: Final = 20
 _IN_XML: Final = re.compile(r">([^<>]+)<|=\s*\"([^\"]*)\"")
 _QUOTED: Final = re.compile(r'"((?:\\.|[^"\\])*)"')
 _FORM: Final = re.compile(r"[\w.%\[\]-]+=.*", re.DOTALL)
@@ -39,6 +43,8 @@ def kept_value(name: str, source: Source, answer: HttpResponse, cookies: Cookies
         value = next(filter(None, found), "")
     if source.pattern and source.field == "body" and "html" in answer.headers.get("content-type").lower():
         value = html.unescape(value)
+    if source.pattern and source.field in ("url", "header.location"):
+        value = unquote(value)
     if len(value) > TOKEN_BYTES_MAX:
         raise LocalError(f"the value for `{name}` is longer than {TOKEN_BYTES_MAX // 1024} KiB")
     if value:
@@ -73,6 +79,11 @@ def _texts(field: str, answer: HttpResponse, cookies: Cookies) -> list[str]:
     except (ValueError, RecursionError):
         return []
     return [plain(one) for _, one in nodes if one is not None and not isinstance(one, Nothing | dict | list)]
+
+
+def tokens_in(answer: HttpResponse) -> list[str]:
+    """The tokens in a response in JSON. One that is not kept must not be shown either."""
+    return [one.decode(errors="replace") for one in _TOKEN.findall(answer.body.raw)[:_TOKENS_MAX]]
 
 
 def sent_fields(step: Step) -> list[tuple[str, str]]:

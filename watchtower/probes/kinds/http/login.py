@@ -27,6 +27,7 @@ _PARAMETERS: Final = re.compile(
 )
 """Those of OAuth and SAML, and the usual names of the address to return to."""
 _PASSWORD_FIELD: Final = re.compile(rb"""<input\s[^<>]{0,500}?type\s*=\s*["']?password""", re.IGNORECASE)
+_LOGIN: Final = re.compile(r"[/#?&](?:log|sign)[_-]?(?:in|on)(?=[/.?#&;]|=(?:1|true)\b|$)", re.IGNORECASE)
 _INPUT: Final = re.compile(rb"<input\s[^<>]{0,2000}", re.IGNORECASE)
 _NAME: Final = re.compile(rb"""\sname\s*=\s*["']?([^\s"']+)""", re.IGNORECASE)
 _HEADING: Final = re.compile(
@@ -77,9 +78,15 @@ def _is_same_site(home: URL, url: URL) -> bool:
 
 
 def password_fields(body: bytes) -> set[str]:
-    """The names of the password fields of a page."""
+    """The names of the password fields of a page, with `?` for one that has none."""
     tags = filter(_PASSWORD_FIELD.match, _INPUT.findall(body))
-    return {name[1].decode(errors="replace") for tag in tags if (name := _NAME.search(tag))}
+    return {name[1].decode(errors="replace") if (name := _NAME.search(tag)) else "?" for tag in tags}
+
+
+def names_login(home: URL, url: URL) -> bool:
+    """Whether `url` has a word like `signin` that `home` lacks."""
+    before, after = (_LOGIN.search(f"{one.raw_path_qs}#{one.raw_fragment}") for one in (home, url))
+    return after is not None and before is None
 
 
 def leads_to_login(home: URL, url: URL) -> bool:

@@ -253,7 +253,7 @@ async def fetch(
             if visit or location:
                 cookies.take(str(request.url), easy.response.headers().all("set-cookie"))
             if visit:
-                run.mask(value for _, value in cookies.items())
+                run.mask(cookies.secrets())
             step = redirected(bare, status, location, stays_on_host=stays_on_host)
             if step is None:
                 answer = _answer(request, easy, status, shown, is_whole=is_whole)

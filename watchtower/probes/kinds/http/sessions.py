@@ -1,21 +1,24 @@
 """Probes a service that has `before`: logs in by its steps, and reuses the session.
 
-Services with the same steps share one login. Three rules keep an account from being locked, and an expired
+Services with the same steps share one login. These rules keep an account from being locked, and an expired
 session from looking like an outage:
 
-1. A session is used for `login_reuse`. If the service has never accepted it, then for `login_retry` too,
-   because some servers refuse a login with a response that looks like success.
-2. After a failed response to a reused session, the probe logs in and asks again. It stops doing so once
-   FRUITLESS_MAX new sessions have failed in the same way.
-3. After a refused login, no request is made for `login_retry`, and each probe repeats the refusal.
+1. A session is used for `login_reuse`.
+2. After a failed response to a reused session, the probe logs in and asks again. Once FRUITLESS_MAX sessions
+   have failed in the same way, the next login waits. It waits for `login_retry` if the steps show no
+   evidence of success, because some servers refuse a login with a response that looks like one.
+3. After a refused login, no password is sent for `login_retry`, and probes repeat the refusal. Each requests
+   the page of the login without one. If that has changed, as after maintenance, one more login is tried.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
+import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 
@@ -23,16 +26,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 from yarl import URL
 
-from watchtower.core.formatting import clean, duration_text, joined, milliseconds, without_secrets
+from watchtower.core.formatting import clean, duration_text, joined, milliseconds, span, without_secrets
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, ResultKind
 from watchtower.core.probing.conditions import Condition, is_negative
 from watchtower.core.probing.excerpts import SECRET_MIN, mask_secrets
+from watchtower.core.records.certificates import Validity
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Service
 from watchtower.core.targets import url_endpoint
 from watchtower.probes.evaluation import failure_of
 from watchtower.probes.failures import FAILURES, ProtocolError, failure, timed_out
-from watchtower.probes.kinds.http import SYSTEM_CA, HttpTarget, keeping, login
+from watchtower.probes.kinds.http import SERVER_ERRORS, SYSTEM_CA, HttpTarget, keeping, login
 from watchtower.probes.kinds.http.steps import FORM, Step, filled_body, filled_form, filled_header, filled_url
 from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX
 from watchtower.probes.net.http import REDIRECTS, Cookies, HttpRequest, HttpResponse, Visit, new_request
@@ -41,11 +45,15 @@ from watchtower.probes.tools import Tools
 
 Exchange = Callable[[Visit, Tools, ProbeRun, int], Awaitable[tuple[Observation, HttpResponse | None]]]
 """Makes a request, and reads up to so many bytes. There is no response if TLS fails. Raises FAILURES."""
+_Certificate = tuple[str, tuple[Validity, ...], bool]
+"""A server, its chain, and whether that was verified."""
 
 FRUITLESS_MAX: Final = 2
 """One is too few: where an account has only one session, another peer's login can end a new one at once."""
-_REFUSALS: Final = (*range(200, 402), 403, 422, 423, 429)
-"""Statuses with which a server may have counted a failed login. Others are retried with each probe."""
+_PAUSE_S: Final = 60.0
+"""Between logins that do not help but cannot lock the account, and after a 429 without `Retry-After`."""
+_NO_LOGIN_THERE: Final = (404, 405, 410)
+_ANSWERED: Final = (ResultKind.STATUS, ResultKind.CONDITION, ResultKind.PROTOCOL)
 _UNAUTHORIZED: Final = (401, 403)
 _SPARE_S: Final = 0.05
 """The steps end this long before the deadline, so that the reason can name the one that hangs."""
@@ -57,12 +65,16 @@ class _Session:
     """What one run of the steps has produced. It has no repr because it holds secrets."""
 
     def __init__(self, began_boot: float) -> None:
-        self.began_boot = began_boot
+        self.began_boot = self.ready_boot = began_boot
         self.values: dict[str, Secret] = {}
         self.cookies = Cookies()
         self.facts: dict[str, float | str] = {}
         """A line for each step."""
-        self.is_accepted = False
+        self.certificates: list[_Certificate] = []
+        self.accepted_by: set[str] = set()
+        """The services that have succeeded with it."""
+        self.symptoms: set[Hashable] = set()
+        """How other services have failed with it."""
         self.is_discarded = False
         self.requests: dict[HttpTarget, HttpRequest] = {}
         """That of each service, which counts its uses for `connection: reuse`."""
@@ -73,13 +85,18 @@ class _Session:
         return [form for form in forms if len(form) >= SECRET_MIN]
 
 
-class _Failed(Struct, frozen=True):
-    """A login that has failed. `facts` are those of its steps."""
+class _Failed(Struct, frozen=True, kw_only=True):
+    """A login that has failed at the step `index`, and is not tried again for `pause_s` at most."""
 
     reason: Failure
-    facts: dict[str, float | str]
+    index: int
+    facts: dict[str, float | str] = {}
+    certificates: Sequence[_Certificate] = ()
     at_boot: float
-    is_refusal: bool = False
+    took_s: float = 0.0
+    pause_s: float = 0.0
+    page: Hashable = None
+    """How the page of the step looked then. None if a change must not end the pause."""
 
 
 class _Login:
@@ -91,13 +108,20 @@ class _Login:
             form for step in steps for one in keeping.credentials(step) for form in keeping.spellings(one)
         ]
         self.field_names = {name for step in steps for name, _ in keeping.sent_fields(step)}
+        self.with_password = [index for index, step in enumerate(steps) if keeping.credentials(step)]
         self.lock = asyncio.Lock()
         self.outcome: _Session | _Failed | None = None
         self.running = 0
         """The index of the step that runs."""
         self.used_boot = 0.0
-        self.fruitless: Counter[tuple[str, Hashable]] = Counter()
-        """How many new sessions have failed, by service and kind of failure. "" stands for any service."""
+        self.fruitless: Counter[Hashable] = Counter()
+        """By kind of failure, how many sessions have had it since one of the `failing` services recovered."""
+        self.failing: set[str] = set()
+
+    def may_be_refused(self, passed: int) -> bool:
+        """Whether the first `passed` steps send a password, and could succeed although it is refused."""
+        sent = [index for index in self.with_password if index < passed]
+        return bool(sent) and not any(map(_proves_login, self.steps[sent[-1] : passed]))
 
 
 class _Logins:
@@ -142,19 +166,16 @@ class _Probe:
         self._login = tools.shared(_Logins).of(target)
 
     async def observe(self) -> Observation:
-        run, name, fruitless = self._run, self._service.name, self._login.fruitless
+        run = self._run
         run.mask(self._login.secrets)
         while True:
             session = await self._session()
+            for server, chain, is_verified in session.certificates:
+                run.note_certificate(server, chain, is_verified=is_verified)
             if isinstance(session, _Failed):
                 return Observation(text=session.reason.text, kept=session.facts, failure=session.reason)
             observed, symptom = await self._call(session)
-            if symptom is None:
-                return observed
-            if session.began_boot >= run.begun.boot:
-                fruitless.update([(name, symptom), ("", symptom)])
-                return observed
-            if fruitless[name if session.is_accepted else "", symptom] >= FRUITLESS_MAX:
+            if symptom is None or not self._is_worth_a_login(session, symptom):
                 return observed
             session.is_discarded = True
             if run.left_s() < run.budget_s / 2:  # a login would get the blame for the timeout
@@ -167,10 +188,13 @@ class _Probe:
         run, target = self._run, self._target
         run.restart_timings()
         run.mask(session.spellings())
-        if target not in session.requests:
-            session.requests[target] = self._request(replace(target, login_page="up"), (), session)
-        visit = Visit(session.requests[target], session.cookies, session.spellings())
-        observed, answer = await self._exchange(visit, self._tools, run, BODY_BYTES_MAX)
+        try:
+            if target not in session.requests:
+                session.requests[target] = self._request(replace(target, login_page="up"), (), session)
+            visit = self._visit(session.requests[target], session)
+            observed, answer = await self._exchange(visit, self._tools, run, BODY_BYTES_MAX)
+        except FAILURES as error:
+            return self._unanswered(failure(error, run), session)
         observed = replace(observed, kept={**session.facts, **observed.kept})
         if answer is None:
             return observed, None
@@ -183,34 +207,61 @@ class _Probe:
         if reason is None or reason.opinion is not Opinion.DOWN or reason.basis is not Basis.CONTENT:
             return observed, None
         if page or answer.status in _UNAUTHORIZED:
-            note = f", despite the login in {self._label(self._last_login_step())}"
-            observed = replace(observed, failure=replace(reason, text=_with_note(reason.text, note)))
+            step = max(self._login.with_password, default=len(self._login.steps) - 1)
+            text = _with_note(reason.text, f", despite the login in {self._label(step)}")
+            observed = replace(observed, failure=replace(reason, text=text))
         return observed, (answer.status, bool(page))
 
+    def _unanswered(self, reason: Failure, session: _Session) -> tuple[Observation, Hashable]:
+        """Like `_call`, without a last response. An expired session can end in a loop of redirects."""
+        run = self._run
+        if reason.kind is ResultKind.TIMEOUT and run.overhead_s > run.budget_s / 2:
+            reason = replace(reason, text=_with_note(reason.text, f"; the login took {span(run.overhead_s)}"))
+        facts = session.facts | ({"ip": run.ip} if run.ip else {})
+        symptom = reason.kind if reason.kind is ResultKind.PROTOCOL else None
+        return Observation(text=reason.text, kept=facts, failure=reason), symptom
+
     def _accept(self, session: _Session) -> None:
-        session.is_accepted = True
-        for key in [key for key in self._login.fruitless if key[0] in ("", self._service.name)]:
-            del self._login.fruitless[key]
+        """A service that has never failed may not need the login, so its success proves nothing."""
+        shared, name = self._login, self._service.name
+        session.accepted_by.add(name)
+        if name in shared.failing:
+            shared.failing.remove(name)
+            shared.fruitless.clear()
+
+    def _is_worth_a_login(self, session: _Session, symptom: Hashable) -> bool:
+        """Record a failure with this session, and decide by rule 2."""
+        shared, name, begun_boot = self._login, self._service.name, self._run.begun.boot
+        shared.failing.add(name)
+        if name in session.accepted_by:
+            return True
+        if symptom not in session.symptoms:
+            session.symptoms.add(symptom)
+            shared.fruitless[symptom] += 1
+        if session.ready_boot >= begun_boot:
+            return False
+        pause_s = self._target.login_retry_s if shared.may_be_refused(len(shared.steps)) else _PAUSE_S
+        return shared.fruitless[symptom] < FRUITLESS_MAX or begun_boot >= session.began_boot + pause_s
 
     def _login_page(self, asked: URL, answer: HttpResponse) -> str:
         """How the response shows that the service wants a login, or "". Such pages have a good status."""
-        reached = answer.request.url
+        conditions = self._service.expect
+        fields = login.password_fields(answer.body.raw)
+        has_our_field = bool(fields & self._login.field_names)
+        reached = URL(f"{answer.request.url}{answer.request.fragment}", encoded=True)
         if answer.status in REDIRECTS:
             with contextlib.suppress(ValueError):
                 reached = URL(urljoin(str(reached), answer.headers.location()))
-        fields = login.password_fields(answer.body.raw)
-        conditions = self._service.expect
         if reached == asked:
-            is_form = fields & self._login.field_names and not _requires(conditions, "body")
-            return "shows the login form" if is_form else ""
-        is_login = login.leads_to_login(asked, reached) or (fields and reached.path != asked.path)
+            return "shows the login form" if has_our_field and not _requires(conditions, "body") else ""
+        is_likely = login.leads_to_login(asked, reached)
+        is_certain = (
+            has_our_field or login.names_login(asked, reached) or (is_likely and reached.host != asked.host)
+        )
+        is_login = is_certain or ((is_likely or fields) and not _requires(conditions, "body", "json"))
         if is_login and not _requires(conditions, "url", "header.location"):
             return f"redirects to the login at {self._place(str(reached), self._target)}"
         return ""
-
-    def _last_login_step(self) -> int:
-        steps = self._login.steps
-        return max((at for at, step in enumerate(steps) if keeping.credentials(step)), default=len(steps) - 1)
 
     # ---- The steps
 
@@ -221,75 +272,129 @@ class _Probe:
             async with asyncio.timeout(run.left_s() - _SPARE_S / 2):
                 await shared.lock.acquire()
         except TimeoutError:
-            reason = timed_out(run)
-            return self._failed(shared.running, reason, {})
+            return self._failed(shared.running, timed_out(run))
         try:
-            if (outcome := self._current()) is None:
-                outcome = shared.outcome = await self._log_in()
+            outcome = await self._current_or_new()
         finally:
             shared.lock.release()
-        if isinstance(outcome, _Failed) and outcome.is_refusal:
-            note = f"; the login is retried every {duration_text(self._target.login_retry_s)}"
-            basis = Basis.CONTENT if outcome.at_boot >= run.begun.boot else Basis.EARLIER
-            text = _with_note(outcome.reason.text, note)
-            return replace(outcome, reason=replace(outcome.reason, text=text, basis=basis))
+        if isinstance(outcome, _Failed) and outcome.pause_s:
+            note = f"; the login is retried every {duration_text(self._pause_s(outcome))}"
+            return replace(
+                outcome, reason=replace(outcome.reason, text=_with_note(outcome.reason.text, note))
+            )
         return outcome
 
-    def _current(self) -> _Session | _Failed | None:
-        outcome, target, begun_boot = self._login.outcome, self._target, self._run.begun.boot
-        if isinstance(outcome, _Failed):
-            lasts_s = target.login_retry_s if outcome.is_refusal else 0.0
-            return outcome if begun_boot <= outcome.at_boot + lasts_s else None
-        if outcome is None or outcome.is_discarded or outcome.cookies.is_full():
-            return None
-        lasts_s = (
-            target.login_reuse_s if outcome.is_accepted else max(target.login_reuse_s, target.login_retry_s)
-        )
-        return outcome if begun_boot <= outcome.began_boot + lasts_s else None
+    async def _current_or_new(self) -> _Session | _Failed:
+        old, run = self._login.outcome, self._run
+        if isinstance(old, _Session) and self._is_usable(old):
+            return old
+        if not isinstance(old, _Failed):
+            return await self._log_in()
+        if old.at_boot >= run.begun.boot:
+            has_more_time = old.reason.kind is ResultKind.TIMEOUT and run.left_s() > old.took_s
+            return await self._log_in() if has_more_time else old
+        if run.begun.boot >= old.at_boot + self._pause_s(old):
+            return await self._log_in()
+        page = await self._page(old.index)
+        if isinstance(page, Failure):
+            return self._failed(old.index, page)
+        return old if old.page in (None, page) or page is None else await self._log_in(is_early=True)
 
-    async def _log_in(self) -> _Session | _Failed:
-        session = _Session(self._tools.clock.now().boot)
-        for index, step in enumerate(self._login.steps):
-            self._login.running = index
-            budget_s = max(self._run.left_s() - _SPARE_S, 0.0)
-            with auxiliary_run(self._tools.clock, budget_s, step.expect) as step_run:
-                step_run.secrets = self._run.secrets
-                reason, status = await self._step(index, session, step_run)
-            self._run.adopt(step_run)
+    def _pause_s(self, failed: _Failed) -> float:
+        return min(failed.pause_s, self._target.login_retry_s)
+
+    def _is_usable(self, session: _Session) -> bool:
+        if session.is_discarded or session.cookies.is_full():
+            return False
+        lasts_s = self._target.login_reuse_s
+        if session.symptoms and self._login.may_be_refused(len(self._login.steps)):
+            lasts_s = max(lasts_s, self._target.login_retry_s)
+        return self._run.begun.boot <= session.began_boot + lasts_s
+
+    async def _log_in(self, *, is_early: bool = False) -> _Session | _Failed:
+        """Run the steps, and store the outcome for all who share them."""
+        shared, session = self._login, _Session(self._tools.clock.now().boot)
+        for index, step in enumerate(shared.steps):
+            with self._run_of(index, step.expect) as run:
+                reason, answer, facts = await self._step(index, session, run)
+            session.certificates += ((*one, run.is_verified) for one in run.certificates.items())
             if reason is not None:
-                facts = session.facts | ({"ip": step_run.ip} if step_run.ip else {})
-                return replace(
-                    self._failed(index, reason, facts), is_refusal=self._is_refusal(reason, status)
+                failed = self._failed(index, reason, session.facts | facts)
+                shared.outcome = failed = replace(
+                    failed,
+                    certificates=session.certificates,
+                    took_s=failed.at_boot - session.began_boot,
+                    pause_s=self._pause_after(index, reason, answer),
                 )
+                page = await self._page(index) if failed.pause_s and not is_early else None
+                shared.outcome = replace(failed, page=None if isinstance(page, Failure) else page)
+                return shared.outcome
             keeps = f", keeps {joined(name for name, _ in step.keep)}" if step.keep else ""
-            outcome = f"HTTP {status} in {milliseconds(step_run.elapsed_s())}{keeps}"
+            outcome = f"HTTP {answer and answer.status} in {milliseconds(run.elapsed_s())}{keeps}"
             session.facts[f"step.{index + 1}"] = clean(f"{self._request_line(index)}: {outcome}")
+        session.ready_boot = self._tools.clock.now().boot
+        shared.outcome = session
         return session
 
-    async def _step(self, index: int, session: _Session, run: ProbeRun) -> tuple[Failure | None, int]:
-        """Why the step has failed, and its status or 0."""
-        step, target, status = self._login.steps[index], self._login.targets[index], 0
+    @contextlib.contextmanager
+    def _run_of(self, index: int, expect: tuple[Condition, ...] = ()) -> Iterator[ProbeRun]:
+        """The run for a request of a step, which has timings of its own."""
+        self._login.running = index
+        with auxiliary_run(self._tools.clock, max(self._run.left_s() - _SPARE_S, 0.0), expect) as run:
+            run.secrets = self._run.secrets
+            yield run
+        self._run.adopt(run)
+
+    async def _ask(self, visit: Visit, run: ProbeRun) -> tuple[Observation, HttpResponse | None]:
+        async with asyncio.timeout(run.budget_s):
+            await self._tools.check_files(visit.request.target, run)
+            return await self._exchange(visit, self._tools, run, EVALUATED_BYTES_MAX)
+
+    async def _step(
+        self, index: int, session: _Session, run: ProbeRun
+    ) -> tuple[Failure | None, HttpResponse | None, dict[str, float | str]]:
+        """Why the step has failed, its response, and the facts that describe a failure."""
+        step, answer = self._login.steps[index], None
         try:
-            async with asyncio.timeout(run.budget_s):
-                await self._tools.check_files(target, run)
-                visit = Visit(self._request(target, step.form, session), session.cookies, session.spellings())
-                observed, answer = await self._exchange(visit, self._tools, run, EVALUATED_BYTES_MAX)
+            request = self._request(self._login.targets[index], step.form, session)
+            observed, answer = await self._ask(self._visit(request, session), run)
             if answer is None:
-                return observed.failure, 0
-            status = answer.status
+                return observed.failure, None, dict(observed.kept)
             # The values come first, so that a failed condition cannot show them.
             missing = _keep(step, answer, session, run)
             reason = _judged(replace(self._service, expect=step.expect, warn=()), observed, run)
         except FAILURES as error:
-            return failure(error, run), status
+            reason = failure(error, run)
         except ConditionTimeoutError:
-            text = "a condition or pattern takes too much CPU time"
-            return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, text), status
-        if self._shows_form_again(index, answer):
-            return Failure(Opinion.DOWN, ResultKind.STATUS, "shows the login form again"), status
-        if reason is None and missing is not None:
-            return (observed.default or missing), status
-        return reason, status
+            reason = Failure(
+                Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "a condition or pattern takes too long"
+            )
+        else:
+            if self._shows_form_again(index, answer):
+                reason = Failure(Opinion.DOWN, ResultKind.STATUS, "shows the login form again")
+            elif reason is None and missing is not None:
+                reason = observed.default or missing
+        return reason, answer, {"ip": run.ip} if run.ip else {}
+
+    async def _page(self, index: int) -> Failure | Hashable:
+        """How the URL of a step answers a request without secrets. None for a server error."""
+        target = self._login.targets[index]
+        url = re.split(r"\?|\{\{", target.url)[0]
+        bare = replace(target, url=url, method="GET", headers=(), body="")
+        session = _Session(0.0)
+        with self._run_of(index) as run:
+            try:
+                observed, answer = await self._ask(
+                    self._visit(self._request(bare, (), session), session), run
+                )
+            except FAILURES as error:
+                return failure(error, run)
+        if answer is None:
+            return observed.failure
+        if answer.status in SERVER_ERRORS:
+            return None
+        # The size tells two pages apart, although a token in each changes with every request.
+        return answer.status, len(answer.request.hops), len(answer.body.raw).bit_length()
 
     def _shows_form_again(self, index: int, answer: HttpResponse) -> bool:
         """Whether the step has filled in a password field, and is back at that field."""
@@ -299,22 +404,31 @@ class _Probe:
             return False
         sent = {name for name, _ in keeping.sent_fields(step)}
         is_shown = bool(sent & login.password_fields(answer.body.raw))
-        return is_shown and answer.status < 500 and not _requires(step.expect, "body")
+        return is_shown and answer.status not in SERVER_ERRORS and not _requires(step.expect, "body")
 
-    def _is_refusal(self, reason: Failure, status: int) -> bool:
-        """Whether the running step's failure may count towards a lockout."""
-        if reason.opinion is not Opinion.DOWN or reason.basis is not Basis.CONTENT or status not in _REFUSALS:
-            return False
-        *earlier, step = self._login.steps[: self._login.running + 1]
-        return any(map(keeping.credentials, [*earlier, step] if status in _UNAUTHORIZED else [step]))
+    def _pause_after(self, index: int, reason: Failure, answer: HttpResponse | None) -> float:
+        """How long to wait after this failure of a step: 0 unless it may count towards a lockout."""
+        status = answer.status if answer else 0
+        if reason.kind not in _ANSWERED or reason.basis is not Basis.CONTENT or status in SERVER_ERRORS:
+            return 0.0
+        was_sent_before = self._login.may_be_refused(index)
+        if not (was_sent_before or index in self._login.with_password):
+            return 0.0
+        if answer and status == 429:
+            seconds = answer.headers.get("retry-after")
+            return max(float(seconds), 1.0) if re.fullmatch("[0-9]{1,6}", seconds) else _PAUSE_S
+        is_unread = answer and status in _NO_LOGIN_THERE and not (answer.request.hops or was_sent_before)
+        return 0.0 if is_unread else math.inf
 
-    def _failed(self, index: int, reason: Failure, facts: dict[str, float | str]) -> _Failed:
+    def _failed(self, index: int, reason: Failure, facts: Mapping[str, float | str] | None = None) -> _Failed:
         """The text is masked here, because other services show it too, and do not know these secrets."""
         text = mask_secrets(reason.text, self._run.secrets)
-        facts = facts | {f"step.{index + 1}": clean(f"{self._request_line(index)}: {text}")}
         # The service itself was not tried, so this does not show that it is unreachable.
         reason = replace(reason, text=clean(f"{self._label(index)}: {text}"), unmet="", is_unanswered=False)
-        return _Failed(reason, facts, self._tools.clock.now().boot)
+        line = {f"step.{index + 1}": clean(f"{self._request_line(index)}: {text}")}
+        return _Failed(
+            reason=reason, index=index, facts={**(facts or {}), **line}, at_boot=self._tools.clock.now().boot
+        )
 
     # ---- Requests and their names
 
@@ -343,6 +457,9 @@ class _Probe:
             hidden=(*target.hidden, *values.values()),
         )
         return new_request(filled, self._tools.roots, self._tools.user_agent)
+
+    def _visit(self, request: HttpRequest, session: _Session) -> Visit:
+        return Visit(request, session.cookies, session.spellings(), self._target.hostname())
 
     def _label(self, index: int) -> str:
         return f"step {index + 1}, {self._request_line(index)}"
@@ -392,7 +509,7 @@ def _keep(step: Step, answer: HttpResponse, session: _Session, run: ProbeRun) ->
             session.values[name] = keeping.kept_value(name, source, answer, session.cookies)
         except FAILURES as error:
             missing = missing or failure(error, run)
-    run.mask(session.spellings())
+    run.mask((*session.spellings(), *keeping.tokens_in(answer)))
     return missing
 
 
@@ -404,7 +521,14 @@ def _judged(service: Service, observed: Observation, run: ProbeRun) -> Failure |
 
 def _requires(conditions: Iterable[Condition], *fields: str) -> bool:
     """Whether a condition says what one of `fields` must hold, and so knows better than a guess."""
-    return any(one.field in fields and not is_negative(one) for line in conditions for one in line.clauses)
+    clauses = (one for line in conditions for one in line.clauses)
+    return any(one.field.startswith(fields) and not is_negative(one) for one in clauses)
+
+
+def _proves_login(step: Step) -> bool:
+    """Whether the step would fail after a refused login. Servers set cookies for anybody."""
+    has_value = any(not source.field.startswith("cookie.") for _, source in step.keep)
+    return has_value or _requires(step.expect, "body", "json", "header.", "url")
 
 
 def _with_note(text: str, note: str) -> str:
