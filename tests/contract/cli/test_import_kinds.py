@@ -7,13 +7,14 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 from support.cli.kuma import Rows, imported
 from support.cluster.manual import blocks, section
 from support.ports import free_port
 from support.probes.probing import PATIENCE_S, probe_once
-from support.servers import mosquitto, udp
+from support.servers import mongodb, mosquitto, udp
 from support.servers.docker_engine import proxied_engine
 from support.servers.snmpd import COMMUNITY, UPS, USER, snmpd
 from support.servers.targets import Authority
@@ -165,6 +166,23 @@ def test_docker(tmp_path: Path) -> None:
     recipe = load(tmp_path / "recipe.yaml", peer=None, environ={}).services["shop-container"]
     service = load(tmp_path / "out.yaml", peer=None, environ={}).services["up-healthy"]
     assert (service.expect, service.warn) == (recipe.expect, recipe.warn)
+
+
+@pytest.mark.full
+def test_mongodb(tmp_path: Path) -> None:
+    with mongodb.replica_set({"priority": 0}) as (primary, secondary):
+        url = mongodb.url_of(secondary, primary, options="replicaSet=rs0")
+        cases: Cases = {
+            "up-set": {"json_path": "$", "database_query": '{"ping": 1}'},
+            "up-lost-command": {"database_query": '{"dbStats": 1}'},
+            "up-lost-member": {
+                "database_connection_string": mongodb.url_of(secondary, options="directConnection=true")
+            },
+            "down-password": {"database_connection_string": url.replace(mongodb.PASSWORD, "mistyped")},
+        }
+        results, report = from_kuma(tmp_path, {"type": "mongodb", "database_connection_string": url}, cases)
+    assert partly(report) == {name for name in cases if "lost" in name}
+    assert mongodb.PASSWORD not in report + repr(results)
 
 
 def test_ntp_and_games(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -198,7 +199,6 @@ def test_the_request_is_that_of_kuma(tmp_path: Path) -> None:
             {"type": "postgres", "database_connection_string": "postgres://db/a?sslmode=require"},
             {"url": "postgres://db/a?sslmode=verify-full"},
         ),
-        ({"type": "mongodb", "database_connection_string": "mongodb://u:p@db/a"}, {"url": "tcp://db:27017"}),
         (
             {"type": "sqlserver", "database_connection_string": "Server=db,14;Password=p"},
             {"url": "tcp://db:14"},
@@ -251,6 +251,36 @@ def test_an_odd_monitor_spoils_nothing_else(tmp_path: Path, odd: Any) -> None:
     assert config["status_pages"]["all"]["services"] == {"shop": "shop"}
     assert config["status_pages"]["all"]["headings"] == {"Web": ["shop"]}
     assert config["maintenance"][0]["match"] == {"service": ["shop"]}
+
+
+@pytest.mark.parametrize(
+    ("written", "url", "remark"),
+    [
+        ("mongodb://u:hunter2@a,b/shop?replicaSet=rs0", "", ""),
+        ("mongodb+srv://u:hunter2@db.example.test/?retryWrites=true&w=majority", "", ""),
+        ("mongodb://a", "", "if the server requires a login"),
+        ("mongodb://u:hunter2@a/?readPreference=nearest", "", "a secondary was enough"),
+        ("mongodb://u:hunter2@a/?tls=true&tlsCAFile=/ca.pem", "", "copy them to each peer"),
+        ("mongodb://a/?tls=true&hunter2=1", "mongodb://a/?tls=true", "unsupported options"),
+        ("mongodb://u:hunter2@a/?directConnection=true", "tcp://a:27017", "may be a secondary"),
+        ("mongodb://u:hunter2@a/?authMechanism=PLAIN", "tcp://a:27017", "does not support"),
+        ("mongodb+srv://u:hunter2@db.example.test/?authMechanism=MONGODB-AWS", None, "does not support"),
+    ],
+)
+def test_connection_strings_of_mongodb(tmp_path: Path, written: str, url: str | None, remark: str) -> None:
+    """An empty `url` stands for the connection string itself."""
+    config, report = imported(tmp_path, [{"type": "mongodb", "database_connection_string": written}])
+    assert config["services"].get("shop", {}).get("url") == (written if url == "" else url)
+    assert remark in report if remark else '- monitor "' not in report
+    assert "hunter2" not in report
+
+
+def test_mongodb_without_its_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The connection is still checked, and the report says how to get more."""
+    monkeypatch.setitem(sys.modules, "pymongo", None)
+    config, report = imported(tmp_path, [{"type": "mongodb", "database_connection_string": "mongodb://a"}])
+    assert config["services"]["shop"]["url"] == "tcp://a:27017"
+    assert "watchtower-ha[mongodb]" in report
 
 
 def test_members_follow_their_group(tmp_path: Path) -> None:

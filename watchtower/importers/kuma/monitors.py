@@ -153,6 +153,8 @@ def _notes(monitor: Row, probe: Probe) -> Iterator[str]:
         yield "install snmpget on each peer; Debian's package is `snmp`"
     if "topic" in probe and probe["expect"]:
         yield "any message within the timeout may meet the conditions; Kuma tested only the first"
+    if probe.get("url", "").startswith("mongodb") and "@" not in probe["url"]:
+        yield "if the server requires a login, add `user` and `password`; Kuma's ping needed none"
     if "heartbeat" in probe:
         yield "the job must call a new address: see `watchtower heartbeat list`"
 

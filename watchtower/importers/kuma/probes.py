@@ -6,6 +6,7 @@ import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from importlib.util import find_spec
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
@@ -25,6 +26,7 @@ _CONTENT_TYPES: Final = {"xml": "text/xml; charset=utf-8", "form": "application/
 _ACCEPT: Final = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 """Kuma's header without its image types. Some servers have a page only for those who ask for HTML."""
 _OPTIONS_MAX: Final = 30
+_FILES: Final = "the connection string names certificate files; copy them to each peer"
 WAIT_SHARE: Final = 0.8
 """The share of the interval that Kuma waits by default."""
 _FORM_TIMEOUT_S: Final = 48
@@ -325,7 +327,7 @@ def _with_options(url: str, options: dict[str, str], lost: list[str]) -> str:
     if kept < len(options):
         lost.append("unsupported options after `?` in the connection string are left out")
     if has_files:
-        lost.append("the connection string names certificate files; copy them to each peer")
+        lost.append(_FILES)
     return url
 
 
@@ -341,10 +343,42 @@ def _with_port(address: str, port: int) -> str:
 
 
 def _mongodb(monitor: Row, lost: list[str]) -> list[Probe]:
-    found = re.match(r"mongodb://(?:.*@)?([^/?]+)", monitor.required("database_connection_string"))
-    if not found:
-        raise CannotImport("there is no MongoDB probe, and the connection string names no host and port")
-    return [_connection(_with_port(one, 27017), "login and command", lost) for one in found[1].split(",")]
+    written = monitor.required("database_connection_string")
+    try:
+        url = _mongodb_url(written, lost)
+    except CannotImport as error:
+        if not (found := re.match(r"mongodb://(?:.*@)?([^/?]+)", written)):
+            raise
+        missing = f"login and command: {error}"
+        return [_connection(_with_port(one, 27017), missing, lost) for one in found[1].split(",")]
+    is_ping = re.fullmatch(r'\s*(\{\s*"ping"\s*:\s*1\s*\}\s*)?', monitor.text("database_query"))
+    # Kuma's form fills in `$`.
+    if not is_ping or monitor["expected_value"] or monitor.text("json_path").strip() not in ("", "$"):
+        lost.append("its command and the result are not checked, only the login at a writable primary")
+    if re.search("(?i)[?&]readPreference=(?!primary(?:&|$))", written):
+        lost.append("it needs a writable primary, whereas in Kuma a secondary was enough")
+    return [{"url": url}]
+
+
+def _mongodb_url(written: str, lost: list[str]) -> str:
+    """Raises CannotImport if the MongoDB probe cannot take the place of Kuma's client."""
+    if find_spec("pymongo") is None:
+        raise CannotImport(
+            "the MongoDB probe needs `pip install 'watchtower-ha[mongodb]'`; then import again"
+        )
+    if re.search("(?i)[?&]directConnection=true", written):
+        raise CannotImport(
+            "with `directConnection` it may be a secondary, which the MongoDB probe calls down"
+        )
+    if _is_valid(written, {}):
+        if re.search("(?i)[?&]tls(?:CA|CertificateKey)File=", written):
+            lost.append(_FILES)
+        return written
+    url, _, query = written.partition("?")
+    # Without one of these options the probe would log in differently, or connect differently.
+    if not _is_valid(url, {}) or re.search("(?i)authMechanism=(?!SCRAM|DEFAULT)|proxyHost=", query):
+        raise CannotImport("the MongoDB probe does not support its connection string")
+    return _with_options(url, dict(parse_qsl(query)), lost)
 
 
 def _sqlserver(monitor: Row, lost: list[str]) -> Probe:
