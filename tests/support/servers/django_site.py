@@ -28,7 +28,7 @@ class DjangoSite:
     def control(self, **changes: str) -> dict[str, Any]:
         """Set `password` or `log_out`. Returns the `refused` logins, and the `secrets` that were sent."""
         context = ssl.create_default_context(cafile=self.ca_file)
-        with urlopen(f"{self.url}/control?{urlencode(changes)}", timeout=30, context=context) as answer:  # noqa: S310 - https
+        with urlopen(f"{self.url}/control?{urlencode(changes)}", timeout=30, context=context) as answer:  # noqa: S310 - our own server
             return json.load(answer)
 
     def form_service(self) -> dict[str, Any]:

@@ -23,7 +23,7 @@ def test_a_parser_reads_back_what_was_kept(value):
     assert json.loads(document) == {'a"': value, "b": 1}
     form = steps.filled_body("a={{v}}&b=1", f"{steps.FORM}; charset=utf-8", values)
     assert parse_qsl(form) == [("a", value), ("b", "1")]
-    element = ET.fromstring(steps.filled_body("<a b='{{v}}'>{{v}}</a>", "", values))  # noqa: S314 - ours
+    element = ET.fromstring(steps.filled_body("<a b='{{v}}'>{{v}}</a>", "", values))  # noqa: S314 - our own text
     assert (element.text, element.attrib) == (value, {"b": value})
     assert steps.filled_body("{{v}}", "", values) == value
     assert steps.filled_header("Cookie", "a={{v}}; b=1", values).count(";") == 1
