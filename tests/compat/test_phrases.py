@@ -63,6 +63,7 @@ WRITTEN = {
     "NOT_RESPONDING": "not responding; its last vote was ",
     "FAILED_BACK": "failed back: ",
     "NO_SECRET": "its secret is missing since a restore",
+    "NOT_MONITORED": ", so the services that it adds are not monitored",
     "WITHOUT_SECRETS": "disabled for lack of a secret: ",
     "CANNOT_JUDGE": "cannot judge ",
     "NOBODY_PROBES": "nobody probes ",
@@ -152,6 +153,10 @@ MEANINGS = {
     },
     "without_last_vote": {"HTTP 503 (its last vote; the peer is not responding)": "HTTP 503"},
     "has_failed_back": {"failed back: primary answers": True, "primary answers": False},
+    "lists_unused_revision": {
+        "2 of 3 peers do not run revision 1, so the services that it adds are not monitored": True,
+        "does not run revision 1: its status and its log say why": False,
+    },
     "lists_missing_secrets": {
         "disabled for lack of a secret: services.shop, watchdog.ping": True,
         "cannot judge 1 service: api (HTTP 401); disabled for lack of a secret: services.shop": True,

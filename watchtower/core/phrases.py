@@ -310,6 +310,7 @@ MORE: Final = " more"
 PART_SEPARATOR: Final = "; "
 NEVER_PINGED: Final = "no ping was ever received"
 IS_UNHEALTHY: Final = " is unhealthy"
+NOT_MONITORED: Final = ", so the services that it adds are not monitored"
 
 
 class UnknownServices(Struct, frozen=True, kw_only=True):
@@ -358,6 +359,11 @@ def _leading_names(text: str) -> list[str]:
 def lists_missing_secrets(reason: str) -> bool:
     """True for the incident of a cluster that was restored without some secrets."""
     return any(part.startswith(WITHOUT_SECRETS) for part in reason.split(PART_SEPARATOR))
+
+
+def lists_unused_revision(reason: str) -> bool:
+    """True for the incident of a cluster most of whose peers do not run the revision in force."""
+    return any(part.endswith(NOT_MONITORED) for part in reason.split(PART_SEPARATOR))
 
 
 def is_only_peer_unhealthy(reason: str) -> bool:

@@ -720,28 +720,36 @@ def _cluster_verdict(
     incident = state.open_incident(CLUSTER_SUBJECT)
     # A critical incident must not ease while statuses are awaited after a start.
     if blind and (blind.level or (incident and incident.level is Level.DOWN)):
-        return blind
+        return _with_unused_revision(blind, state, settings, view, now)
     if unhealthy and is_alone:  # a single peer has no incident of its own
         return unknown.unhealthy_alone(unhealthy[0], problem, view, now)
-    return blind or _completeness(state, settings, view, now)
+    return blind or _with_unused_revision(_completeness(state, settings), state, settings, view, now)
 
 
-def _completeness(state: State, settings: Settings, view: View, now: Instant) -> Verdict:
+def _completeness(state: State, settings: Settings) -> Verdict:
     """The status of a cluster that has no other problem."""
     if reason := unknown.missing_secrets_text(settings):
         return Verdict(level=Level.DEGRADED, reason=reason, since_wall=state.founded_wall)
+    return Verdict(level=Level.UP, reason="the cluster can monitor every service")
+
+
+def _with_unused_revision(
+    verdict: Verdict, state: State, settings: Settings, view: View, now: Instant
+) -> Verdict:
+    """Add to the cluster's status that most peers do not run the revision. A standing warning hides none."""
     voters = settings.cluster.voter_names
     behind = [peer for peer in voters if is_behind(state.revisions, state.row(peer).revision)]
+    incident = state.open_incident(CLUSTER_SUBJECT)
     # The wait begins again when this peer restarts, which must not resolve the incident.
-    if not state.open_incident(CLUSTER_SUBJECT):
+    if not (incident and phrases.lists_unused_revision(incident.reason)):
         behind = [peer for peer in behind if _other_config_reason(peer, state, view, now)]
-    if len(voters) > 1 and len(behind) > len(voters) // 2:
-        reason = (
-            f"{len(behind)} of {len(voters)} peers do not run revision {base_of(state.revisions)}, "
-            "so the services that it adds are not monitored"
-        )
+    if verdict.level is None or len(behind) <= len(voters) // 2:
+        return verdict
+    who = f"{len(behind)} of {len(voters)} peers do" if len(voters) > 1 else f"peer {behind[0]} does"
+    reason = f"{who} not run revision {base_of(state.revisions)}{phrases.NOT_MONITORED}"
+    if verdict.level is Level.UP:
         return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
-    return Verdict(level=Level.UP, reason="the cluster can monitor every service")
+    return replace(verdict, reason=f"{verdict.reason}{phrases.PART_SEPARATOR}{reason}")
 
 
 def are_most_unhealthy(state: State, settings: Settings) -> bool:

@@ -45,6 +45,8 @@ UNPROBED_NAMED_MAX: Final = 10
 SECRETS_NAMED_MAX: Final = 10
 UNHEALTHY_AFTER_S: Final = 5.0
 """As when an incident opens, a peer that is unhealthy only for a moment is not notified."""
+_OTHER_PARTS: Final = (phrases.lists_missing_secrets, phrases.lists_unused_revision)
+"""Each tests whether the reason of the cluster has one of the parts that are not about unknown services."""
 
 
 def judge(
@@ -232,7 +234,7 @@ def missing_secrets_text(settings: Settings) -> str:
 def has_become_unhealthy(verdict: Verdict, earlier: str, now_wall: float) -> bool:
     """True if the only peer is unhealthy, and the message with the reason `earlier` was a list."""
     is_lasting = now_wall - verdict.since_wall >= UNHEALTHY_AFTER_S
-    was_list = phrases.unknown_services(earlier) is not None or phrases.lists_missing_secrets(earlier)
+    was_list = phrases.unknown_services(earlier) is not None or any(lists(earlier) for lists in _OTHER_PARTS)
     return phrases.is_only_peer_unhealthy(verdict.reason) and is_lasting and was_list
 
 
@@ -243,13 +245,13 @@ def is_healthy_again(reason: str, earlier: str) -> bool:
 
 
 def needs_update(reason: str, earlier: str, elapsed_s: float) -> bool:
-    """True if services or missing secrets have joined since the message with `earlier`, `elapsed_s` ago.
+    """True if services or other parts have joined since the message with `earlier`, `elapsed_s` ago.
 
     The first list does not wait for UPDATE_EVERY_S, nor does the loss of further named peers. One that
     follows an unhealthy peer does, because the two may alternate.
     """
     is_due = not -CLOCKS_DIFFER_S < elapsed_s < UPDATE_EVERY_S
-    if phrases.lists_missing_secrets(reason) and not phrases.lists_missing_secrets(earlier):
+    if any(lists(reason) and not lists(earlier) for lists in _OTHER_PARTS):
         return is_due or not phrases.is_only_peer_unhealthy(earlier)
     current = phrases.unknown_services(reason)
     if current is None:
