@@ -23,15 +23,18 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from watchtower.core.formatting import clean
 from watchtower.core.keys import Section
-from watchtower.core.model import Opinion
+from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.secret import secrets_in
 from watchtower.core.targets import Target
 from watchtower.outbound.threads import NoThreadError, Threads
 from watchtower.probes.failures import FAILURES, LOCAL_ERRORS, LocalError, ProtocolError
 from watchtower.probes.kind import Field, Probe, ProbeKind
 from watchtower.probes.kinds.packages import INSTALLED, described
-from watchtower.probes.probe import Observation, ProbeRun
+from watchtower.probes.net.certificates import verification_failure
+from watchtower.probes.net.tls import certificate_facts
+from watchtower.probes.probe import Failure, Observation, ProbeRun
 from watchtower.probes.tools import Tools
 
 log = logging.getLogger(__name__)
@@ -169,8 +172,17 @@ class PackageProbes:
                 return self._judged(TimeoutError(), run, lag.worst_s())
             if flaw := _flaw(observed):
                 return LocalError(f"{self._who} returned {flaw}")
+            if run.ssl_object is not None:  # this also has its expiry watched
+                _, facts, kept = certificate_facts(self._tools, run)
+                observed = replace(
+                    observed, facts={**facts, **observed.facts}, kept={**kept, **observed.kept}
+                )
             unclear = dict(_unclear(observed, self._kind.fields, is_late=lag.worst_s() > BLOCKED_S))
             return replace(observed, facts={**observed.facts, **unclear})
+        except ssl.SSLCertVerificationError as error:
+            name = getattr(run.ssl_object, "server_hostname", None) or "this host"
+            text = clean(verification_failure(error, name, None, run.begun.wall))
+            return Observation(text=text, failure=Failure(Opinion.DOWN, ResultKind.TLS, text))
         except BaseException as error:  # noqa: BLE001 - even sys.exit() is only a bug of this probe
             return self._judged(error, run, lag.worst_s())
         finally:

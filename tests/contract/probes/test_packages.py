@@ -6,16 +6,19 @@ import asyncio
 import json
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import jsonschema
 import pytest
 from support.cli.commands import in_process, refusing_address
 from support.probes.packages import EXAMPLE, install
+from support.servers.targets import Authority
 
 from watchtower.clock import SystemClock
 from watchtower.config.loader import load, service_from_url
@@ -257,6 +260,7 @@ def test_what_a_probe_returns_or_raises(site: Path) -> None:
         "await connect()": "down: connection refused",
         "raise LocalError('no licence')": "unknown: no licence",
         "int(target.token.reveal())": "failed: ValueError in does.py, line 1",
+        "await asyncio.to_thread(int, 'x')": "failed: ValueError in does.py, line 1",
         "run.enter('query'); open('/not/there')": "failed: FileNotFoundError",
         "b'\\xff'.decode()": "failed: UnicodeDecodeError",
         "sys.exit(0)": "failed: SystemExit",
@@ -277,6 +281,25 @@ def test_what_a_probe_returns_or_raises(site: Path) -> None:
         assert expected in f"{result.opinion}: {result.text}", does
         assert result.opinion == "unknown" or expected.startswith(result.opinion), does
         assert SECRET not in repr(result)
+
+
+def test_a_certificate_is_watched_and_its_rejection_explained(site: Path, tmp_path: Path) -> None:
+    install(site)
+    authority = Authority(tmp_path)
+
+    def result(context: ssl.SSLContext) -> Result:
+        with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+            listener.settimeout(30)
+            pool.submit(lambda: context.wrap_socket(listener.accept()[0], server_side=True).close())
+            url = f"odds://127.0.0.1:{listener.getsockname()[1]}"
+            keys = {"does": "await connect()", "ca": str(authority.ca_file)}
+            return probed([service_from_url(url, "probe", keys)])[0]
+
+    good = result(authority.context("127.0.0.1"))
+    assert (good.opinion, len(good.certificates), good.is_verified) == ("up", 1, True)
+    expired = result(authority.context("127.0.0.1", begins_days=-9, ends_days=-2))
+    assert (expired.opinion, expired.text) == ("down", "certificate has expired")
+    assert result(authority.context("other.example")).text == "certificate is not for 127.0.0.1"
 
 
 def test_a_timeout_is_down_only_while_waiting_for_the_service(site: Path) -> None:

@@ -13,7 +13,8 @@ from watchtower.core.secret import Secret
 from watchtower.core.targets import Trusting
 from watchtower.probes.failures import LocalError, RefusalError
 from watchtower.probes.kind import Field, ProbeKind, times
-from watchtower.probes.net.connection import Connection
+from watchtower.probes.net import tls
+from watchtower.probes.net.certificates import pems_of
 from watchtower.probes.probe import Failure, Observation
 
 RELEASE = threading.Event()
@@ -24,6 +25,7 @@ _NAMES = (asyncio, sys, Opinion, ResultKind, LocalError, RefusalError, Failure, 
 class OddTarget(Trusting, frozen=True, kw_only=True, tag="odd"):
     host: str
     port: int
+    tls: bool = False
     does: Annotated[str, Key(Value(str, "Python"), "what the probe does")] = "pass"
     token: Annotated[Secret | None, Key(Value(Secret, "text"))] = None
     pin: Annotated[str, Key(Value(str, "text"), secret=True)] = ""
@@ -31,15 +33,17 @@ class OddTarget(Trusting, frozen=True, kw_only=True, tag="odd"):
 
 def parse(text):
     host, port = host_and_port(text, 1)
-    return OddTarget(host=host, port=port)
+    return OddTarget(host=host, port=port, tls=text.startswith("odds:"))
 
 
 async def probe(target, tools, run):
     opened = []
 
     async def connect():
-        opened.append(Connection(await tools.connect(target.host, target.port, run), run))
-        return opened[-1]
+        server = tls.TlsEndpoint(host=target.host, port=target.port, name=target.host, pems=pems_of(target))
+        connection, _ = await tls.connect(server, tools, run, over_tls=target.tls, verify=target.verify)
+        opened.append(connection)
+        return connection
 
     names = {one.__name__: one for one in _NAMES} | {"RELEASE": RELEASE, "connect": connect}
     names |= {"target": target, "run": run, "seen": Observation(text="fine", facts={"level": 1})}

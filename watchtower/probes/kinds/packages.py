@@ -34,6 +34,7 @@ IMPORT_MAX_S: Final = 10.0
 SCAN_KEPT_S: Final = 5.0
 """A file may have hundreds of services of a missing kind, and a scan reads a file of every package."""
 KIND_NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,31}")
+_NOT_OF_A_PACKAGE: Final = sys.stdlib_module_names | {"watchtower"}
 _REPAIR: Final = "repair that package, and restart the peer if it runs"
 
 
@@ -211,12 +212,15 @@ def _has_examples(kind: ProbeKind) -> bool:
 
 def described(error: BaseException) -> str:
     """The type of an error and where it was raised. Its message may quote a secret."""
-    own = Path(__file__).parents[2]
-    frames = traceback.extract_tb(error.__traceback__)
-    places = [frame for frame in frames if not Path(frame.filename).is_relative_to(own)]
+    places = [
+        (Path(frame.f_code.co_filename), line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in _NOT_OF_A_PACKAGE
+    ]
     if not places:
         return type(error).__name__
-    return f"{type(error).__name__} in {Path(places[-1].filename).name}, line {places[-1].lineno}"
+    file, line = places[-1]
+    return f"{type(error).__name__} in {file.name}, line {line}"
 
 
 class PackedTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag="packed"):
