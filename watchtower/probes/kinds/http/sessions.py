@@ -18,7 +18,7 @@ import contextlib
 import math
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 
@@ -319,9 +319,10 @@ class _Probe:
                 reason, answer, facts = await self._step(index, session, run)
             session.certificates += ((*one, run.is_verified) for one in run.certificates.items())
             if reason is not None:
-                failed = self._failed(index, reason, session.facts | facts)
+                failed = self._failed(index, reason)
                 shared.outcome = failed = replace(
                     failed,
+                    facts=session.facts | failed.facts | facts,
                     certificates=session.certificates,
                     took_s=failed.at_boot - session.began_boot,
                     pause_s=self._pause_after(index, reason, answer),
@@ -420,15 +421,13 @@ class _Probe:
         is_unread = answer and status in _NO_LOGIN_THERE and not (answer.request.hops or was_sent_before)
         return 0.0 if is_unread else math.inf
 
-    def _failed(self, index: int, reason: Failure, facts: Mapping[str, float | str] | None = None) -> _Failed:
+    def _failed(self, index: int, reason: Failure) -> _Failed:
         """The text is masked here, because other services show it too, and do not know these secrets."""
         text = mask_secrets(reason.text, self._run.secrets)
         # The service itself was not tried, so this does not show that it is unreachable.
         reason = replace(reason, text=clean(f"{self._label(index)}: {text}"), unmet="", is_unanswered=False)
-        line = {f"step.{index + 1}": clean(f"{self._request_line(index)}: {text}")}
-        return _Failed(
-            reason=reason, index=index, facts={**(facts or {}), **line}, at_boot=self._tools.clock.now().boot
-        )
+        line: dict[str, float | str] = {f"step.{index + 1}": clean(f"{self._request_line(index)}: {text}")}
+        return _Failed(reason=reason, index=index, facts=line, at_boot=self._tools.clock.now().boot)
 
     # ---- Requests and their names
 
