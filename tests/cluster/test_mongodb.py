@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -46,9 +47,9 @@ class Site:
         return "orders: single-point-of-failure" in report.stdout
 
     def settle(self, reason: str) -> None:
-        """Wait until every peer gives this reason, and everything is sent."""
+        """Wait until every peer gives a reason that matches, and everything is sent."""
         cluster = self.cluster
-        wait_for(lambda: str(cluster.status(cluster.alerter())).count(reason) >= 3, 90, reason)
+        wait_for(lambda: len(re.findall(reason, str(cluster.status(cluster.alerter())))) >= 3, 90, reason)
         wait_for(lambda: not owed(cluster), 60, "everything is sent")
 
 
@@ -66,7 +67,8 @@ def test_a_lost_secondary_and_a_lost_majority_are_notified_once_each(site: Site)
     assert site.is_single_point_of_failure()
     second.kill()
     wait_for(lambda: site.messages()[1:], 60, "the lost majority is notified")
-    site.settle("no primary: 1 of 3 members")
+    # A vote keeps its first reason, which depends on whether the primary has stepped down by then.
+    site.settle("no primary: 1 of 3 members|the primary has lost its majority")
 
     degraded, down = site.messages()
     assert degraded.startswith("[DEGRADED] orders (0 replicas, minimum 1): one failure away")
