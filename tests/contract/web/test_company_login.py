@@ -162,6 +162,7 @@ def test_a_listed_origin_reads_the_api_and_nothing_else() -> None:
 def test_every_recipe_overwrites_both_headers() -> None:
     """Every location must set both, because one `proxy_set_header` there discards those of the server."""
     text = "\n".join(file.read_text() for file in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")))
+    text = re.sub(r"```nginx[^`]*docker\.sock[^`]*```", "", text)  # that proxy is not in front of watchtower
     locations = re.findall(r"^ *location [^{\n]*\{.*?\}", text, re.DOTALL | re.MULTILINE)
     passing = [one for one in locations if "proxy_pass " in one]
     assert len(passing) == text.count("proxy_pass ")
