@@ -384,7 +384,8 @@ def cpu_limit(what: str = "") -> Iterator[None]:
     if signal.getsignal(signal.SIGVTALRM) is not _HANDLER:
         signal.signal(signal.SIGVTALRM, _HANDLER)
     _HANDLER.evaluating = what
-    signal.setitimer(signal.ITIMER_VIRTUAL, LIMIT_S)
+    # The timer repeats, because Python ignores an error that is raised in a destructor.
+    signal.setitimer(signal.ITIMER_VIRTUAL, LIMIT_S, LIMIT_S)
     try:
         yield
     finally:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 
 import pytest
 from aiohttp import web
@@ -12,6 +13,7 @@ from support.probes.probing import probe_once
 
 from watchtower.config.loader import service_from_url
 from watchtower.core.model import Opinion, Result
+from watchtower.probes.probe import ConditionTimeoutError, cpu_limit
 
 TOKEN = "QZJKVW/" * 12
 HEALTH = {
@@ -140,6 +142,20 @@ def test_a_slow_path_is_stopped_and_hides_no_failure(selector: str) -> None:
     assert probe(body, line).text == f"its condition did not finish within 100 ms: {line}"
     assert probe(body, line, "status == 204").opinion is Opinion.DOWN
     assert probe(body, line, status=503).opinion is Opinion.DOWN
+
+
+def test_the_limit_holds_if_its_first_error_is_lost() -> None:
+    """Python ignores an error in a destructor or in the callback of a weak reference."""
+
+    def spin() -> None:
+        until_s = time.process_time() + 5
+        while time.process_time() < until_s:
+            pass
+
+    with cpu_limit("a condition"):
+        for _ in range(2):
+            with pytest.raises(ConditionTimeoutError):
+                spin()
 
 
 @pytest.mark.parametrize(
