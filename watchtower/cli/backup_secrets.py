@@ -12,9 +12,9 @@ from watchtower.cli.output import fail
 from watchtower.cli.revisions_pull import compare
 from watchtower.cli.revisions_stored import stored_text
 from watchtower.cluster.storage import snapshot
-from watchtower.config.document import path_text
 from watchtower.config.placeholders import placeholders_in
 from watchtower.core.formatting import listed
+from watchtower.core.keys import path_text
 from watchtower.core.records.revisions import Revision
 from watchtower.errors import ConfigError
 from watchtower.revisions.backup_secrets import Secrets, collected, encrypted, read_key

@@ -40,7 +40,7 @@ from watchtower.config.syntax.events import (
     is_null,
 )
 from watchtower.core.formatting import shown_key
-from watchtower.core.keys import KeyPath
+from watchtower.core.keys import KeyPath, path_text
 
 DEPTH_MAX: Final = 24
 ALIASED_MAX: Final = 500_000
@@ -252,14 +252,6 @@ def locate(tree: Tree, path: KeyPath, *, key: bool = False) -> Span:
         else:
             break
     return best
-
-
-def path_text(path: KeyPath) -> str:
-    """A key path as text: `services.shop.expect[1]`."""
-    out = ""
-    for part in path:
-        out += f"[{part}]" if isinstance(part, int) else f".{shown_key(part)}"
-    return out.lstrip(".") or "(file)"
 
 
 def problem_at(span: Span, path: KeyPath, what: str, fix: str = "") -> Problem:

@@ -30,7 +30,6 @@ from watchtower.config.document import (
     content_to_hash,
     find,
     fingerprint,
-    path_text,
     section_hashes,
 )
 from watchtower.config.folding import FoldingParser
@@ -44,7 +43,7 @@ from watchtower.config.statuspage import read_logo
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
 from watchtower.core.formatting import invisible, shown_key, suggestion
-from watchtower.core.keys import Fault, InvalidValue, KeyPath, Value
+from watchtower.core.keys import Fault, InvalidValue, KeyPath, Value, path_text
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Insertion, Secret

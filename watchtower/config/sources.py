@@ -32,13 +32,12 @@ from watchtower.config.document import (
     find,
     locate,
     parse,
-    path_text,
     problem_at,
     too_many_entries,
 )
 from watchtower.config.urls import escaped, escaped_login
 from watchtower.core.formatting import shown_key, suggestion
-from watchtower.core.keys import InvalidValue, KeyPath
+from watchtower.core.keys import InvalidValue, KeyPath, path_text
 from watchtower.core.secret import Insertion, Secret
 from watchtower.core.settings import HOST_KEYS
 from watchtower.errors import ConfigError

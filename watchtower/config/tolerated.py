@@ -12,14 +12,14 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.document import Problem, Table, as_keys, canonical, find, path_text
+from watchtower.config.document import Problem, Table, as_keys, canonical, find
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
 from watchtower.config.schema import FILE, file_content
 from watchtower.config.services import ServiceType, forms
 from watchtower.config.sources import LOCAL_KEYS, Expansion, Faults, Sources, is_local
-from watchtower.core.keys import Fault, InvalidValue, KeyPath
+from watchtower.core.keys import Fault, InvalidValue, KeyPath, path_text
 from watchtower.core.rules.channels import with_disabled
 from watchtower.core.settings import PLACEHOLDER_SCHEMA, HttpSettings, Settings
 

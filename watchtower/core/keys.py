@@ -223,6 +223,14 @@ class ListOf(Type):
         return {"anyOf": [item, array]} if self._single else array
 
 
+def path_text(path: KeyPath) -> str:
+    """A key path as text: `services.shop.expect[1]`."""
+    out = ""
+    for part in path:
+        out += f"[{part}]" if isinstance(part, int) else f".{shown_key(part)}"
+    return out.lstrip(".") or "(file)"
+
+
 def sorted_items(mapping: dict[str, Any]) -> tuple[tuple[str, Any], ...]:
     """The items sorted by name, so that files with equal hashes give equal settings."""
     return tuple(sorted(mapping.items()))

@@ -235,9 +235,12 @@ def _is_unanswered(reason: Failure) -> bool:
 
 def with_redirect(text: str, run: ProbeRun) -> str:
     """Clean `text` and append the redirect that was followed, if any."""
-    if not run.redirect_note:
-        return clean(text)
-    return f"{clean(text, EVIDENCE_TEXT_MAX - len(run.redirect_note) - 2)}, {run.redirect_note}"
+    return with_note(text, f", {run.redirect_note}" if run.redirect_note else "")
+
+
+def with_note(text: str, note: str) -> str:
+    """Clean `text`, and cut it so that `note` fits after it."""
+    return clean(text, EVIDENCE_TEXT_MAX - len(note)) + note
 
 
 def timed_out(run: ProbeRun) -> Failure:

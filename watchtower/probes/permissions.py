@@ -13,8 +13,9 @@ from functools import cache
 from typing import Final
 
 from watchtower.core.formatting import listed
+from watchtower.core.keys import path_text
 from watchtower.core.settings import Settings
-from watchtower.core.targets import PemFiles, Trusting
+from watchtower.core.targets import Trusting
 from watchtower.errors import ConfigError
 from watchtower.outbound import private_ca
 from watchtower.outbound.failures import CaFileError
@@ -39,7 +40,7 @@ def unreadable_files(settings: Settings) -> list[str]:
     found = [*_unreadable_authorities(settings), *_unreadable_tokens(settings)]
     unusable = cache(_unusable)  # a TLS context is costly, and services share their files
     found += [
-        f"services.{service.name}.{_key_path(files, key)}: {reason}; its results will be unknown."
+        f"services.{service.name}.{path_text((*files.at, key))}: {reason}; its results will be unknown."
         for service in settings.allowed_for(settings.me)
         if isinstance(service.target, Trusting)
         for files in service.target.pem_files()
@@ -47,12 +48,6 @@ def unreadable_files(settings: Settings) -> list[str]:
     ]
     more = len(found) - _WARNINGS_MAX
     return [*found[:_WARNINGS_MAX], f"... and {more} more files."] if more > 0 else found
-
-
-def _key_path(files: PemFiles, key: str) -> str:
-    """The path of a key within its service, like `before[0].ca`."""
-    parts = (f"[{part}]" if isinstance(part, int) else f".{part}" for part in (*files.at, key))
-    return "".join(parts).removeprefix(".")
 
 
 def _unreadable_authorities(settings: Settings) -> Iterator[str]:

@@ -20,13 +20,13 @@ import msgspec
 from cryptography.fernet import Fernet, InvalidToken
 from msgspec import Struct
 
-from watchtower.config.document import Scalar, Table, find, path_text
+from watchtower.config.document import Scalar, Table, find
 from watchtower.config.loader import expand
 from watchtower.config.masking import mask_value, parsed
 from watchtower.config.placeholders import placeholder_for
 from watchtower.config.rewriting import Rewriter
 from watchtower.config.sources import Expansion, Sources, is_local
-from watchtower.core.keys import KeyPath
+from watchtower.core.keys import KeyPath, path_text
 from watchtower.errors import ConfigError
 
 KEY_BYTES_MIN: Final = 20

@@ -9,13 +9,13 @@ from typing import Any, Final
 from msgspec import Struct
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import Parse, as_content, as_keys, parse, path_text
+from watchtower.config.document import Parse, as_content, as_keys, parse
 from watchtower.config.masking import mask_value, parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.rewriting import comments
 from watchtower.config.sources import LOCAL_KEYS, is_local
 from watchtower.core.formatting import clean, listed, redact
-from watchtower.core.keys import KeyPath
+from watchtower.core.keys import KeyPath, path_text
 from watchtower.core.revisions.editing import CHANNELS, SERVICES
 from watchtower.core.revisions.service_keys import replacing
 

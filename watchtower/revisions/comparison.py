@@ -11,13 +11,13 @@ from contextlib import aclosing
 from functools import cache
 from typing import Any, Final
 
-from watchtower.config.document import Parse, Table, path_text
+from watchtower.config.document import Parse, Table
 from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import parsed, secret_ranges
 from watchtower.config.placeholders import mask
 from watchtower.config.rewriting import scalars
 from watchtower.config.sources import LOCAL_KEYS, is_local
-from watchtower.core.keys import KeyPath
+from watchtower.core.keys import KeyPath, path_text
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.revisions.changes import changes, value_at
 from watchtower.revisions.overwrites import differences, long_content

@@ -11,12 +11,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import path_text
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, without_cluster_secret
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.formatting import clean, joined, listed, plural, with_more
+from watchtower.core.keys import path_text
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.records.revisions import (

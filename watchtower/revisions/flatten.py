@@ -15,12 +15,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse, path_text
+from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse
 from watchtower.config.masking import InvalidConfig, parsed, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
 from watchtower.config.sources import INCLUDE, SHARED, Source, Sources, file_text, is_in_user_info, is_local
 from watchtower.config.urls import escaped
-from watchtower.core.keys import InvalidValue
+from watchtower.core.keys import InvalidValue, path_text
 
 RELATIVE_FILE: Final = re.compile(r"(?<!\$)\$\{file:(?![/~])")
 PULLED: Final = "secrets/pulled"

@@ -13,11 +13,11 @@ from itertools import takewhile
 from typing import Any, Final
 
 from watchtower import installed
-from watchtower.config.document import Parse, as_content, parse, path_text
+from watchtower.config.document import Parse, as_content, parse
 from watchtower.config.masking import parsed
 from watchtower.config.sources import is_local
 from watchtower.core.formatting import listed
-from watchtower.core.keys import KeyPath
+from watchtower.core.keys import KeyPath, path_text
 from watchtower.core.records.revisions import Revision, Revisions, RevisionStage, predecessor
 from watchtower.core.revisions.editing import SERVICES, Overwrite
 from watchtower.errors import ConfigError

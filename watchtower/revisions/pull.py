@@ -17,14 +17,14 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.document import Parse, Tree, as_content, parse, path_text
+from watchtower.config.document import Parse, Tree, as_content, parse
 from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import parsed, secret_ranges
 from watchtower.config.placeholders import PLACEHOLDER, mask, placeholders_in
 from watchtower.config.rewriting import Rewriter, comments
 from watchtower.config.sources import INCLUDE, LOCAL_KEYS, SHARED, Source, is_local
 from watchtower.core.formatting import listed
-from watchtower.core.keys import KeyPath
+from watchtower.core.keys import KeyPath, path_text
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import changes, value_at

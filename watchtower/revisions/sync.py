@@ -10,12 +10,12 @@ from contextlib import suppress
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from watchtower.config.document import Parse, as_content, as_list, path_text
+from watchtower.config.document import Parse, as_content, as_list
 from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import parsed
 from watchtower.config.references import dependents_by_name
 from watchtower.core.formatting import shown_key
-from watchtower.core.keys import InvalidValue
+from watchtower.core.keys import InvalidValue, path_text
 from watchtower.core.revisions.editing import SERVICES, ServiceKeys, SyncReport, SyncRequest
 from watchtower.core.revisions.service_keys import SOURCE_LABEL, still_needed
 from watchtower.core.values import read_name

@@ -29,7 +29,7 @@ from watchtower.probes.failures import LOCAL_ERRORS, LocalError
 from watchtower.probes.kind import BANNER, IP, REACHABLE, Field, ProbeKind, times
 from watchtower.probes.kinds.tcp import read_send
 from watchtower.probes.net.connection import NEXT_ADDRESS_AFTER_S, AddressInfo, excerpt, quoted, readable
-from watchtower.probes.net.ping import IP_RECVERR, IPV6_RECVERR, MSG_ERRQUEUE
+from watchtower.probes.net.ping import MSG_ERRQUEUE, RECVERR
 from watchtower.probes.probe import Failure, Observation, ProbeRun, format_address
 
 if TYPE_CHECKING:
@@ -40,10 +40,6 @@ RESEND_S: Final = 1.0
 _DATAGRAM_BYTES_MAX: Final = 65_535
 _SPARE_S: Final = 0.1
 """The time before the deadline at which a probe ends if it has more to say than `timeout`."""
-_RECVERR: Final[dict[int, tuple[int, int]]] = {
-    socket.AF_INET: (socket.IPPROTO_IP, IP_RECVERR),
-    socket.AF_INET6: (socket.IPPROTO_IPV6, IPV6_RECVERR),
-}
 _IS_LINUX: Final = sys.platform == "linux"
 _SOCKETS_MAX: Final = 8
 _NO_PORT: Final = LOCAL_ERRORS[errno.EADDRNOTAVAIL]
@@ -204,7 +200,7 @@ def _prepare(sock: socket.socket, address: _Address) -> None:
     """Have ICMP errors reported. Only Linux can without `connect`, which hides answers from elsewhere."""
     sock.setblocking(False)
     if _IS_LINUX:
-        sock.setsockopt(*_RECVERR[sock.family], 1)
+        sock.setsockopt(*RECVERR[sock.family], 1)
     else:
         sock.connect(address)
 

@@ -42,7 +42,12 @@ _ICMP6_FILTER: Final = (
         *(~sum(1 << kind % 32 for kind in _ICMP6_TYPES if kind // 32 == n) & 0xFFFFFFFF for n in range(8)),
     ),
 )
-IP_RECVERR, IPV6_RECVERR, MSG_ERRQUEUE = 11, 25, 0x2000
+RECVERR: Final[dict[int, tuple[int, int]]] = {
+    socket.AF_INET: (socket.IPPROTO_IP, 11),
+    socket.AF_INET6: (socket.IPPROTO_IPV6, 25),
+}
+"""By family, the level and number of IP_RECVERR, which has ICMP errors queued on a socket."""
+MSG_ERRQUEUE: Final = 0x2000
 _IS_LINUX: Final = sys.platform == "linux"
 """On macOS there are none of these options, and an unprivileged socket receives what a raw one does."""
 
@@ -78,7 +83,7 @@ _FAMILIES: Final = {
         reply=0,
         unreachable=(3, 11),
         filter=_ICMP_FILTER,
-        error_option=(socket.IPPROTO_IP, IP_RECVERR),
+        error_option=RECVERR[socket.AF_INET],
         ip_header_bytes=20,
     ),
     int(socket.AF_INET6): _Family(
@@ -87,7 +92,7 @@ _FAMILIES: Final = {
         reply=129,
         unreachable=(1, 3),
         filter=_ICMP6_FILTER,
-        error_option=(socket.IPPROTO_IPV6, IPV6_RECVERR),
+        error_option=RECVERR[socket.AF_INET6],
         ip_header_bytes=40,
     ),
 }

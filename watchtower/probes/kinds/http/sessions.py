@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from yarl import URL
 
 from watchtower.core.formatting import clean, duration_text, joined, milliseconds, span, without_secrets
-from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, ResultKind
+from watchtower.core.model import Basis, Opinion, ResultKind
 from watchtower.core.probing.conditions import Condition, is_negative
 from watchtower.core.probing.excerpts import SECRET_MIN, mask_secrets
 from watchtower.core.records.certificates import Validity
@@ -35,7 +35,7 @@ from watchtower.core.secret import Secret
 from watchtower.core.settings import Service
 from watchtower.core.targets import url_endpoint
 from watchtower.probes.evaluation import failure_of
-from watchtower.probes.failures import FAILURES, ProtocolError, failure, timed_out
+from watchtower.probes.failures import FAILURES, ProtocolError, failure, timed_out, with_note
 from watchtower.probes.kinds.http import SERVER_ERRORS, SYSTEM_CA, HttpTarget, keeping, login
 from watchtower.probes.kinds.http.steps import FORM, Step, filled_body, filled_form, filled_header, filled_url
 from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX
@@ -208,7 +208,7 @@ class _Probe:
             return observed, None
         if page or answer.status in _UNAUTHORIZED:
             step = max(self._login.with_password, default=len(self._login.steps) - 1)
-            text = _with_note(reason.text, f", despite the login in {self._label(step)}")
+            text = with_note(reason.text, f", despite the login in {self._label(step)}")
             observed = replace(observed, failure=replace(reason, text=text))
         return observed, (answer.status, bool(page))
 
@@ -216,7 +216,7 @@ class _Probe:
         """Like `_call`, without a last response. An expired session can end in a loop of redirects."""
         run = self._run
         if reason.kind is ResultKind.TIMEOUT and run.overhead_s > run.budget_s / 2:
-            reason = replace(reason, text=_with_note(reason.text, f"; the login took {span(run.overhead_s)}"))
+            reason = replace(reason, text=with_note(reason.text, f"; the login took {span(run.overhead_s)}"))
         facts = session.facts | ({"ip": run.ip} if run.ip else {})
         symptom = reason.kind if reason.kind is ResultKind.PROTOCOL else None
         return Observation(text=reason.text, kept=facts, failure=reason), symptom
@@ -279,9 +279,7 @@ class _Probe:
             shared.lock.release()
         if isinstance(outcome, _Failed) and outcome.pause_s:
             note = f"; the login is retried every {duration_text(self._pause_s(outcome))}"
-            return replace(
-                outcome, reason=replace(outcome.reason, text=_with_note(outcome.reason.text, note))
-            )
+            return replace(outcome, reason=replace(outcome.reason, text=with_note(outcome.reason.text, note)))
         return outcome
 
     async def _current_or_new(self) -> _Session | _Failed:
@@ -528,7 +526,3 @@ def _proves_login(step: Step) -> bool:
     """Whether the step would fail after a refused login. Servers set cookies for anybody."""
     has_value = any(not source.field.startswith("cookie.") for _, source in step.keep)
     return has_value or _requires(step.expect, "body", "json", "header.", "url")
-
-
-def _with_note(text: str, note: str) -> str:
-    return clean(text, EVIDENCE_TEXT_MAX - len(note)) + note
