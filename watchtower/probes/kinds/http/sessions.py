@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import math
 import re
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Final
 from urllib.parse import urljoin, urlsplit
@@ -129,18 +129,20 @@ class _Logins:
 
     def __init__(self, tools: Tools) -> None:
         self._clock = tools.clock
-        self._by_steps: dict[Hashable, _Login] = {}
+        self._by_steps: OrderedDict[Hashable, _Login] = OrderedDict()
+        """The least recently used first."""
 
     def of(self, service: HttpTarget) -> _Login:
         """The login of a service. One that a change of the configuration has left unused is dropped."""
         now_boot = self._clock.now().boot
         key = service.before, tuple(_step_target(step, service) for step in service.before)
         if key not in self._by_steps:
-            entries = self._by_steps.items()
-            self._by_steps = {old: one for old, one in entries if now_boot - one.used_boot < _IDLE_MAX_S}
             self._by_steps[key] = _Login(*key)
         found = self._by_steps[key]
         found.used_boot = now_boot
+        self._by_steps.move_to_end(key)
+        while now_boot - next(iter(self._by_steps.values())).used_boot > _IDLE_MAX_S:
+            self._by_steps.popitem(last=False)
         return found
 
     async def close(self) -> None:
