@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,8 @@ import dns.message
 import dns.rcode
 import pytest
 from support.ports import free_port
-from support.probes.probing import probe_once, probe_url
+from support.probes.namespaces import run_in_namespace
+from support.probes.probing import CLIENTS, SCHEMES, probe_once, probe_url
 from support.servers.targets import Authority, DnsServer, Listener, full_backlog, hang, say
 
 from watchtower.config.loader import service_from_url
@@ -24,21 +24,6 @@ from watchtower.core.model import Result
 
 CLOSED = "reachable == false"
 UNKNOWN = "cannot tell whether it is reachable"
-CLIENTS = ("tcp", "http", "https", "ws", "wss")
-SCHEMES = (
-    *CLIENTS,
-    "tls",
-    "smtp",
-    "imap",
-    "ssh",
-    "grpc",
-    "postgres",
-    "mysql",
-    "mongodb",
-    "redis",
-    "amqp",
-    "mqtt",
-)
 V6 = "2001:db8::5"
 NO_V6 = f"not tried: {V6} (no route)"
 
@@ -60,14 +45,7 @@ NO_V6 = f"not tried: {V6} (no route)"
     ],
 )
 def test_in_a_namespace(part: str, tmp_path: Path) -> None:
-    if subprocess.run(["unshare", "-rnm", "true"], check=False).returncode:
-        pytest.skip("the kernel allows no network namespace")
-    (tmp_path / "hosts").touch()
-    setup = 'ip link set lo up && mount --bind hosts /etc/hosts && exec "$@"'
-    tests = str(Path(__file__).parents[2])
-    code = f"import runpy, sys; sys.path.append({tests!r}); runpy.run_path({__file__!r})[{part!r}]()"
-    words = ["unshare", "-rnm", "sh", "-c", setup, "sh", sys.executable, "-Werror", "-c", code]
-    subprocess.run(words, cwd=tmp_path, check=True)
+    run_in_namespace(__file__, part, tmp_path)
 
 
 def name(*ips: str) -> None:

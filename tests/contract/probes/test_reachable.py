@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from support.ports import free_port
-from support.probes.probing import probe_once, probe_url
+from support.probes.probing import CLIENTS, SCHEMES, probe_once, probe_url
 from support.servers.proxies import Proxy, in_thread
 from support.servers.targets import (
     Handler,
@@ -29,26 +29,6 @@ from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.probes.net import connection, ping
 
 CLOSED = "reachable == false"
-SCHEMES = (
-    "tcp",
-    "http",
-    "https",
-    "ws",
-    "wss",
-    "tls",
-    "smtp",
-    "imap",
-    "ssh",
-    "grpc",
-    "postgres",
-    "mysql",
-    "redis",
-    "mongodb",
-    "amqp",
-    "mqtt",
-)
-CLIENTS = SCHEMES[:5]
-"""The others connect as tcp does."""
 
 
 def served(handler: Handler, url: str, **keys: Any) -> Result:

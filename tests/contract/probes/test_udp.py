@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from support.ports import free_port
+from support.probes.namespaces import run_in_namespace
 from support.probes.probing import probe_url
 from support.servers.daemons import SOA_QUERY, SOA_ZONE, knotd, stopped
 from support.servers.udp import server
@@ -100,14 +99,7 @@ def test_refused_configurations(url: str, error: str) -> None:
 
 def test_in_a_namespace(tmp_path: Path) -> None:
     """With its own /etc/hosts, routes and range of ports."""
-    if subprocess.run(["unshare", "-rnm", "true"], check=False).returncode:
-        pytest.skip("the kernel allows no network namespace")
-    (tmp_path / "hosts").touch()
-    setup = 'ip link set lo up && mount --bind hosts /etc/hosts && exec "$@"'
-    tests = str(Path(__file__).parents[2])
-    code = f"import runpy, sys; sys.path.append({tests!r}); runpy.run_path({__file__!r})['in_a_namespace']()"
-    words = ["unshare", "-rnm", "sh", "-c", setup, "sh", sys.executable, "-Werror", "-c", code]
-    subprocess.run(words, cwd=tmp_path, check=True)
+    run_in_namespace(__file__, "in_a_namespace", tmp_path)
 
 
 def in_a_namespace() -> None:

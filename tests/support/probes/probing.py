@@ -27,6 +27,10 @@ PATIENCE_S = 30.0
 """The timeout of a probe that must end for another reason. It only guards against hanging."""
 DEADLINES_S = (0.5, 2.0, 4.0, 8.0)
 """The timeouts of a probe that must run into its deadline. Only a busy machine needs more than the first."""
+CLIENTS = ("tcp", "http", "https", "ws", "wss")
+"""The other SCHEMES connect as tcp does."""
+_LOGINS = ("postgres", "mysql", "redis", "mongodb", "amqp", "mqtt")
+SCHEMES = (*CLIENTS, "tls", "smtp", "imap", "ssh", "grpc", *_LOGINS)
 
 
 async def probe_once(target: Target, *, links: tuple[str, ...] = (), **fields: Any) -> Result:
