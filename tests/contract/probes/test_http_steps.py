@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import re
 import secrets
@@ -335,13 +336,37 @@ def test_an_outage_keeps_its_own_reason_and_ends_at_once_after_a_restart(scene):
     async def story(shop, peer):
         assert await peer.says() == "up"
         shop.answers["/orders"] = status(500)
-        assert {await peer.says(after_s=30) for _ in range(2)} == {"status 500 (expected 200)"}
+        assert {await peer.says(after_s=30) for _ in range(4)} == {"status 500 (expected 200)"}
         assert shop.logins == 3
         shop.answers.clear()
         shop.tokens.clear()
         assert await peer.says(after_s=1) == "up"
 
     scene(story)
+
+
+def test_a_new_login_does_not_hide_that_every_second_request_fails(scene):
+    async def story(shop, peer):
+        statuses = itertools.cycle([200, 500])
+        shop.answers["/orders"] = lambda _: web.json_response({"orders": [1]}, status=next(statuses))
+        assert [(await peer.probe(after_s=30)).opinion for _ in range(6)] == [UP, DOWN] * 3
+
+    scene(story)
+
+
+@pytest.mark.parametrize(("failures", "seen"), [(2, [DOWN, UP]), (1, [UP, UP])])
+def test_an_expired_session_that_is_a_server_error_is_never_confirmed(scene, failures, seen):
+    async def story(shop, peer):
+        def orders(request):
+            is_known = request.headers["Authorization"].removeprefix("Bearer ") in shop.tokens
+            return web.json_response({"orders": [1]}, status=200 if is_known else 500)
+
+        shop.answers["/orders"] = orders
+        assert await peer.says() == "up"
+        shop.tokens.clear()
+        assert [(await peer.probe(after_s=1)).opinion for _ in seen] == seen
+
+    scene(story, lambda shop: {"orders": shop.service(confirm={"failures": failures})})
 
 
 def test_a_dozen_services_share_one_login_and_one_refusal(scene):

@@ -180,6 +180,9 @@ class _Probe:
             if symptom is None or not self._is_worth_a_login(session, symptom):
                 return observed
             session.is_discarded = True
+            # Asking again now would hide a service that fails some requests. The recheck logs in instead.
+            if observed.is_server_error and self._service.confirm.failures > 1:
+                return observed
             if run.left_s() < run.budget_s / 2:  # a login would get the blame for the timeout
                 return observed
 
