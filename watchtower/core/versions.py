@@ -140,3 +140,6 @@ INTERNAL_WARNINGS_SINCE: Final = 21
 
 MAINTENANCE_HISTORY_SINCE: Final = 22
 """Maintenance has a text for customers and the time of its last edit. Status pages record its history."""
+
+MEANINGS_SINCE: Final = 23
+"""A record stores the meaning of its text as a value. core/phrases.py reads the text of older ones."""
