@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from datetime import date
 from itertools import pairwise
 
 import yaml
+from compat.release import RELEASES
 from packaging.version import Version
 from support.repo.source import ROOT, text_of
 
@@ -16,10 +18,20 @@ PARTS = ("Upgrading", "Changed", "Added", "Fixed")
 SECTIONS = text_of(ROOT / "CHANGELOG.md").split("\n## ")[1:]
 """Newest first."""
 RULES_SINCE = Version("0.2.0")
+HEADING = re.compile(r"(?P<version>\S+) \((?P<date>\d{4}-\d\d-\d\d)(?:, commit (?P<commit>[0-9a-f]{8}))?\)")
+EARLY_RECORDING = "7b61475"
+"""A commit of 0.11.0 before its last."""
+
+
+def heading_of(section: str) -> re.Match[str]:
+    line = section.partition("\n")[0]
+    heading = HEADING.fullmatch(line)
+    assert heading, f"write the heading `{line}` like: 0.18.0 (2027-01-07, commit e4038b83)"
+    return heading
 
 
 def version_of(section: str) -> Version:
-    return Version(section.split(maxsplit=1)[0].removesuffix(","))
+    return Version(heading_of(section)["version"])
 
 
 def command_version_of(section: str) -> int:
@@ -29,7 +41,7 @@ def command_version_of(section: str) -> int:
 
 
 def test_the_top_section_has_the_versions_of_the_package() -> None:
-    assert SECTIONS[0].splitlines()[0] == __version__
+    assert heading_of(SECTIONS[0])["version"] == __version__
     assert command_version_of(SECTIONS[0]) == COMMAND_VERSION
 
 
@@ -43,6 +55,26 @@ def test_a_release_raises_the_number_and_the_command_version_at_most_once() -> N
         if version_of(newer) >= RULES_SINCE:
             assert version_of(newer) > version_of(older)
             assert command_version_of(newer) - command_version_of(older) in (0, 1)
+
+
+def test_releases_are_dated_newest_first() -> None:
+    dates = [date.fromisoformat(heading_of(section)["date"]) for section in SECTIONS]
+    assert dates == sorted(dates, reverse=True)
+
+
+def test_all_releases_but_the_newest_name_their_commit() -> None:
+    """A commit cannot contain its own hash, so the newest section gets it later."""
+    for section in SECTIONS[1:]:
+        assert heading_of(section)["commit"], f"add the commit to the heading of {version_of(section)}"
+
+
+def test_each_recorded_release_has_a_section() -> None:
+    commits = {heading_of(section)["commit"] for section in SECTIONS}
+    assert RELEASES
+    for release in RELEASES:
+        if release.name != EARLY_RECORDING:
+            commit = release.about["commit"][:8]
+            assert commit in commits, f"add the commit {commit} to the heading of its release"
 
 
 def test_upgrade_steps_and_changes_come_first() -> None:
