@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import click
@@ -9,19 +11,30 @@ from reference.pages import table
 
 from watchtower.cli.main import main
 
+Row = tuple[str, str]
+COMMON_FROM = 3
+"""An option that this many commands have, with the same help, is described once."""
+MODELS = {
+    "watchtower service change": "watchtower service add",
+    "watchtower maintenance add": "watchtower silence add",
+    "watchtower statuspage edit": "watchtower statuspage post",
+    "watchtower route53 audit": "watchtower probe",
+}
+"""Commands that refer to a similar one for the options that both have."""
+
 
 def blocks() -> dict[str, str]:
-    """The index, the options that commands with `--url` share, and one block per command."""
+    """The index, the options that commands share, and one block per command."""
     contexts = {context.command_path: context for context in commands()}
-    shared = option_rows(contexts["watchtower channels"])
-    index = [
-        (f"[`{path.partition(' ')[2]}`](#{path.replace(' ', '-')})", context.command.get_short_help_str(200))
-        for path, context in contexts.items()
-    ]
+    client = option_rows(contexts["watchtower channels"])
+    uses = Counter(row for context in contexts.values() for row in rows_besides(client, context))
+    common = sorted(row for row, count in uses.items() if count >= COMMON_FROM)
+    index = [(link(path), context.command.get_short_help_str(200)) for path, context in contexts.items()]
     return {
         "commands": table(("command", "purpose"), index),
-        "client options": option_table(shared),
-        **{path: synopsis(context, shared) for path, context in contexts.items()},
+        "client options": option_table(client),
+        "common options": option_table(common),
+        **{path: synopsis(context, client, common, contexts) for path, context in contexts.items()},
     }
 
 
@@ -39,22 +52,57 @@ def commands(parent: click.Context | None = None) -> Iterator[click.Context]:
             yield from commands(context)
 
 
-def synopsis(context: click.Context, shared: list[tuple[str, str]]) -> str:
-    """Usage and options of one command, with a link in place of the shared options."""
+def synopsis(
+    context: click.Context, client: list[Row], common: list[Row], contexts: dict[str, click.Context]
+) -> str:
+    """Usage and options of one command, with links in place of those that are described elsewhere."""
     usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)])
-    text, rows = f"Usage: `{usage}`", option_rows(context)
-    if set(shared) <= set(rows):
-        text += ", with the [client options](#client-options)"
-        rows = [row for row in rows if row not in shared]
-    return f"{text}\n\n{option_table(rows)}" if rows else text
+    rows = rows_besides(client, context)
+    links = []
+    if rows != option_rows(context):
+        links.append("the [client options](#client-options)")
+    if shared := [row for row in rows if row in common]:
+        links.append(f"[{names(shared, common)}](#common-options)")
+    own = [row for row in rows if row not in common]
+    if model := MODELS.get(context.command_path):
+        described = option_rows(contexts[model])
+        same = [row for row in own if row in described]
+        links.append(f"{names(same, described)} as for {link(model)}")
+        own = [row for row in own if row not in same]
+    text = f"Usage: `{usage}`"
+    if links:
+        text += f", with {(' and ' if len(links) == 2 else '; ').join(links)}"
+    return f"{text}\n\n{option_table(own)}" if own else text
 
 
-def option_rows(context: click.Context) -> list[tuple[str, str]]:
+def link(path: str) -> str:
+    """A link to the section of a command."""
+    return f"[`{path.partition(' ')[2]}`](#{path.replace(' ', '-')})"
+
+
+def names(rows: list[Row], described: list[Row]) -> str:
+    """The names of options, in full where the table that describes them has two of that name."""
+    uses = Counter(bare_name(row) for row in described)
+    return ", ".join(f"`{bare_name(row) if uses[bare_name(row)] == 1 else row[0]}`" for row in rows)
+
+
+def bare_name(row: Row) -> str:
+    """`--author, --by` for `--author, --by TEXT`."""
+    return re.split(r"(?<!,) ", row[0])[0]
+
+
+def rows_besides(client: list[Row], context: click.Context) -> list[Row]:
+    """The options of a command, without the client options if it has all of them."""
+    rows = option_rows(context)
+    return [row for row in rows if row not in client] if set(client) <= set(rows) else rows
+
+
+def option_rows(context: click.Context) -> list[Row]:
     """The visible options as `--help` shows them."""
     options = (param for param in context.command.params if isinstance(param, click.Option))
     return [row for option in options if (row := option.get_help_record(context))]
 
 
-def option_table(rows: Iterable[tuple[str, str]]) -> str:
+def option_table(rows: Iterable[Row]) -> str:
     """The options as Markdown."""
-    return table(("option", "meaning"), ((f"`{names}`", meaning) for names, meaning in rows))
+    return table(("option", "meaning"), ((f"`{option}`", meaning) for option, meaning in rows))

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from reference.pages import table
 
@@ -20,9 +21,12 @@ Row = tuple[str, ...]
 def blocks() -> dict[str, str]:
     """The tables of keys, kinds and condition fields."""
     return {
-        "keys": table(("key", "type", "default", "meaning"), _key_rows(FILE, "")),
-        "kinds": table(("kind", "written as", "without `expect` it succeeds with", "extra"), _kind_rows()),
-        "fields": table(("field", "kinds", "compares with", "ops"), _field_rows()),
+        "keys": table(("key", "type", "default", "meaning"), _without_repeats(_key_rows(FILE, ""))),
+        "kinds": table(("kind", "written as", "without `expect` it succeeds with"), _kind_rows()),
+        "fields": table(("field", "kinds", "compares with", "type"), _field_rows()),
+        "operators": table(
+            ("type", "operators"), ((name, f"`{' '.join(allowed)}`") for name, allowed in OPERATORS.items())
+        ),
     }
 
 
@@ -47,6 +51,17 @@ def _key_rows(declared: Type, prefix: str) -> Iterator[Row]:
             yield from _service_rows(prefix)
 
 
+def _without_repeats(rows: Iterable[Row]) -> Iterator[Row]:
+    """Refer to a service's key where `defaults` or a component has one with the same meaning."""
+    meanings: dict[str, str] = {}
+    for key, label, default, doc in rows:
+        section, name = re.fullmatch(r"`(\w+)(?:\.<\w+>)?\.?(.*)`", key).groups()
+        if section == "services":
+            meanings[name] = doc.removeprefix("probed: ")
+        is_repeat = section in ("defaults", "components") and meanings.get(name) == doc
+        yield key, label, default, "as for services" if is_repeat else doc
+
+
 def _service_rows(prefix: str) -> Iterator[Row]:
     """One row for each key, however many kinds have it; the most common keys first."""
     by_key: dict[str, dict[str, Row]] = defaultdict(dict)
@@ -55,6 +70,7 @@ def _service_rows(prefix: str) -> Iterator[Row]:
             by_key[key.strip("`")][form.kind.name] = tuple(cells)
     selectors = dict.fromkeys(form.selector for form in forms())
     probed = [kind.name for kind in kinds.every() if kind.probe]
+    with_tls = list(by_key["verify"])
     for key in sorted(by_key, key=lambda key: (key not in selectors, len(by_key[key]) < len(probed))):
         rows = by_key[key]
         label, default, doc = (
@@ -62,8 +78,13 @@ def _service_rows(prefix: str) -> Iterator[Row]:
         )
         if key.partition(".")[0] in DEFAULTS.keys:
             default = f"`defaults.{key}`"
-        if key in selectors:
+        if key == "url":
             default = f"one of {', '.join(selectors)}"
+        elif key in selectors:
+            default = "none"
+            doc = f"instead of `url`: {doc}"
+        elif key != "verify" and list(rows) == with_tls:
+            doc = f"the kinds with `verify`: {doc}"
         elif len(rows) < len(kinds.REGISTRY) and len({row[2] for row in rows.values()}) == 1:
             doc = f"{'probed' if list(rows) == probed else ', '.join(rows)}: {doc}"
         yield f"`{prefix}{key}`", label, default, doc
@@ -71,8 +92,8 @@ def _service_rows(prefix: str) -> Iterator[Row]:
 
 def _kind_rows() -> Iterator[Row]:
     for kind in kinds.every():
-        extra = f"`{kind.requires[0]}`" if kind.requires else "none"
-        yield kind.name, ", ".join(f"`{form}`" for form in kind.syntax), kind.succeeds, extra
+        extra = f" (extra `{kind.requires[0]}`)" if kind.requires else ""
+        yield kind.name + extra, ", ".join(f"`{form}`" for form in kind.syntax), kind.succeeds
 
 
 def _field_rows() -> Iterator[Row]:
@@ -81,9 +102,9 @@ def _field_rows() -> Iterator[Row]:
         for field in kind.fields:
             by_name[field.name][kind.name] = field
     for name, fields in by_name.items():
-        docs = {kind: field.doc or field.type for kind, field in fields.items()}
-        operators = {kind: f"`{' '.join(OPERATORS[field.type])}`" for kind, field in fields.items()}
-        yield f"`{name}`", " ".join(fields), _cell(docs), _cell(operators)
+        docs = {kind: field.doc for kind, field in fields.items()}
+        types = {kind: field.type for kind, field in fields.items()}
+        yield f"`{name}`", " ".join(fields), _cell(docs), _cell(types)
 
 
 def _cell(by_kind: Mapping[str, str]) -> str:

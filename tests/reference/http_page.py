@@ -8,23 +8,34 @@ from typing import get_args
 
 from msgspec import Struct
 from msgspec.structs import fields
-from reference.pages import table
+from reference.pages import BLOCK, PAGES, table
 from support.web.world import world
 
 from watchtower.web.routes import NAME, Route
 
 
 def blocks() -> dict[str, str]:
-    """One table for each class of handlers, and one of all documents."""
+    """The routes of the handler classes that each marker names, and one table of all documents."""
     routes = world().web_server().routes()
     rows = defaultdict(list)
     for route in routes:
         rows[type(route.handler.__self__).__name__].append(route_row(route))
     header = ("method", "path", "scope", "answer", "summary")
-    found = {row for route in routes for row in document_rows(route.answer)}
+    found = {struct for route in routes for struct in documents(route.answer)}
+    markers = [
+        name for name in BLOCK.findall(PAGES["http"].read_text(encoding="utf-8")) if name != "documents"
+    ]
+    # A class that no marker names gets a block of its own, which `fill` reports as missing from the page.
+    markers += rows.keys() - {name for marker in markers for name in marker.split()}
     return {
-        **{name: table(header, without_repeats(group)) for name, group in rows.items()},
-        "documents": table(("document", "fields", "meaning"), sorted(found)),
+        **{
+            marker: table(header, without_repeats([row for name in marker.split() for row in rows[name]]))
+            for marker in markers
+            if rows.keys() >= set(marker.split())
+        },
+        "documents": table(
+            ("document", "fields", "meaning"), sorted({document_row(struct, found) for struct in found})
+        ),
     }
 
 
@@ -50,15 +61,29 @@ def without_repeats(rows: list[tuple[str, ...]]) -> Iterator[tuple[str, ...]]:
         previous = summary
 
 
-def document_rows(annotation: object) -> Iterator[tuple[str, str, str]]:
-    """A row for each Struct in a type, and for those in its fields."""
+def documents(annotation: object) -> Iterator[type[Struct]]:
+    """Each Struct in a type, and those in its fields."""
     for struct in structs(annotation):
-        names = []
         for field in fields(struct):
-            nested = "".join(f" ({one.__name__})" for one in structs(field.type))
-            names.append(f"`{field.encode_name}`{nested}")
-            yield from document_rows(field.type)
-        yield struct.__name__, ", ".join(names), struct.__doc__
+            yield from documents(field.type)
+        yield struct
+
+
+def document_row(struct: type[Struct], listed: set[type[Struct]]) -> tuple[str, str, str]:
+    """The cells for one document. Fields that it inherits from a `listed` one are not repeated."""
+    names = field_names(struct)
+    if (base := struct.__base__) in listed:
+        inherited = field_names(base)
+        names = [f"those of {base.__name__}", *(name for name in names if name not in inherited)]
+    return struct.__name__, ", ".join(names), struct.__doc__
+
+
+def field_names(struct: type[Struct]) -> list[str]:
+    """The names in JSON, each with the documents that it holds."""
+    return [
+        f"`{field.encode_name}`" + "".join(f" ({nested.__name__})" for nested in structs(field.type))
+        for field in fields(struct)
+    ]
 
 
 def structs(annotation: object) -> list[type[Struct]]:
