@@ -14,8 +14,9 @@ from support.core.builders import Book
 from watchtower.breaker import Position
 from watchtower.core import phrases
 from watchtower.core.formatting import with_more
+from watchtower.core.meanings import CloseCause, Meaning, StatusCause, StepKind, SummaryCause
 from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
-from watchtower.core.phrases import CloseCause, PeerTrouble, SocketTrouble, StepKind, SummaryCause
+from watchtower.core.phrases import PeerTrouble, SocketTrouble
 from watchtower.core.verdicts import quorum
 from watchtower.outbound import failures, names
 from watchtower.probes import lookups
@@ -51,6 +52,7 @@ WRITTEN = {
     "UNMUTED": "told from now on",
     "SEEN_UP_ALONE": "one peer reported it as recovered while there was no quorum",
     "RESTORED": "restored from a backup",
+    "OUTAGE_ENDED": "the outage has ended",
     "GONE": "no longer configured",
     "BEHIND_LOGIN": BEHIND_LOGIN,
     "PAUSED": "paused",
@@ -102,6 +104,7 @@ MEANINGS = {
         "told from now on": StepKind.UNMUTED,
         "one peer reported it as recovered while there was no quorum": StepKind.SEEN_UP_ALONE,
         "restored from a backup": StepKind.RESTORED,
+        "the outage has ended": StepKind.OUTAGE_ENDED,
         "3 of 3 peers see it down": StepKind.STATUS,
     },
     "step_detail": {
@@ -111,7 +114,6 @@ MEANINGS = {
     },
     "is_partial": {"not delivered to jane@example.com: SMTP 550: no such user": True, "accepted": False},
     "is_mail_id": {"<0123abcd@prod.watchtower.invalid>": True, "1712345678.000100": False},
-    "is_restore": {"restored from a backup": True, "3 of 3 peers see it down": False},
     "mute_reason": {
         "in maintenance until 14:00 UTC": "maintenance",
         "silenced by jane until 14:00 UTC: caused by a deploy": "silenced",
@@ -120,11 +122,6 @@ MEANINGS = {
         "waiting up to 15 s for its cause": "held",
         "flapping, the next notification follows when it is stable": "flapping",
         "no channel is configured": "unrouted",
-    },
-    "is_silence": {
-        "not told: silenced by jane until 14:00 UTC": True,
-        "not told: in maintenance until 14:00 UTC": True,
-        "not told: caused by db (#1), which is muted: silenced by jane until 14:00 UTC": False,
     },
     "close_cause": {
         "3 of 3 peers see it up": CloseCause.RECOVERED,
@@ -135,17 +132,35 @@ MEANINGS = {
         EXPIRED: CloseCause.EXPIRED,
         f"no longer flapping: {EXPIRED}": CloseCause.EXPIRED_AFTER_FLAPPING,
     },
-    "is_unconfirmed": {
-        "1 of 2 peers see it down; unconfirmed without c": True,
-        "2 of 2 peers see it down": False,
+    "status_cause": {
+        "1 of 2 peers see it down; unconfirmed without c": StatusCause.UNCONFIRMED,
+        "2 of 2 peers see it down": StatusCause.VOTES,
+        "3 of 3 peers see it degraded, 1 of them down": StatusCause.VOTES,
+        "the state of peers a and b differs at entry 1000": StatusCause.DIVERGED,
+        "2 of 3 peers": None,
+        "experiment overdue: no result since it was due": StatusCause.OVERDUE,
+        "experiment failed: late": None,
+        "peer a is unhealthy: its wall clock was stepped": StatusCause.ONLY_PEER_UNHEALTHY,
+        "cannot judge 1 service: api (the gateway is unhealthy: 503)": None,
     },
-    "is_divergence": {"the state of peers a and b differs at entry 1000": True, "2 of 3 peers": False},
-    "is_overdue": {"experiment overdue: no result since it was due": True, "experiment failed: late": False},
-    "is_vote_count": {
-        "3 of 3 peers see it degraded, 1 of them down": True,
-        "1 of 2 peers see it down; unconfirmed without c": False,
+    "meaning_of": {
+        "2 of 2 peers see it down; it last reported: no socket": Meaning(
+            status=StatusCause.PEER_PROBLEM, detail="no socket"
+        ),
+        "hung": Meaning(),
+        "acknowledgement withdrawn by jane": Meaning(step=StepKind.WITHDRAWN, detail="jane"),
+        "not told: silenced by jane until 14:00 UTC": Meaning(
+            step=StepKind.MUTED, detail="silenced by jane until 14:00 UTC", mute_reason="silenced"
+        ),
+        "not told: in maintenance until 14:00 UTC": Meaning(
+            step=StepKind.MUTED, detail="in maintenance until 14:00 UTC", mute_reason="maintenance"
+        ),
+        "not told: caused by db (#1), which is muted: silenced by jane": Meaning(
+            step=StepKind.MUTED,
+            detail="caused by db (#1), which is muted: silenced by jane",
+            mute_reason="suppressed",
+        ),
     },
-    "last_reported": {"2 of 2 peers see it down; it last reported: no socket": "no socket", "hung": None},
     "is_last_vote": {
         "HTTP 503 (its last vote; the peer is not responding)": True,
         "not responding; its last vote was up": True,
@@ -161,10 +176,6 @@ MEANINGS = {
         "disabled for lack of a secret: services.shop, watchdog.ping": True,
         "cannot judge 1 service: api (HTTP 401); disabled for lack of a secret: services.shop": True,
         "cannot judge 1 service: api (HTTP 401)": False,
-    },
-    "is_only_peer_unhealthy": {
-        "peer a is unhealthy: its wall clock was stepped": True,
-        "cannot judge 1 service: api (the gateway is unhealthy: 503)": False,
     },
     "summary_cause": {
         "grouped, and sent in parts because the channel refused a message": SummaryCause.SPLIT,
@@ -285,8 +296,7 @@ def test_the_list_of_unknown_services():
     )
     services = phrases.unknown_services(reason)
     assert (services.count, services.names) == (7, ("api", "shop", "disk", "lab", "vpn"))
-    assert services.lost_peers == {"c", "d", "e"}
-    assert services.parts[1:3] == ("disk (exit code 3)", "and 2 more")
+    assert services.lost_peers == ("c", "d", "e")
     assert not services.have_never_pinged
     jobs = "cannot judge 3 services: backup (no ping was ever received); and 2 more"
     assert phrases.unknown_services(jobs).have_never_pinged
@@ -296,7 +306,7 @@ def test_the_list_of_unknown_services():
 def test_texts_that_are_worded_elsewhere_are_still_understood():
     """These writers do not use a constant of phrases.py."""
     counts = dict.fromkeys(Opinion, 0) | {Opinion.UP: 3}
-    assert phrases.is_vote_count(quorum.reason_for(Level.UP, counts, 3))
+    assert phrases.status_cause(quorum.reason_for(Level.UP, counts, 3)) is StatusCause.VOTES
     assert phrases.is_plainly_up(quorum.reason_for(Level.UP, counts, 3))
     assert phrases.omitted_count(with_more(["web"], 3)[-1]) == 2
     assert phrases.allows_trial(Position.HALF_OPEN.value)

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from msgspec import UNSET, Struct, UnsetType, field
 
+from watchtower.core.meanings import Meaning
 from watchtower.core.model import (
     COMMAND_VERSION,
     Acknowledgement,
@@ -223,6 +224,7 @@ class Transition(Struct, frozen=True, kw_only=True):
     reason: str
     at_wall: float
     policy_rev: int = 0
+    meaning: Meaning | UnsetType = UNSET
 
 
 class Open(Transition, frozen=True, kw_only=True, tag="open"):

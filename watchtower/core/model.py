@@ -19,6 +19,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from watchtower.core import phrases
+from watchtower.core.meanings import PLAIN, CloseCause, Meaning, StepKind
 from watchtower.core.records.audit import SentAudit
 from watchtower.core.records.certificates import ExpiringCertificate, Validity
 from watchtower.core.records.chaos import Run
@@ -197,6 +198,15 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     down_wall: float = 0.0
     keeps_failing: bool = False
     is_internal: bool = False
+    meaning: Meaning = PLAIN
+
+    def because(self, level: Level | None, reason: str) -> Verdict:
+        """The same votes with another status, for a reason on which nothing depends."""
+        return replace(self, level=level, reason=reason, meaning=PLAIN)
+
+    def adding(self, text: str) -> Verdict:
+        """The same status with `text` at the end of its reason."""
+        return replace(self, reason=self.reason + text, meaning=self.meaning.extended())
 
 
 # Heartbeats
@@ -463,11 +473,17 @@ class Step(Struct, frozen=True, kw_only=True, gc=False):
     level: Level
     reason: str
     finding: str | UnsetType = UNSET
+    stored_meaning: Meaning | UnsetType = field(default=UNSET, name="meaning")
 
     @property
-    def kind(self) -> phrases.StepKind:
+    def meaning(self) -> Meaning:
+        """What its reason means."""
+        return self.stored_meaning or phrases.meaning_of(self.reason)
+
+    @property
+    def kind(self) -> StepKind:
         """What the line records."""
-        return phrases.step_kind(self.reason)
+        return self.meaning.step
 
 
 class Note(Struct, frozen=True, kw_only=True):
@@ -485,6 +501,7 @@ class Worst(Struct, frozen=True, kw_only=True):
     reason: str
     evidence: tuple[Evidence, ...]
     severity: Severity
+    stored_meaning: Meaning | UnsetType = field(default=UNSET, name="meaning")
 
 
 class Flapping(StrEnum):
@@ -605,6 +622,12 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
     ack_end: Step | UnsetType = UNSET
     warning_ack: WarningAck | UnsetType = UNSET
     added_conditions: dict[str, float] | UnsetType = UNSET
+    stored_meaning: Meaning | UnsetType = field(default=UNSET, name="meaning")
+
+    @property
+    def meaning(self) -> Meaning:
+        """What its reason means."""
+        return self.stored_meaning or phrases.meaning_of(self.reason)
 
     @property
     def problem(self) -> Problem | None:
@@ -628,9 +651,9 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
         return self.closed_wall == 0.0
 
     @property
-    def close_cause(self) -> phrases.CloseCause:
+    def close_cause(self) -> CloseCause:
         """Why it was closed. It has a meaning only after that."""
-        return phrases.close_cause(self.timeline[-1].reason if self.timeline else "")
+        return self.timeline[-1].meaning.close_cause if self.timeline else CloseCause.RECOVERED
 
 
 # Notifications
@@ -787,6 +810,12 @@ class Notice(Struct, frozen=True, kw_only=True, gc=False):
     group: str | UnsetType = UNSET
     outage: int | UnsetType = UNSET
     problem: Problem | UnsetType = UNSET
+    stored_meaning: Meaning | UnsetType = field(default=UNSET, name="meaning")
+
+    @property
+    def meaning(self) -> Meaning:
+        """What its reason means."""
+        return self.stored_meaning or phrases.meaning_of(self.reason)
 
     @property
     def began_wall(self) -> float:

@@ -17,6 +17,15 @@ from typing import Final
 
 from msgspec import Struct
 
+from watchtower.core.meanings import (
+    CloseCause,
+    Meaning,
+    StatusCause,
+    StepKind,
+    SummaryCause,
+    UnknownServices,
+)
+
 # The detail of an attempt to send
 
 REFUSED: Final = "this message was refused: "
@@ -142,19 +151,7 @@ FLAPPING: Final = "flapping, "
 UNMUTED: Final = "told from now on"
 SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 RESTORED: Final = "restored from a backup"
-
-
-class StepKind(Enum):
-    """What a line of a timeline records."""
-
-    STATUS = auto()
-    ACKNOWLEDGED = auto()
-    WITHDRAWN = auto()
-    MUTED = auto()
-    UNMUTED = auto()
-    SEEN_UP_ALONE = auto()
-    """A peer without a majority has sent a recovery."""
-    RESTORED = auto()
+OUTAGE_ENDED: Final = "the outage has ended"
 
 
 _STEP_PREFIXES: Final = {
@@ -166,6 +163,7 @@ _WHOLE_STEPS: Final = {
     UNMUTED: StepKind.UNMUTED,
     SEEN_UP_ALONE: StepKind.SEEN_UP_ALONE,
     RESTORED: StepKind.RESTORED,
+    OUTAGE_ENDED: StepKind.OUTAGE_ENDED,
 }
 
 
@@ -179,16 +177,6 @@ def step_kind(reason: str) -> StepKind:
 def step_detail(reason: str) -> str:
     """Who has acknowledged or withdrawn, or why the incident is muted. Other lines are returned whole."""
     return reason.removeprefix(_STEP_PREFIXES.get(step_kind(reason), ""))
-
-
-def is_restore(reason: str) -> bool:
-    """Like testing for StepKind.RESTORED, but fast enough for every line of every open incident."""
-    return reason == RESTORED
-
-
-def is_silence(reason: str) -> bool:
-    """True for the line with which a silence or maintenance begins to mute an incident."""
-    return reason.startswith((MUTED + SILENCED, MUTED + IN_MAINTENANCE))
 
 
 _MUTE_PREFIXES: Final = {
@@ -213,22 +201,6 @@ BEHIND_LOGIN: Final = f"{GONE} to answer probes: they end at another host's logi
 """It begins with GONE, so that older peers do not read it as a recovery."""
 PAUSED: Final = "paused"
 EXPIRED: Final = "neither sent again nor resolved in time: Prometheus may be down, or the rule is gone"
-
-
-class CloseCause(Enum):
-    """Why an incident was closed."""
-
-    RECOVERED = auto()
-    PAUSED = auto()
-    REMOVED = auto()
-    """Its service has left the configuration."""
-    REPLACED = auto()
-    """Its service has become one of another kind."""
-    BEHIND_LOGIN = auto()
-    """Its service answers again, but only with a redirect to a login."""
-    EXPIRED = auto()
-    """Prometheus has stopped sending the alert."""
-    EXPIRED_AFTER_FLAPPING = auto()
 
 
 def close_cause(reason: str) -> CloseCause:
@@ -256,30 +228,19 @@ FAILED_BACK: Final = "failed back: "
 _VOTE_COUNT: Final = re.compile(r"\d+ of \d+ peers see it [\w ,]+")
 
 
-def is_unconfirmed(reason: str) -> bool:
-    """True for a status that rests on fewer peers than a majority of the named ones."""
-    return UNCONFIRMED in reason
-
-
-def is_divergence(reason: str) -> bool:
-    """True for the incident of the cluster about ledgers that differ."""
-    return reason.startswith(DIVERGED)
-
-
-def is_overdue(reason: str) -> bool:
-    """True for the incident of an experiment that has not run, as opposed to one that has failed."""
-    return reason.startswith(OVERDUE)
-
-
-def is_vote_count(reason: str) -> bool:
-    """True for a reason that only counts the votes."""
-    return _VOTE_COUNT.fullmatch(reason) is not None
-
-
-def last_reported(reason: str) -> str | None:
-    """The problem that a failing peer has reported about itself, if its reason names one."""
-    _, phrase, problem = reason.partition(LAST_REPORTED)
-    return problem if phrase else None
+def status_cause(reason: str) -> StatusCause | None:
+    """What a status rests on."""
+    if LAST_REPORTED in reason:
+        return StatusCause.PEER_PROBLEM
+    if UNCONFIRMED in reason:
+        return StatusCause.UNCONFIRMED
+    if reason.startswith(DIVERGED):
+        return StatusCause.DIVERGED
+    if reason.startswith(OVERDUE):
+        return StatusCause.OVERDUE
+    if reason.partition(": ")[0].endswith(IS_UNHEALTHY):
+        return StatusCause.ONLY_PEER_UNHEALTHY
+    return StatusCause.VOTES if _VOTE_COUNT.fullmatch(reason) else None
 
 
 def is_last_vote(evidence_text: str) -> bool:
@@ -313,21 +274,6 @@ IS_UNHEALTHY: Final = " is unhealthy"
 NOT_MONITORED: Final = ", so the services that it adds are not monitored"
 
 
-class UnknownServices(Struct, frozen=True, kw_only=True):
-    """The services that the cluster cannot judge."""
-
-    count: int
-    parts: tuple[str, ...]
-    """For display: each cause with its services."""
-    names: tuple[str, ...]
-    """The latest to join come first. A long list has fewer than `count`."""
-    lost_peers: frozenset[str]
-    """The named peers without which nobody probes some of the services."""
-    have_never_pinged: bool
-    """True if all that are named are jobs that have never pinged."""
-
-
-@lru_cache(maxsize=64)  # each channel's previous reason is read in every pass
 def unknown_services(reason: str) -> UnknownServices | None:
     """The services in a reason of the cluster; None if it is about something else."""
     count = reason.removeprefix(CANNOT_JUDGE).partition(" ")[0]
@@ -344,10 +290,10 @@ def unknown_services(reason: str) -> UnknownServices | None:
             names += _leading_names(part)
     return UnknownServices(
         count=int(count),
-        parts=parts,
         names=tuple(names),
-        lost_peers=frozenset(lost_peers),
-        have_never_pinged=all(part.endswith((f"({NEVER_PINGED})", MORE)) for part in parts),
+        lost_peers=tuple(lost_peers),
+        have_never_pinged=not lost_peers
+        and all(part.endswith(f"({NEVER_PINGED})") for part in parts if part.endswith(")")),
     )
 
 
@@ -366,26 +312,12 @@ def lists_unused_revision(reason: str) -> bool:
     return any(part.endswith(NOT_MONITORED) for part in reason.split(PART_SEPARATOR))
 
 
-def is_only_peer_unhealthy(reason: str) -> bool:
-    """True for the incident of a cluster of one peer, none of whose probes works."""
-    return reason.partition(": ")[0].endswith(IS_UNHEALTHY)
-
-
 # Notifications
 
 DELIVERY: Final = "delivery "
 SPLIT: Final = "grouped, and sent in parts because the channel refused a message"
 DID_NOT_WORK: Final = "the channel did not work at that time"
 WAS_BUSY: Final = "they ended before their alerts could be sent"
-
-
-class SummaryCause(Enum):
-    """Why a digest or a summary of missed alerts was made, where that changes how it is treated."""
-
-    SPLIT = auto()
-    """It is a part of a digest that the channel has refused."""
-    CHANNEL_FAILED = auto()
-    CHANNEL_BUSY = auto()
 
 
 _SUMMARY_CAUSES: Final = {
@@ -398,6 +330,25 @@ _SUMMARY_CAUSES: Final = {
 def summary_cause(reason: str) -> SummaryCause | None:
     """The cause in the notice of a digest or a summary."""
     return _SUMMARY_CAUSES.get(reason)
+
+
+@lru_cache(maxsize=4_096)  # every pass asks about the same few reasons
+def meaning_of(reason: str) -> Meaning:
+    """The meaning of a reason that was stored without one."""
+    step = step_kind(reason)
+    if step is StepKind.MUTED:
+        return Meaning(step=step, detail=step_detail(reason), mute_reason=mute_reason(step_detail(reason)))
+    if step is not StepKind.STATUS:
+        return Meaning(step=step, detail=step_detail(reason) if step is StepKind.WITHDRAWN else "")
+    return Meaning(
+        status=status_cause(reason),
+        close_cause=close_cause(reason),
+        summary_cause=summary_cause(reason),
+        detail=reason.partition(LAST_REPORTED)[2],
+        unknown_services=unknown_services(reason),
+        lacks_secrets=lists_missing_secrets(reason),
+        has_unused_revision=lists_unused_revision(reason),
+    )
 
 
 def has_delivery_id(text: str, delivery_id: str) -> bool:

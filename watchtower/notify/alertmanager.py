@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import groups
 from watchtower.core.ledger.incidents import worst_of
+from watchtower.core.meanings import PLAIN, CloseCause
 from watchtower.core.model import Course, Incident, Level, NoticeKind, Problem
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import Alert, api_fingerprint, fingerprint
@@ -62,7 +62,7 @@ def alert_of(incident: Incident, alert: Alert | None, settings: Settings) -> Gro
         ends_wall=alert.ends_wall if is_reported else min(incident.closed_wall, alert.ends_wall),
         url=alert.url,
         fingerprint=api_fingerprint(incident.service),
-        is_expired=incident.close_cause is phrases.CloseCause.EXPIRED,
+        is_expired=incident.close_cause is CloseCause.EXPIRED,
     )
 
 
@@ -94,14 +94,16 @@ def _of_probe(incident: Incident, settings: Settings, *, follows_outage: bool = 
     worst = problem or worst_of(incident)
     # The status of an incident may be that of its other problem.
     if problem and (problem.well_wall or (not problem.number and incident.level in (Level.UP, Level.DOWN))):
-        incident = replace(incident, level=problem.level, reason=problem.cause, evidence=())
+        incident = replace(
+            incident, level=problem.level, reason=problem.cause, stored_meaning=PLAIN, evidence=()
+        )
     follows_outage |= bool(incident.course and incident.course.ended and not incident.outage_number)
     service = settings.services.get(subject)
     links = wording.links(subject, settings)
     is_of_service = service is not None and settings.is_monitored(subject)
     annotations = {
         "summary": f"{wording.name_of(subject, settings)} {wording.phrase(subject, incident.level)}",
-        "description": wording.cause_or_reason(subject, incident.evidence, incident.reason),
+        "description": wording.cause_or_reason(subject, incident.evidence, incident.reason, incident.meaning),
         "runbook_url": service.runbook if service else "",
         "dashboard_url": service.dashboard if service else "",
     }

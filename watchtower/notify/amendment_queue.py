@@ -20,6 +20,7 @@ from watchtower.core import changes
 from watchtower.core.alerting import digest_waits, queue
 from watchtower.core.alerting.delivery import channel_state, next_attempt
 from watchtower.core.ledger.pagers import is_shared
+from watchtower.core.meanings import PLAIN, CloseCause, Meaning
 from watchtower.core.model import (
     ChannelRow,
     Incident,
@@ -45,7 +46,6 @@ from watchtower.notify.facts import first_delivered
 from watchtower.notify.message import Opened
 from watchtower.notify.recorder import Ending
 from watchtower.notify.slack.channel import is_receipt
-from watchtower.notify.wording import UNKNOWN_ENDING
 
 EVERY_S: Final = 1.5
 """The interval applies across Slack channels, which may share a token.
@@ -458,7 +458,11 @@ def amended_channels(settings: Settings) -> list[str]:
 
 
 def _closed(incident: Incident, now: Instant) -> Incident:
-    end = Step(at_wall=now.wall, level=Level.UP, reason=UNKNOWN_ENDING if incident.alert else "")
+    end = Step(at_wall=now.wall, level=Level.UP, reason="", stored_meaning=PLAIN)
+    if incident.alert:
+        end = replace(
+            end, reason="it no longer fires", stored_meaning=Meaning(close_cause=CloseCause.UNKNOWN)
+        )
     return replace(incident, closed_wall=now.wall, timeline=(end,))
 
 

@@ -20,6 +20,7 @@ from watchtower.core.formatting import listed
 from watchtower.core.ledger import outbox, timeline
 from watchtower.core.ledger.acknowledgements import members_of
 from watchtower.core.ledger.incidents import Move, move
+from watchtower.core.meanings import PLAIN
 from watchtower.core.model import (
     Acknowledgement,
     Incident,
@@ -300,6 +301,7 @@ def _latest(part: Notification, last_seen: Incident | None, state: State, now_wa
             part.notice,
             level=remaining.level if remaining else Level.DEGRADED,
             reason=last_seen.reason if is_current else "",
+            stored_meaning=last_seen.meaning if is_current else PLAIN,
             at_wall=outage.ends_wall,
             evidence=last_seen.evidence if is_current else (),
             problem=outage,
@@ -313,10 +315,12 @@ def _latest(part: Notification, last_seen: Incident | None, state: State, now_wa
 def _recovery(
     part: Notification, incident: Incident | None, at_wall: float, problem: Problem | UnsetType
 ) -> Notification:
+    end = incident.timeline[-1] if incident and incident.timeline else None
     notice = replace(
         part.notice,
         level=Level.UP,
-        reason=incident.timeline[-1].reason if incident and incident.timeline else "",
+        reason=end.reason if end else "",
+        stored_meaning=end.meaning if end else PLAIN,
         at_wall=at_wall,
         evidence=(),
         problem=problem,
@@ -489,6 +493,7 @@ def _as_now(part: Notification, incident: Incident | None) -> Notification:
         level=incident.level,
         severity=incident.severity,
         reason=incident.reason,
+        stored_meaning=incident.meaning,
         evidence=incident.evidence,
         problem=incident.problem or UNSET,
     )

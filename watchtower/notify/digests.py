@@ -13,11 +13,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by
 from watchtower.core.dependencies import causes
 from watchtower.core.dependencies.shared_needs import dependent_counts
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
+from watchtower.core.meanings import CloseCause, SummaryCause
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, Severity
 from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.rules import matching
@@ -136,7 +136,9 @@ class _Row(Struct, frozen=True, kw_only=True):
             return wording.short_reason(clean(problem.cause, LINE_MAX))
         if incident is None or not incident.evidence:
             return ""
-        cause = wording.cause_or_reason(self.item.service, incident.evidence, incident.reason)
+        cause = wording.cause_or_reason(
+            self.item.service, incident.evidence, incident.reason, incident.meaning
+        )
         return wording.headline_cause(incident.evidence, cause)
 
     @property
@@ -497,8 +499,8 @@ def _rows(members: Iterable[MemberFacts], settings: Settings, *, is_alone: bool 
     rows = []
     for member in members:
         subject = member.item.service
-        ended_wall, reason = _ending(member.item, member.incident)
-        end = wording.ending(subject, reason, settings)[0] if ended_wall else ""
+        ended_wall, close_cause = _ending(member.item, member.incident)
+        end = wording.ending(subject, close_cause, settings)[0] if ended_wall else ""
         if member.eased or member.item.kind is NoticeKind.EASED:
             end, ended_wall = (
                 OUTAGE_ENDED,
@@ -517,13 +519,13 @@ def _rows(members: Iterable[MemberFacts], settings: Settings, *, is_alone: bool 
     return _set_apart(rows)
 
 
-def _ending(item: Notification, incident: Incident | None) -> tuple[float, str]:
+def _ending(item: Notification, incident: Incident | None) -> tuple[float, CloseCause]:
     """When and why the item's incident was closed. The time is 0.0 if it is still open."""
     if item.kind is NoticeKind.RESOLVED:
-        return item.notice.at_wall, item.notice.reason
+        return item.notice.at_wall, item.notice.meaning.close_cause
     if incident is None or incident.is_open:
-        return 0.0, ""
-    return incident.closed_wall, incident.timeline[-1].reason if incident.timeline else ""
+        return 0.0, CloseCause.RECOVERED
+    return incident.closed_wall, incident.close_cause
 
 
 # Labels
@@ -702,11 +704,13 @@ def _ended_listings(sections: _Sections, *, with_cause: bool) -> tuple[Group, ..
 def _cause(row: _Row) -> str:
     alert = row.facts.alert
     reason = alert_summary(alert) if alert and alert.annotations else row.item.notice.reason
-    return wording.cause_or_reason(row.item.service, row.item.notice.evidence, reason)
+    return wording.cause_or_reason(
+        row.item.service, row.item.notice.evidence, reason, row.item.notice.meaning
+    )
 
 
 def _short_cause(row: _Row) -> str:
-    report = wording.last_report(row.item.service, row.item.notice.reason)
+    report = wording.last_report(row.item.service, row.item.notice.meaning)
     return wording.headline_cause(row.item.notice.evidence, _cause(row).removesuffix(report)) + report
 
 
@@ -779,7 +783,7 @@ def missed(facts: MissedFacts, settings: Settings) -> Message:
     summary = "All of these have ended."
     if any(row.end == "CLOSED" for row in rows):
         summary = "Those marked closed were paused, removed or changed, and may still fail."
-    if phrases.summary_cause(item.notice.reason) is phrases.SummaryCause.CHANNEL_FAILED:
+    if item.notice.meaning.summary_cause is SummaryCause.CHANNEL_FAILED:
         channel = clean(item.channel, NAME_MAX)
         headline = f"{outages} while channel {channel} was not working"
         summary += f" Channel {channel} was not working at that time and has since recovered."

@@ -399,7 +399,7 @@ def _still_muted(
     end: Notification, incident: Incident | None, silences: Silences, settings: Settings
 ) -> StillMuted | None:
     """What would mute an outage of the subject, or else the milder failure that the incident has had."""
-    if not end.kind.is_end or incident is None or Ending.of(end.notice.reason) is Ending.CLOSED:
+    if not end.kind.is_end or incident is None or Ending.of(end.notice.meaning.close_cause) is Ending.CLOSED:
         return None
     if is_certificate(end.service):  # it cannot fail again
         return None

@@ -30,7 +30,17 @@ from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
 from watchtower.core.formatting import listed, plural, rounded_duration, span, utc_and_local
 from watchtower.core.history.downtime import downtime
-from watchtower.core.model import DRILL_PREFIX, Evidence, Level, Notice, NoticeKind, Opinion, finding_of
+from watchtower.core.meanings import CloseCause, StatusCause
+from watchtower.core.model import (
+    DRILL_PREFIX,
+    Evidence,
+    Incident,
+    Level,
+    Notice,
+    NoticeKind,
+    Opinion,
+    finding_of,
+)
 from watchtower.core.probing import route53
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
@@ -126,7 +136,7 @@ class _Context(Struct, frozen=True):
     def cause(self) -> str:
         """What most peers saw, or else the reason of the incident."""
         reason = self.facts.channel_trouble or self.notice.reason
-        return wording.cause_or_reason(self.subject, self.notice.evidence, reason)
+        return wording.cause_or_reason(self.subject, self.notice.evidence, reason, self.notice.meaning)
 
     @property
     def since(self) -> str:
@@ -354,7 +364,7 @@ def _alert_facts(context: _Context) -> tuple[Fact, ...]:
 
 def _why_and_status_reason(context: _Context) -> tuple[str, str]:
     """The best explanation, and the reason of the status if that adds anything to it."""
-    reason = _unless_vote_count(context.reason)
+    reason = _unless_vote_count(context.notice)
     if _unknown_services(context):  # the rest of the reason is shown as a list
         return reason.partition(": ")[0], ""
     if context.cause in reason:
@@ -362,18 +372,19 @@ def _why_and_status_reason(context: _Context) -> tuple[str, str]:
     return context.cause, "" if reason in context.cause else reason
 
 
-def _unless_vote_count(reason: str) -> str:
-    return "" if phrases.is_vote_count(reason) else reason
+def _unless_vote_count(record: Notice | Incident | None) -> str:
+    """Its reason, if that says more than the votes."""
+    return clean(record.reason, LINE_MAX) if record and record.meaning.status is not StatusCause.VOTES else ""
 
 
 def _unknown_services(context: _Context) -> tuple[Group, ...]:
     """The services that the cluster cannot judge, if its reason is too long for one line."""
     reason = context.notice.reason
-    if context.subject != CLUSTER_SUBJECT or len(reason) <= LINE_MAX:
+    unknown = context.notice.meaning.unknown_services
+    if context.subject != CLUSTER_SUBJECT or unknown is None or len(reason) <= LINE_MAX:
         return ()
-    unknown = phrases.unknown_services(reason)
     lines = []
-    for part in unknown.parts if unknown else ():
+    for part in reason.partition(": ")[2].split("; "):
         lines += textwrap.wrap(part, LINE_MAX, break_on_hyphens=False)
     return wording.stored_listing("Status unknown", lines)
 
@@ -499,7 +510,7 @@ def _recovery(context: _Context) -> Message:
     """A message about an incident that has ended, whether or not its subject has recovered."""
     notice = context.notice
     incident = context.facts.incident
-    state, predicate = wording.ending(context.subject, notice.reason, context.settings)
+    state, predicate = wording.ending(context.subject, notice.meaning.close_cause, context.settings)
     has_failed_back = _has_failed_back(context)
     if has_failed_back and state == "RECOVERED":
         predicate = "has failed back to the primary"
@@ -530,8 +541,8 @@ def _recovery(context: _Context) -> Message:
             address=wording.address_of(context.subject, context.settings),
             text=_muted_remark(muted),
             facts=(
-                ("Was", last_error or _unless_vote_count(former_reason)),
-                ("Now", _unless_vote_count(context.reason) if notice.evidence else context.reason),
+                ("Was", last_error or _unless_vote_count(incident)),
+                ("Now", _unless_vote_count(notice) if notice.evidence else context.reason),
                 *times,
                 ("Still failing", first_failing),
             ),
@@ -627,11 +638,12 @@ def _as_certificate(context: _Context, message: Message) -> Message:
     services = [name_of(name, context.settings) for name in certificate.users] if certificate else []
     used_by = ("Used by", wording.in_one_line(services))
     if kind is NoticeKind.RESOLVED or certificate is None:
-        _, predicate = wording.ending(context.subject, context.notice.reason, context.settings)
+        close_cause = context.notice.meaning.close_cause
+        _, predicate = wording.ending(context.subject, close_cause, context.settings)
         predicate = predicate if kind.is_end else context.phrase()
         tag = "RENEWED" if message.state == "RECOVERED" else message.state
         title, remark = f"[{tag}] {context.name}", ""
-        is_unused = phrases.close_cause(context.notice.reason) is phrases.CloseCause.REMOVED
+        is_unused = close_cause is CloseCause.REMOVED
         why = "no service with this warning uses it any more" if is_unused else context.reason
         facts = filled((WHY, why), used_by)
     else:

@@ -258,7 +258,7 @@ def _word_and_tone(item: Notification, state: State) -> tuple[str, Tone]:
             return "DRILL", Tone.INFO
         return "DRILL", Tone.SUCCESS if is_drill_confirmed(item.service, state) else Tone.WARNING
     if item.kind is NoticeKind.RESOLVED:
-        return Ending.of(item.notice.reason).upper(), Tone.SUCCESS
+        return Ending.of(item.notice.meaning.close_cause).upper(), Tone.SUCCESS
     special = {NoticeKind.FLAPPING: ("FLAPPING", Tone.WARNING), NoticeKind.EASED: (OUTAGE_ENDED, Tone.INFO)}
     return special.get(item.kind) or (item.notice.level.upper(), TONES[item.notice.level])
 
@@ -299,7 +299,7 @@ def _as_member(item: Notification, state: State) -> Member:
             severity=Severity.INFO.value,
         )
     ending = ending_of(incident) if incident else None
-    ending = Ending.of(item.notice.reason) if item.kind is NoticeKind.RESOLVED else ending
+    ending = Ending.of(item.notice.meaning.close_cause) if item.kind is NoticeKind.RESOLVED else ending
     return Member(
         incident=item.incident,
         service=item.service,

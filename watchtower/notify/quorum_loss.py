@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.alerting import mentions
 from watchtower.core.formatting import listed, utc_and_local
+from watchtower.core.meanings import PLAIN, CloseCause, Meaning
 from watchtower.core.model import Incident, Level, NoticeKind, Severity, Step
-from watchtower.core.phrases import CloseCause
 from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import shown_labels
@@ -192,7 +192,9 @@ def _as_missed(incident: Incident, outgoing: Outgoing) -> Incident:
     """The outage that a summary is about. Its subject may be failing again."""
     since_wall, until_wall = outgoing.periods[incident.service]
     has_expired = bool(incident.alert and not incident.alert.is_resolved) and not incident.is_open
-    end = Step(at_wall=until_wall, level=Level.UP, reason=phrases.EXPIRED if has_expired else "")
+    end = Step(at_wall=until_wall, level=Level.UP, reason="", stored_meaning=PLAIN)
+    if has_expired:
+        end = replace(end, reason=phrases.EXPIRED, stored_meaning=Meaning(close_cause=CloseCause.EXPIRED))
     return replace(incident, since_wall=since_wall, closed_wall=until_wall, timeline=(end,))
 
 
@@ -220,7 +222,13 @@ def _warnings(outgoing: Outgoing, settings: Settings) -> Iterator[GroupedAlert]:
             continue
         is_later = has_later_warning(incident, outgoing.channels[0], outgoing.state)
         if leaves_warning(end) and incident.number in outgoing.warned:
-            degraded = replace(incident, level=Level.DEGRADED, reason=end.timeline[-1].reason, evidence=())
+            degraded = replace(
+                incident,
+                level=Level.DEGRADED,
+                reason=end.timeline[-1].reason,
+                stored_meaning=PLAIN,
+                evidence=(),
+            )
             yield alertmanager.warning_of(degraded, settings, is_later=is_later)
         elif is_later and not leaves_warning(end):  # or else it ends under the fingerprint of the outage
             ended = replace(incident, closed_wall=end.closed_wall)
@@ -669,7 +677,7 @@ def _state(incident: Incident, settings: Settings) -> str:
         return level_word(incident.service, incident.level)
     if leaves_warning(incident):
         return OUTAGE_ENDED
-    state, _ = ending(incident.service, incident.timeline[-1].reason, settings)
+    state, _ = ending(incident.service, incident.close_cause, settings)
     return "CLOSED" if state == "ENDED" else state
 
 

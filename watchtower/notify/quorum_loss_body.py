@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from watchtower.core.meanings import PLAIN, VOTE_COUNT
 from watchtower.core.model import (
     Evidence,
     Incident,
@@ -102,7 +103,11 @@ def _container(kind: NoticeKind, members: list[Notification], count: int) -> Not
     """The digest or summary of `count` incidents, of which `members` are the first."""
     began = (member.notice.since_wall for member in members)
     notice = replace(
-        members[0].notice, reason="", since_wall=min(filter(None, began), default=0.0), step=count
+        members[0].notice,
+        reason="",
+        stored_meaning=PLAIN,
+        since_wall=min(filter(None, began), default=0.0),
+        step=count,
     )
     return replace(members[0], kind=kind, notice=notice, members=tuple(member.id for member in members))
 
@@ -114,6 +119,7 @@ def _notification(
     notice = Notice(
         level=incident.level,
         reason=incident.reason,
+        stored_meaning=incident.stored_meaning,
         since_wall=incident.since_wall,
         at_wall=at_wall,
         evidence=incident.evidence,
@@ -151,14 +157,22 @@ def _kind(incident: Incident, outgoing: Outgoing) -> NoticeKind:
 
 
 def _recovery(alert: Notice, incident: Incident, outgoing: Outgoing, settings: Settings) -> Notice:
-    reason = incident.timeline[-1].reason
-    notice = replace(alert, level=Level.UP, reason=reason, at_wall=incident.closed_wall, evidence=())
+    end = incident.timeline[-1]
+    notice = replace(
+        alert,
+        level=Level.UP,
+        reason=end.reason,
+        stored_meaning=end.meaning,
+        at_wall=incident.closed_wall,
+        evidence=(),
+    )
     service = settings.services.get(incident.service)
     if leaves_warning(incident):
         peer = outgoing.seen_by.get(incident.service, settings.me)
-        seen = Evidence(peer=peer, opinion=Opinion.DEGRADED, text=reason)
+        seen = Evidence(peer=peer, opinion=Opinion.DEGRADED, text=end.reason)
         return replace(notice, level=Level.DEGRADED, evidence=(seen,))
     if service is None or outgoing.is_confirmed:
         return notice
     seen = Evidence(peer=outgoing.seen_by.get(service.name, settings.me), opinion=Opinion.UP)
-    return replace(notice, reason=f"1 of {len(service.voters)} peers see it up", evidence=(seen,))
+    reason = f"1 of {len(service.voters)} peers see it up"
+    return replace(notice, reason=reason, stored_meaning=VOTE_COUNT, evidence=(seen,))

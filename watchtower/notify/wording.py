@@ -20,6 +20,7 @@ from watchtower.core.alerting.incidents import Ending
 from watchtower.core.dependencies.causes import AffectedServices
 from watchtower.core.dependencies.risk import Threat
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local, with_more
+from watchtower.core.meanings import CloseCause, Meaning, StatusCause
 from watchtower.core.model import (
     DRILL_PREFIX,
     EVIDENCE_TEXT_MAX,
@@ -32,7 +33,6 @@ from watchtower.core.model import (
     Opinion,
     finding_of,
 )
-from watchtower.core.phrases import CloseCause, close_cause
 from watchtower.core.probing import health
 from watchtower.core.probing.route53 import Finding
 from watchtower.core.records.certificates import certificate_title, is_certificate
@@ -79,8 +79,6 @@ ADDRESS_MAX: Final = 120
 AFFECTS_MAX: Final = 100
 """The maximum length of the list of affected services above the button."""
 NOBODY: Final = "Nobody has acknowledged it."
-UNKNOWN_ENDING: Final = "it no longer fires"
-"""The reason for the end of a posted alert that may have been resolved or have expired."""
 _ALERT_LINK_KINDS: Final = {
     "Runbook": LinkKind.RUNBOOK,
     "Dashboard": LinkKind.DASHBOARD,
@@ -153,13 +151,13 @@ def is_service(subject: str) -> bool:
     return subject != CLUSTER_SUBJECT and "/" not in subject
 
 
-def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
-    """The state and phrase for an incident closed for `reason`. A removed service has not recovered."""
-    if reason == UNKNOWN_ENDING:
+def ending(subject: str, cause: CloseCause, settings: Settings) -> tuple[str, str]:
+    """The state and phrase for an incident that was closed. A removed service has not recovered."""
+    if cause is CloseCause.UNKNOWN:
         return "ENDED", "has ended"
-    if close_cause(reason) is CloseCause.BEHIND_LOGIN:
+    if cause is CloseCause.BEHIND_LOGIN:
         return "CLOSED", "is behind a login"
-    how = Ending.of(reason)
+    how = Ending.of(cause)
     if how is Ending.CLOSED and subject in settings.services:  # resumed since, or of another kind now
         return "CLOSED", "has been reconfigured"
     if is_posted(subject) and how is not Ending.CLOSED:
@@ -250,19 +248,18 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
     return next(text for text in texts if short_reason(text) == most_common)
 
 
-def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str) -> str:
+def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str, meaning: Meaning) -> str:
     """What the peers saw, or else `reason`, except for a probed service, where it only counts votes."""
     if seen := cause(evidence):
-        return seen + last_report(subject, reason)
+        return seen + last_report(subject, meaning)
     return "" if evidence and is_service(subject) else clean(reason, LINE_MAX)
 
 
-def last_report(subject: str, reason: str) -> str:
-    """The clause of `reason` in which a failing peer names its own problem, which no probe shows; or ""."""
-    problem = phrases.last_reported(reason)
-    if problem is None or not subject.startswith(PEER_PREFIX):
+def last_report(subject: str, meaning: Meaning) -> str:
+    """The clause of a reason in which a failing peer names its own problem, which no probe shows; or ""."""
+    if meaning.status is not StatusCause.PEER_PROBLEM or not subject.startswith(PEER_PREFIX):
         return ""
-    return phrases.LAST_REPORTED + clean(problem, LINE_MAX)
+    return phrases.LAST_REPORTED + clean(meaning.detail, LINE_MAX)
 
 
 def headline_cause(evidence: tuple[Evidence, ...], text: str) -> str:
@@ -311,7 +308,7 @@ def still_muted(why: Muted) -> str:
 
 def unconfirmed(notice: Notice, *, is_alone: bool = False) -> str:
     """The mark of a status that one peer reports alone, or for which too few named peers were left; or ""."""
-    has_too_few_peers = bool(notice.evidence) and phrases.is_unconfirmed(notice.reason)
+    has_too_few_peers = bool(notice.evidence) and notice.meaning.is_unconfirmed
     return MARK if is_alone or has_too_few_peers else ""
 
 

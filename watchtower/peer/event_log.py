@@ -97,7 +97,7 @@ def _cause(incident: Incident) -> str:
 def _end(incident: Incident, subject: str, *, is_drill: bool) -> str:
     lasted = span(round(max(0.0, incident.closed_wall - incident.since_wall)))
     reason = incident.timeline[-1].reason
-    if is_drill or Ending.of(reason) is Ending.CLOSED:
+    if is_drill or Ending.of(incident.close_cause) is Ending.CLOSED:
         return f"closed: {subject} {reason}, after {lasted}"
     return f"resolved: {subject} up after {lasted}"
 

@@ -20,8 +20,9 @@ from support.web.world import NOW, World, ask, world
 from watchtower.core.formatting import utc
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
-from watchtower.core.ledger.incidents import OUTAGE_ENDED, noted
+from watchtower.core.ledger.incidents import noted
 from watchtower.core.model import Incident, Level, NoticeKind, ServiceRow
+from watchtower.core.phrases import OUTAGE_ENDED
 from watchtower.core.schema.parts import Need
 from watchtower.web.api.status import status_doc
 

@@ -339,8 +339,8 @@ def _has_settled(incident: Incident, item: Notification) -> bool:
 def _update_kind(context: Context, incident: Incident, item: Notification) -> NoticeKind:
     if _has_settled(incident, item):
         return NoticeKind.SETTLED
-    reason = context.view.held_verdicts[incident.service].verdict.reason
-    is_better = incident.service == CLUSTER_SUBJECT and unknown.is_healthy_again(reason, item.notice.reason)
+    current = context.view.held_verdicts[incident.service].verdict.meaning
+    is_better = incident.service == CLUSTER_SUBJECT and unknown.is_healthy_again(current, item.notice.meaning)
     return NoticeKind.CHANGED if is_better else NoticeKind.WORSENED
 
 
@@ -362,9 +362,9 @@ def _has_grown(context: Context, incident: Incident, item: Notification) -> bool
     verdict = context.view.held_verdicts[incident.service].verdict
     if incident.service != CLUSTER_SUBJECT or verdict.level is not incident.level:
         return False
-    if unknown.has_become_unhealthy(verdict, item.notice.reason, context.now.wall):
+    if unknown.has_become_unhealthy(verdict, item.notice.meaning, context.now.wall):
         return True
-    return unknown.needs_update(verdict.reason, item.notice.reason, context.now.wall - item.created_wall)
+    return unknown.needs_update(verdict.meaning, item.notice.meaning, context.now.wall - item.created_wall)
 
 
 def channels_to_update(context: Context, incident: Incident, items: list[Notification]) -> tuple[str, ...]:
@@ -406,7 +406,8 @@ def enqueued(
         return
     notice = groups.with_group(context, incident, channel, notice_of(context, incident, step))
     if note:
-        notice = replace(notice, reason=f"{notice.reason}; {note}")
+        meaning = notice.meaning.extended().stored(state.gate)
+        notice = replace(notice, reason=f"{notice.reason}; {note}", stored_meaning=meaning)
     notice = pagers.with_page(context, incident, channel, kind, notice)
     draft = Draft(id=id_, channel=channel, kind=kind, sender=state.lease.holder, notice=notice)
     yield context.enqueue(incident.number, draft)

@@ -26,6 +26,7 @@ from watchtower.core.model import (
     Problem,
     Severity,
     State,
+    Verdict,
     Vote,
     finding_of,
 )
@@ -159,8 +160,10 @@ def severity_now(context: Context, subject: str, level: Level) -> Severity:
     return severity(subject, level, context.settings)
 
 
-def notice(context: Context, subject: str, level: Level, reason: str, since_wall: float) -> Notice:
-    """A notice about `subject` with the current votes as evidence."""
+def notice(
+    context: Context, subject: str, level: Level, why: Verdict | Incident, since_wall: float
+) -> Notice:
+    """A notice about `subject` with the reason of `why`, and the current votes as evidence."""
     service = context.settings.services.get(subject)
     seen: tuple[Evidence, ...] = ()
     if service is not None:
@@ -169,7 +172,8 @@ def notice(context: Context, subject: str, level: Level, reason: str, since_wall
         seen = certificates.evidence(context.state, subject, context.now.wall)
     return Notice(
         level=level,
-        reason=reason,
+        reason=why.reason,
+        stored_meaning=why.meaning.stored(context.state.gate),
         since_wall=since_wall or context.now.wall,
         at_wall=context.now.wall,
         evidence=seen,
@@ -196,10 +200,9 @@ def notice_of(context: Context, incident: Incident, step: int = 0) -> Notice:
     They do not for a moment after a revision or a restart.
     """
     held = context.view.held_verdicts.get(incident.service)
-    current = notice(context, incident.service, incident.level, incident.reason, incident.since_wall)
-    if held is not None and held.verdict.level is incident.level:
-        current = replace(current, reason=held.verdict.reason)
-    elif incident.evidence:
+    verdict = held.verdict if held is not None and held.verdict.level is incident.level else None
+    current = notice(context, incident.service, incident.level, verdict or incident, incident.since_wall)
+    if verdict is None and incident.evidence:
         current = replace(current, evidence=incident.evidence)
     return with_problem(replace(current, severity=incident.severity, step=step), incident.problem)
 

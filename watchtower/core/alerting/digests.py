@@ -29,6 +29,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part, lanes
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT
 from watchtower.core.ledger.pagers import Pages, is_shared
+from watchtower.core.meanings import PLAIN, Meaning, SummaryCause
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -200,13 +201,14 @@ def _halves(context: Context, channel: ChannelState, digest: Notification) -> tu
     members = outbox.worth_sending(state, digest)
     all_lanes = list(dict.fromkeys(item.lane for item in members))
     middle = len(all_lanes) // 2
+    meaning = Meaning(summary_cause=SummaryCause.SPLIT).stored(state.gate)
     parts = []
     for number, half in enumerate((set(all_lanes[:middle]), set(all_lanes[middle:]))):
         alerts = [item for item in members if item.lane in half]
         identifier = outbox.notification_id(
             state, DIGEST_SUBJECT, NoticeKind.DIGEST, f"{digest.id}.{number}", channel.name
         )
-        notice = replace(_notice(context, channel, alerts), reason=phrases.SPLIT)
+        notice = replace(_notice(context, channel, alerts), reason=phrases.SPLIT, stored_meaning=meaning)
         draft = _draft(state, channel, identifier, notice, page)
         parts.append(replace(draft, members=tuple(item.id for item in alerts)))
     return tuple(parts)
@@ -370,6 +372,7 @@ def _notice(context: Context, channel: ChannelState, alerts: list[Notification])
     return Notice(
         level=min((item.notice.level for item in alerts), key=_LEVELS.index),
         reason=f"grouped: {reason}",
+        stored_meaning=PLAIN.stored(context.state.gate),
         since_wall=min(item.notice.since_wall for item in alerts),
         at_wall=context.now.wall,
         severity=min((item.notice.severity for item in alerts), key=lambda severity: severity.rank),

@@ -22,6 +22,7 @@ from watchtower.core.dependencies import causes
 from watchtower.core.history.downtime import last_period
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
+from watchtower.core.meanings import CloseCause
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
     Incident,
@@ -32,7 +33,6 @@ from watchtower.core.model import (
     ResultKind,
     Vote,
 )
-from watchtower.core.phrases import CloseCause
 from watchtower.core.rules import placement
 from watchtower.core.schema.graph import names_in
 from watchtower.core.schema.parts import Need

@@ -30,6 +30,7 @@ from watchtower.core.alerting.context import (
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
+from watchtower.core.meanings import CloseCause, Meaning
 from watchtower.core.model import (
     DRILL_PREFIX,
     Course,
@@ -41,10 +42,10 @@ from watchtower.core.model import (
     NoticeKind,
     Notification,
     Problem,
+    Verdict,
     finding_of,
     trouble_text,
 )
-from watchtower.core.phrases import CloseCause
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import placement
 from watchtower.core.rules.chaos_builtin import is_catching_up
@@ -71,10 +72,10 @@ class Ending(StrEnum):
     CLOSED = "closed"
 
     @classmethod
-    def of(cls, reason: str) -> Ending:
-        """The ending of an incident that was closed for `reason`."""
-        match phrases.close_cause(reason):
-            case CloseCause.RECOVERED:
+    def of(cls, cause: CloseCause) -> Ending:
+        """The ending of an incident that was closed for that cause."""
+        match cause:
+            case CloseCause.RECOVERED | CloseCause.UNKNOWN:
                 return cls.RESOLVED
             case CloseCause.EXPIRED | CloseCause.EXPIRED_AFTER_FLAPPING:
                 return cls.EXPIRED
@@ -88,7 +89,7 @@ def ending_of(incident: Incident) -> Ending | None:
         return None
     if incident.service.startswith(DRILL_PREFIX) and not incident.ack:
         return Ending.EXPIRED
-    return Ending.of(incident.timeline[-1].reason if incident.timeline else "")
+    return Ending.of(incident.close_cause)
 
 
 def transitions(context: Context) -> Iterator[Command]:
@@ -186,7 +187,12 @@ def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_st
 def _adoption(context: Context, incident: Incident) -> Shift:
     """Give an incident of an earlier command version its course, and change nothing else."""
     course = problems.adopted(context, incident)
-    content = replace(notice_of(context, incident), reason=incident.reason, evidence=incident.evidence)
+    content = replace(
+        notice_of(context, incident),
+        reason=incident.reason,
+        stored_meaning=incident.stored_meaning,
+        evidence=incident.evidence,
+    )
     problem = course.outage or course.warning
     return replace(
         _shift_to(context, incident, content),
@@ -202,14 +208,15 @@ def _end(
     """End the incident's `problem`, and with it the incident unless a warning remains."""
     unsent = _held_alerts(context, incident)
     if status.level is Level.UP:
-        reason = f"no longer flapping: {held.verdict.reason}" if incident.is_flapping else held.verdict.reason
-        return replace(_close(context, incident, reason, problem), unsent=unsent or UNSET)
+        verdict = _after_flapping(held.verdict) if incident.is_flapping else held.verdict
+        return replace(_close(context, incident, verdict, problem), unsent=unsent or UNSET)
     shift = _shift_course(
         context, incident, status, problems.after_outage(context, incident, problem, status)
     )
     content = Notice(
         level=shift.level,
         reason=shift.reason,
+        stored_meaning=shift.meaning,
         since_wall=incident.since_wall,
         at_wall=shift.at_wall,
         severity=problem.severity,
@@ -296,7 +303,7 @@ def _kind_of_news(old: Problem, new: Problem) -> NoticeKind | None:
 
 def _of_move(context: Context, incident: Incident, held: HeldVerdict, move: Move) -> Command | None:
     if move is Move.RESOLVED:
-        close = _close(context, incident, held.verdict.reason)
+        close = _close(context, incident, held.verdict)
         return replace(close, unsent=_held_alerts(context, incident) or UNSET)
     if move is Move.WORSENED:
         return _shift(context, incident, held, NoticeKind.WORSENED)
@@ -332,10 +339,10 @@ def _has_other_finding(context: Context, incident: Incident, held: HeldVerdict) 
 
 def _is_confirmed_now(context: Context, incident: Incident, held: HeldVerdict) -> bool:
     """True if a named peer has returned, and agrees with the unconfirmed status. That needs no message."""
-    if context.state.gate < PLACEMENT_SINCE or not phrases.is_unconfirmed(incident.reason):
+    if context.state.gate < PLACEMENT_SINCE or not incident.meaning.is_unconfirmed:
         return False
     is_same = held.verdict.level is incident.level and bool(held.verdict.counts)
-    return is_same and not phrases.is_unconfirmed(held.verdict.reason)
+    return is_same and not held.verdict.meaning.is_unconfirmed
 
 
 def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Command | None:
@@ -345,9 +352,17 @@ def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Com
     if not flapping.has_settled(context, incident):
         return None if held.level is incident.level else _shift(context, incident, held)
     if held.level is Level.UP:
-        return _close(context, incident, f"no longer flapping: {held.verdict.reason}")
+        return _close(context, incident, _after_flapping(held.verdict))
     kind = NoticeKind.SETTLED if flapping.is_flapping_announced(context, incident) else None
     return _shift(context, replace(incident, is_flapping=False), held, kind)
+
+
+def _after_flapping(verdict: Verdict) -> Verdict:
+    """The status with which a flapping incident is closed."""
+    meaning = verdict.meaning.extended()
+    if meaning.close_cause is CloseCause.EXPIRED:
+        meaning = replace(meaning, close_cause=CloseCause.EXPIRED_AFTER_FLAPPING)
+    return replace(verdict, reason=f"no longer flapping: {verdict.reason}", meaning=meaning)
 
 
 def _is_stable(subject: str, held: HeldVerdict, now: Instant) -> bool:
@@ -378,12 +393,13 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
     if since_wall and subject in context.settings.services:
         # A vote may be left over from the previous incident, which covers the time until its recovery.
         since_wall = max(since_wall, evaluate.recovered_wall(state, subject, context.now))
-    content = notice(context, subject, held.level, verdict.reason, since_wall)
+    content = notice(context, subject, held.level, verdict, since_wall)
     incident = Incident(
         number=state.last_incident + 1,
         service=subject,
         level=held.level,
         reason=verdict.reason,
+        stored_meaning=content.stored_meaning,
         since_wall=content.since_wall,
         opened_wall=context.now.wall,
         severity=content.severity,
@@ -411,6 +427,7 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         incident=state.service(subject).incident,
         level=held.level,
         reason=verdict.reason,
+        meaning=content.stored_meaning,
         at_wall=context.now.wall,
         since_wall=content.since_wall,
         evidence=content.evidence,
@@ -425,7 +442,7 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
 
 def _shift(context: Context, incident: Incident, held: HeldVerdict, kind: NoticeKind | None = None) -> Shift:
     """Move the incident to the status of `held`, with notifications of `kind` if one is given."""
-    content = notice(context, incident.service, held.level, held.verdict.reason, incident.since_wall)
+    content = notice(context, incident.service, held.level, held.verdict, incident.since_wall)
     shifted = replace(incident, level=held.level, severity=content.severity)
     drafts = _shift_drafts(context, shifted, kind, content) if kind else ()
     return replace(_shift_to(context, incident, content), drafts=drafts)
@@ -441,6 +458,7 @@ def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
         incident=incident.number,
         level=content.level,
         reason=content.reason,
+        meaning=content.stored_meaning,
         at_wall=context.now.wall,
         evidence=content.evidence,
         policy_rev=state.policy_rev,
@@ -476,9 +494,9 @@ def _drafts(
     *,
     channels: tuple[str, ...],
 ) -> tuple[Draft, ...]:
-    """One draft per channel. The command carries the evidence only once, so that many drafts fit."""
+    """One draft per channel. The command carries evidence and meaning only once, so that many fit."""
     state = context.state
-    content = replace(content, evidence=())
+    content = replace(content, evidence=(), stored_meaning=UNSET)
     return tuple(
         Draft(
             id=outbox.notification_id(state, incident.service, kind, number, channel),
@@ -493,10 +511,10 @@ def _drafts(
     )
 
 
-def _close(context: Context, incident: Incident, reason: str, problem: Problem | None = None) -> Close:
+def _close(context: Context, incident: Incident, verdict: Verdict, problem: Problem | None = None) -> Close:
     """Close the incident. `problem` is its own, as of this pass."""
     state = context.state
-    content = notice(context, incident.service, Level.UP, reason, incident.since_wall)
+    content = notice(context, incident.service, Level.UP, verdict, incident.since_wall)
     content = replace(content, severity=incidents.worst_of(incident).severity)
     problem = problem or incident.problem
     if (
@@ -512,7 +530,8 @@ def _close(context: Context, incident: Incident, reason: str, problem: Problem |
         service=incident.service,
         rev=state.rev(incident.service),
         incident=incident.number,
-        reason=reason,
+        reason=verdict.reason,
+        meaning=content.stored_meaning,
         at_wall=context.now.wall,
         policy_rev=state.policy_rev,
         notice=content if context.settings.alerting.resolved else None,
@@ -542,7 +561,12 @@ def _held_alerts(context: Context, incident: Incident) -> tuple[Draft, ...]:
     )
     content = notice_of(context, incident)
     number = announce.number_of(incident)
-    return _drafts(context, incident, NoticeKind.FIRING, number, content, channels=due)
+    drafts = _drafts(context, incident, NoticeKind.FIRING, number, content, channels=due)
+    # The command that carries them has the meaning of the end.
+    return tuple(
+        replace(draft, notice=replace(draft.notice, stored_meaning=content.stored_meaning))
+        for draft in drafts
+    )
 
 
 def _channels_without_recovery(
@@ -565,12 +589,21 @@ def orphans(context: Context) -> Iterator[Command]:
             yield _close(context, incident, why)
 
 
-def orphan_reason(context: Context, incident: Incident) -> str:
-    """Why the configuration ends this open incident, or ""."""
+def orphan_reason(context: Context, incident: Incident) -> Verdict | None:
+    """Why the configuration ends this open incident, if it does."""
     held = context.view.held_verdicts.get(incident.service)
+    if held is None and incident.service in context.settings.paused:
+        return _closing(phrases.PAUSED, CloseCause.PAUSED)
     if held is None:
-        return phrases.PAUSED if incident.service in context.settings.paused else phrases.GONE
-    return phrases.BEHIND_LOGIN if unknown.stays_behind_login(held) else _kind_change(context, incident)
+        return _closing(phrases.GONE, CloseCause.REMOVED)
+    if unknown.stays_behind_login(held):
+        return _closing(phrases.BEHIND_LOGIN, CloseCause.BEHIND_LOGIN)
+    reason = _kind_change(context, incident)
+    return _closing(reason, CloseCause.REPLACED) if reason else None
+
+
+def _closing(reason: str, cause: CloseCause) -> Verdict:
+    return Verdict(level=None, reason=reason, meaning=Meaning(close_cause=cause))
 
 
 def _kind_change(context: Context, incident: Incident) -> str:

@@ -15,6 +15,7 @@ from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, is_full, narrowed, per_pass
 from watchtower.core.commands import Command, Draft, Enqueue
 from watchtower.core.ledger import outbox
+from watchtower.core.meanings import Meaning, SummaryCause
 from watchtower.core.model import (
     DRILL_PREFIX,
     Level,
@@ -185,11 +186,13 @@ def _summary(
     has_failed = all(item.channel == channel for item in new) and (
         any(item.failures for item in new) or _is_failing(state, channel)
     )
-    earlier_cause = phrases.summary_cause(replaced.notice.reason) if replaced else None
-    was_busy = not has_failed or earlier_cause is phrases.SummaryCause.CHANNEL_BUSY
+    earlier_cause = replaced.notice.meaning.summary_cause if replaced else None
+    was_busy = not has_failed or earlier_cause is SummaryCause.CHANNEL_BUSY
+    cause = SummaryCause.CHANNEL_BUSY if was_busy else SummaryCause.CHANNEL_FAILED
     notice = Notice(
         level=Level.UP,
         reason=phrases.WAS_BUSY if was_busy else phrases.DID_NOT_WORK,
+        stored_meaning=Meaning(summary_cause=cause).stored(state.gate),
         since_wall=(replaced or missed[0]).notice.since_wall,
         at_wall=now_wall,
         severity=Severity.INFO,

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import incidents, outbox
+from watchtower.core.meanings import Meaning, StepKind
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, State
 
 WAIT_S: Final = 120.0
@@ -28,9 +29,13 @@ def marked(state: State, at_wall: float) -> State:
     """
     # This host's clock may be behind those that have dated the deliveries.
     at_wall = max([at_wall, *(item.settled_wall for item in state.notifications.values())])
+    meaning = Meaning(step=StepKind.RESTORED).stored(state.gate)
     changed = {
         number: incidents.noted(
-            incidents.with_muting(replace(one, grouped=None), one.muted, at_wall), at_wall, phrases.RESTORED
+            incidents.with_muting(replace(one, grouped=None), one.muted, at_wall),
+            at_wall,
+            phrases.RESTORED,
+            meaning,
         )
         for number, one in state.incidents.items()
         if one.is_open and not one.service.startswith(DRILL_PREFIX)
@@ -80,6 +85,4 @@ def wait_s(context: Context, incident: Incident) -> float:
 
 
 def _restored_wall(incident: Incident) -> float:
-    return next(
-        (step.at_wall for step in reversed(incident.timeline) if phrases.is_restore(step.reason)), 0.0
-    )
+    return next((step.at_wall for step in reversed(incident.timeline) if step.kind is StepKind.RESTORED), 0.0)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Final
 
-from watchtower.core import phrases
+from watchtower.core.meanings import CloseCause
 from watchtower.core.model import Level, Opinion
 from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
@@ -42,9 +42,7 @@ class ServiceHealth:
         snap = self.snap
         service, incident = snap.settings.services[name], snap.state.open_incident(name)
         is_confirmed = (
-            incident is not None
-            and incident.level is Level.DOWN
-            and not phrases.is_unconfirmed(incident.reason)
+            incident is not None and incident.level is Level.DOWN and not incident.meaning.is_unconfirmed
         )
         level, reason = (None, self.why_unknown) if self.why_unknown else _verdict(snap, service)
         # After a rename, the old name's incident ends before the new name has a status.
@@ -65,7 +63,7 @@ class ServiceHealth:
             for incident in self.snap.state.incidents.values()
             if incident.level is Level.DOWN
             if incident.is_open
-            or (incident.closed_wall > since_wall and incident.close_cause is phrases.CloseCause.REMOVED)
+            or (incident.closed_wall > since_wall and incident.close_cause is CloseCause.REMOVED)
         )
 
 
@@ -75,7 +73,7 @@ def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
     verdict = held.verdict
     if verdict.level is Level.PARTIAL and not verdict.counts.get(Opinion.UP):
         return None, verdict.reason
-    if verdict.level is Level.DOWN and phrases.is_unconfirmed(verdict.reason):
+    if verdict.level is Level.DOWN and verdict.meaning.is_unconfirmed:
         return None, verdict.reason
     return verdict.level, verdict.reason
 

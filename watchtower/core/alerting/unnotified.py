@@ -13,12 +13,12 @@ from typing import Final
 
 from msgspec import UNSET, Struct
 
-from watchtower.core import indexes, phrases
+from watchtower.core import indexes
 from watchtower.core.history.archive import NOTIFICATIONS_AT_EACH_END, Archive
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import TIMELINE_KEPT
+from watchtower.core.meanings import StepKind
 from watchtower.core.model import Arrival, Incident, Level, MuteReason, Notification, Stage, State
-from watchtower.core.phrases import StepKind
 
 MUTED_WITHIN_S: Final = 1.0
 """A change of status and the muting that goes with it are two entries, at most this far apart."""
@@ -95,7 +95,9 @@ class Deliveries:
             return None  # its alert is on its way
         why, reason = found or (Why.ENDED, "it ended before its alert was sent")
         lead = "nobody was notified of the outage" if of_outage else "nobody was notified"
-        if _why(reason) is Why.SUPPRESSED:  # the alert of its cause may have named it
+        # An incident is grouped under its cause also while that is silenced or in maintenance.
+        is_of_cause = incident.muted and incident.muted.is_grouped and reason == incident.muted.text
+        if why is Why.SUPPRESSED or is_of_cause:  # the alert of its cause may have named it
             lead = "no alert for the outage" if of_outage else "no alert of its own"
         elif any(map(self._may_be_in_pruned_summary, items)):
             lead = "no alert for the outage" if of_outage else "no alert was sent"
@@ -112,7 +114,7 @@ def _was_always_muted(incident: Incident, *, of_outage: bool) -> bool:
     may_be_pruned = incident.course is UNSET or bool(incident.course.ended)
     if len(incident.timeline) >= TIMELINE_KEPT:  # as after a night of flapping in a silence
         return incident.muted is not None and not may_be_pruned
-    unmuted_s = sum(length_s for text, length_s in _periods(incident, of_outage=of_outage) if not text)
+    unmuted_s = sum(length_s for muting, length_s in _periods(incident, of_outage=of_outage) if not muting)
     is_brief = unmuted_s <= (MUTED_WITHIN_S if may_be_pruned else UNMUTED_MAX_S)
     return is_brief and _last_muting(incident, of_outage=of_outage) is not None
 
@@ -128,14 +130,16 @@ def _may_have_arrived(message: Notification) -> bool:
     return message.stage in (Stage.DELIVERED, Stage.DIGESTED) or message.arrival is not Arrival.NO
 
 
-def _periods(incident: Incident, *, of_outage: bool) -> Iterator[tuple[str, float]]:
-    """The periods in which it failed, or was down: why it was muted, or "", and for how long."""
-    text = ""
+def _periods(incident: Incident, *, of_outage: bool) -> Iterator[tuple[Unnotified | None, float]]:
+    """The periods in which it failed, or was down: why it was muted, if it was, and for how long."""
+    muting = None
     for step, following in pairwise((*incident.timeline, *incident.timeline[-1:])):
-        if step.kind in (StepKind.MUTED, StepKind.UNMUTED):
-            text = phrases.step_detail(step.reason) if step.kind is StepKind.MUTED else ""
+        if step.kind is StepKind.MUTED:
+            muting = Unnotified(Why(step.meaning.mute_reason), step.meaning.detail)
+        elif step.kind is StepKind.UNMUTED:
+            muting = None
         if step.level is Level.DOWN if of_outage else step.level is not Level.UP:
-            yield text, max(0.0, following.at_wall - step.at_wall)
+            yield muting, max(0.0, following.at_wall - step.at_wall)
 
 
 def _last_muting(incident: Incident, *, of_outage: bool) -> tuple[Why, str] | None:
@@ -144,15 +148,11 @@ def _last_muting(incident: Incident, *, of_outage: bool) -> tuple[Why, str] | No
     if muted and muted.why is not MuteReason.HELD and not of_outage:
         why, text = Why(muted.why), muted.text
     else:
-        texts = [text for text, _ in _periods(incident, of_outage=of_outage) if text]
-        if not texts:
+        mutings = [muting for muting, _ in _periods(incident, of_outage=of_outage) if muting]
+        if not mutings:
             return None
-        text = next((one for one in reversed(texts) if _why(one) is not Why.HELD), texts[-1])
-        why = _why(text)
+        last = next((muting for muting in reversed(mutings) if muting.why is not Why.HELD), mutings[-1])
+        why, text = last.why, last.text
     if why is Why.HELD and not incident.is_open:
         return why, "it ended while its alert waited for a possible cause"
     return why, f"no route to a channel ({text})" if why is Why.UNROUTED else text
-
-
-def _why(text: str) -> Why:
-    return Why(phrases.mute_reason(text))

@@ -12,6 +12,7 @@ from watchtower.core import commands as c
 from watchtower.core import indexes, phrases
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.peers import DONE, Applied, refuse
+from watchtower.core.meanings import Meaning, StepKind
 from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
@@ -121,11 +122,15 @@ def _shortened(ack: Acknowledgement) -> Acknowledgement:
 def _with_ack(
     state: State, wanted: Iterable[Incident], ack: Acknowledgement | None, by: str, at_wall: float
 ) -> State:
-    line = phrases.ACKNOWLEDGED + ack.by if ack else phrases.WITHDRAWN + by[:AUTHOR_MAX]
-    note = f": {ack.note}" if ack and ack.note else ""
+    if ack:
+        line = phrases.ACKNOWLEDGED + ack.by + (f": {ack.note}" if ack.note else "")
+        meaning = Meaning(step=StepKind.ACKNOWLEDGED)
+    else:
+        line = phrases.WITHDRAWN + by[:AUTHOR_MAX]
+        meaning = Meaning(step=StepKind.WITHDRAWN, detail=by[:AUTHOR_MAX])
     rows, drill = Table(state.incidents), state.drill
     for incident in wanted:
-        noted = incidents.noted(incident, at_wall, line + note)
+        noted = incidents.noted(incident, at_wall, line, meaning.stored(state.gate))
         rows[incident.number] = (
             replace(noted, ack=ack, ack_end=UNSET) if ack else incidents.unacknowledged(noted)
         )

@@ -156,5 +156,5 @@ def _mute(transaction: Transaction, command: c.Mute) -> str:
         return "no such open incident"
     if incident.muted == command.muted:
         return "it is so already"
-    transaction.put_incident(incidents.muted(incident, command))
+    transaction.put_incident(incidents.muted(incident, command, transaction.state.gate))
     return ""

@@ -10,9 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
-from watchtower.core import indexes, phrases
+from watchtower.core import indexes
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT, enqueue, is_waiting, worth_sending
 from watchtower.core.ledger.peers import DONE, Applied, refuse
+from watchtower.core.meanings import SummaryCause
 from watchtower.core.model import NoticeKind, Notification, Stage, State
 from watchtower.core.versions import DIGEST_SPLITS_SINCE, PARTIAL_DIGESTS_SINCE, TOGETHER_SINCE
 
@@ -103,7 +104,7 @@ def can_split(state: State, item: Notification) -> bool:
 
 def is_part(digest: Notification) -> bool:
     """True if the digest comes from a split. Nothing may join it, as that could overtake a newer digest."""
-    return phrases.summary_cause(digest.notice.reason) is phrases.SummaryCause.SPLIT
+    return digest.notice.meaning.summary_cause is SummaryCause.SPLIT
 
 
 def split(state: State, command: c.Split) -> Applied:
@@ -117,12 +118,8 @@ def split(state: State, command: c.Split) -> Applied:
     part_of = {name: part.id for part in parts for name in part.members}
     is_divided = len({(one.lane, part_of[one.id]) for one in members}) > len(lanes(state, digest))
     are_new = len(set(part_of.values()) - state.notifications.keys()) == len(parts)
-    kinds = {(part.kind, part.channel, phrases.summary_cause(part.notice.reason)) for part in parts}
-    if (
-        is_divided
-        or not are_new
-        or kinds != {(NoticeKind.DIGEST, digest.channel, phrases.SummaryCause.SPLIT)}
-    ):
+    kinds = {(part.kind, part.channel, part.notice.meaning.summary_cause) for part in parts}
+    if is_divided or not are_new or kinds != {(NoticeKind.DIGEST, digest.channel, SummaryCause.SPLIT)}:
         return state, refuse("the parts must be new digests of its channel, with whole lanes")
     state = enqueue(state, 0, DIGEST_SUBJECT, parts, digest.created_wall)
     rows = indexes.writable(state.notifications)

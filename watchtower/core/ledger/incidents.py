@@ -9,13 +9,14 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, OutageEnd, Shift
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
+from watchtower.core.meanings import Meaning, StepKind
 from watchtower.core.model import (
     AUTHOR_MAX,
     NOTES_MAX,
@@ -37,7 +38,6 @@ from watchtower.core.model import (
     Worst,
     finding_of,
 )
-from watchtower.core.phrases import StepKind
 from watchtower.core.versions import (
     ARCHIVE_NOTES_SINCE,
     LATER_ACKS_SINCE,
@@ -48,7 +48,6 @@ from watchtower.core.versions import (
 
 TIMELINE_KEPT: Final = 50
 TURNS_KEPT: Final = 60
-OUTAGE_ENDED: Final = "the outage has ended"
 ALTERNATIONS: Final = 3
 ALTERNATIONS_WITHIN_S: Final = 6 * 3_600.0
 """An incident alternates if it changes to the same finding ALTERNATIONS times within this time."""
@@ -97,10 +96,10 @@ def open_incident(transaction: Transaction, command: Open) -> None:
         service=command.service,
         level=command.level,
         reason=command.reason,
+        stored_meaning=command.meaning,
         since_wall=command.since_wall,
         opened_wall=command.at_wall,
         evidence=command.evidence,
-        timeline=(Step(at_wall=command.at_wall, level=command.level, reason=command.reason),),
         severity=command.severity,
         muted=command.muted,
         grouped=_grouped(None, command.muted, command.at_wall),
@@ -108,8 +107,9 @@ def open_incident(transaction: Transaction, command: Open) -> None:
         alert=(state.alerts or {}).get(command.service, UNSET),
         course=command.course,
     )
+    incident = noted(incident, command.at_wall, command.reason, command.meaning)
     if command.muted is not None:
-        incident = noted(incident, command.at_wall, phrases.MUTED + command.muted.text)
+        incident = _noted_muting(incident, command.muted, command.at_wall, state.gate)
     row = replace(
         _with_status_change(state.service(command.service), command.at_wall), incident=number, open=True
     )
@@ -150,6 +150,7 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
         incident,
         level=command.level,
         reason=command.reason,
+        stored_meaning=command.meaning,
         evidence=command.evidence,
         severity=command.severity,
         is_flapping=command.is_flapping,
@@ -160,7 +161,9 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
     has_line = is_other or (incident.level, incident.reason) != (changed.level, changed.reason)
     before, after = incident.course, command.course
     if not (before and after):
-        changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
+        changed = noted(
+            changed, command.at_wall, command.reason, command.meaning, finding if is_other else ""
+        )
         is_worse = move(incident.level, changed.level) is Move.WORSENED
         return unacknowledged(changed) if is_worse or _has_new_finding(incident, changed) else changed
 
@@ -171,11 +174,14 @@ def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
     warning_ack = incident.warning_ack.ack if incident.warning_ack else incident.ack
     is_warning_worse = _is_worse(before.warning, after.warning, warning_ack)
     if has_line or begins_outage or is_outage_worse or is_warning_worse:
-        changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
+        changed = noted(
+            changed, command.at_wall, command.reason, command.meaning, finding if is_other else ""
+        )
     if begins_outage:
         return _at_outage(changed)
     if command.end:
-        changed = _after_outage(noted(changed, command.at_wall, OUTAGE_ENDED))
+        meaning = Meaning(step=StepKind.OUTAGE_ENDED).stored(gate)
+        changed = _after_outage(noted(changed, command.at_wall, phrases.OUTAGE_ENDED, meaning))
     if is_warning_worse and changed.warning_ack and warning_ack:
         changed = replace(changed, warning_ack=WarningAck(ack=None, end=changed.timeline[-1]))
     is_worse = is_outage_worse if after.outage else is_warning_worse
@@ -287,7 +293,11 @@ def is_outage(level: Level, severity: Severity) -> bool:
 def worst_of(incident: Incident) -> Worst:
     """The incident at its worst so far."""
     return incident.worst or Worst(
-        level=incident.level, reason=incident.reason, evidence=incident.evidence, severity=incident.severity
+        level=incident.level,
+        reason=incident.reason,
+        stored_meaning=incident.stored_meaning,
+        evidence=incident.evidence,
+        severity=incident.severity,
     )
 
 
@@ -312,10 +322,22 @@ def alternated_wall(incident: Incident) -> float | None:
     return walls[-1]
 
 
-def muted(incident: Incident, command: Mute) -> Incident:
+def muted(incident: Incident, command: Mute, gate: int) -> Incident:
     """Mute or unmute an incident and note that in its timeline."""
-    line = phrases.MUTED + command.muted.text if command.muted else phrases.UNMUTED
-    return noted(with_muting(incident, command.muted, command.at_wall), command.at_wall, line)
+    incident = with_muting(incident, command.muted, command.at_wall)
+    if command.muted:
+        return _noted_muting(incident, command.muted, command.at_wall, gate)
+    return noted(incident, command.at_wall, phrases.UNMUTED, Meaning(step=StepKind.UNMUTED).stored(gate))
+
+
+def _noted_muting(incident: Incident, why: Muted, at_wall: float, gate: int) -> Incident:
+    named = why.why
+    if why.is_grouped:  # even if it is the cause that is silenced or in maintenance
+        named = MuteReason.SUPPRESSED
+    elif named is MuteReason.INHIBITED and why.until_wall:  # the wait after an inhibition has ended
+        named = MuteReason.HELD
+    meaning = Meaning(step=StepKind.MUTED, detail=why.text, mute_reason=named.value)
+    return noted(incident, at_wall, phrases.MUTED + why.text, meaning.stored(gate))
 
 
 def was_muted(incident: Incident, at_wall: float) -> bool:
@@ -354,9 +376,13 @@ def paused_s(grouped: Grouped, at_wall: float) -> float:
     )
 
 
-def noted(incident: Incident, at_wall: float, reason: str, finding: str = "") -> Incident:
+def noted(
+    incident: Incident, at_wall: float, reason: str, meaning: Meaning | UnsetType = UNSET, finding: str = ""
+) -> Incident:
     """The incident with one line more in its timeline."""
-    step = Step(at_wall=at_wall, level=incident.level, reason=reason, finding=finding or UNSET)
+    step = Step(
+        at_wall=at_wall, level=incident.level, reason=reason, finding=finding or UNSET, stored_meaning=meaning
+    )
     return replace(incident, timeline=(*incident.timeline, step)[-TIMELINE_KEPT:])
 
 
@@ -369,7 +395,8 @@ def retracted(state: State, incident: Incident, ended_wall: float, at_wall: floa
     ack = incident.ack
     # An acknowledgement that seems later than the command shows that the peer's clock is behind.
     stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall < ack.at_wall <= at_wall
-    incident = noted(incident, at_wall, phrases.SEEN_UP_ALONE)
+    meaning = Meaning(step=StepKind.SEEN_UP_ALONE).stored(state.gate)
+    incident = noted(incident, at_wall, phrases.SEEN_UP_ALONE, meaning)
     return incident if stays else unacknowledged(incident)
 
 
@@ -406,19 +433,26 @@ def _with_status_change(row: ServiceRow, at_wall: float) -> ServiceRow:
 
 
 def _with_evidence(command: Open | Shift) -> tuple[Draft, ...]:
+    """The drafts with what the command carries only once."""
     return tuple(
-        replace(draft, notice=replace(draft.notice, evidence=command.evidence)) for draft in command.drafts
+        replace(
+            draft, notice=replace(draft.notice, evidence=command.evidence, stored_meaning=command.meaning)
+        )
+        for draft in command.drafts
     )
 
 
 def close_incident(transaction: Transaction, incident: Incident, command: Close) -> None:
     """Close an incident at its worst and queue the recoveries. pruning.py cancels what is unsent."""
-    step = Step(at_wall=command.at_wall, level=Level.UP, reason=command.reason)
+    step = Step(
+        at_wall=command.at_wall, level=Level.UP, reason=command.reason, stored_meaning=command.meaning
+    )
     worst = worst_of(incident)
     ended = replace(
         incident,
         level=worst.level,
         reason=worst.reason,
+        stored_meaning=worst.stored_meaning,
         evidence=worst.evidence,
         severity=worst.severity,
         worst=UNSET,

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from watchtower.core import phrases
 from watchtower.core.ledger.incidents import TIMELINE_KEPT, Move, move
-from watchtower.core.model import Incident, Notice, Step
-from watchtower.core.phrases import StepKind
+from watchtower.core.meanings import StepKind
+from watchtower.core.model import Incident, MuteReason, Notice, Step
 
 
 def acknowledged_walls(incident: Incident) -> list[float]:
@@ -70,7 +69,7 @@ def _first_change(steps: Sequence[Step]) -> Step | None:
 
 def withdrawn_by(step: Step) -> str:
     """Who has withdrawn the acknowledgement in this step, or ""."""
-    return phrases.step_detail(step.reason) if step.kind is StepKind.WITHDRAWN else ""
+    return step.meaning.detail if step.kind is StepKind.WITHDRAWN else ""
 
 
 def predates_end_of_acknowledgement(incident: Incident, notice: Notice) -> bool:
@@ -85,4 +84,7 @@ def predates_end_of_acknowledgement(incident: Incident, notice: Notice) -> bool:
 
 def was_silenced_since(incident: Incident, since_wall: float) -> bool:
     """True if a silence or maintenance has begun to mute it after that time."""
-    return any(step.at_wall > since_wall and phrases.is_silence(step.reason) for step in incident.timeline)
+    planned = MuteReason.SILENCED, MuteReason.MAINTENANCE
+    return any(
+        step.at_wall > since_wall and step.meaning.mute_reason in planned for step in incident.timeline
+    )

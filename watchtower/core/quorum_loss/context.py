@@ -12,6 +12,7 @@ from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
 from watchtower.core.alerting.missed import READ_LATER
 from watchtower.core.alerting.problems import cause_of
+from watchtower.core.meanings import PLAIN
 from watchtower.core.model import (
     Incident,
     Level,
@@ -238,6 +239,7 @@ class StepContext(Struct, frozen=True, kw_only=True):
             service=subject,
             level=level,
             reason=vote.text if vote else "",
+            stored_meaning=PLAIN,
             since_wall=alert.starts_wall if alert else vote.since_wall if vote else now_wall,
             opened_wall=now_wall,
             severity=severity_now(self.context, subject, level),

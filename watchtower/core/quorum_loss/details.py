@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.ledger import outbox
+from watchtower.core.meanings import CloseCause, Meaning
 from watchtower.core.model import Incident, Level, Step
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.outages import with_own_vote
@@ -107,18 +108,26 @@ def _as_closed(step: StepContext, subject: str, seen: Incident | None) -> Incide
     incident = _as_open(step, subject, seen)
     closed_wall = seen.closed_wall if seen and not seen.is_open else step.context.now.wall
     warning = step.warning(subject)
-    end = Step(at_wall=closed_wall, level=Level.UP, reason=_end_reason(step, incident))
+    reason, cause = _end_reason(step, incident) if warning is None else (warning, CloseCause.RECOVERED)
+    level = Level.UP if warning is None else Level.DEGRADED
+    end = Step(at_wall=closed_wall, level=level, reason=reason, stored_meaning=Meaning(close_cause=cause))
     return replace(
         incident,
         since_wall=incident.since_wall if seen or incident.alert else 0.0,
         closed_wall=closed_wall,
-        timeline=(end if warning is None else replace(end, level=Level.DEGRADED, reason=warning),),
+        timeline=(end,),
     )
 
 
-def _end_reason(step: StepContext, incident: Incident) -> str:
-    if is_posted(incident.service):
-        return RESOLVED if incident.alert and incident.alert.is_resolved else phrases.EXPIRED
-    if incident.service in step.settings.services:
-        return phrases.BEHIND_LOGIN if step.is_behind_login(incident.service) else ""
-    return phrases.PAUSED if incident.service in step.settings.paused else phrases.GONE
+def _end_reason(step: StepContext, incident: Incident) -> tuple[str, CloseCause]:
+    subject = incident.service
+    if is_posted(subject):
+        is_resolved = incident.alert and incident.alert.is_resolved
+        return (RESOLVED, CloseCause.RECOVERED) if is_resolved else (phrases.EXPIRED, CloseCause.EXPIRED)
+    if subject in step.settings.services:
+        if step.is_behind_login(subject):
+            return phrases.BEHIND_LOGIN, CloseCause.BEHIND_LOGIN
+        return "", CloseCause.RECOVERED
+    if subject in step.settings.paused:
+        return phrases.PAUSED, CloseCause.PAUSED
+    return phrases.GONE, CloseCause.REMOVED

@@ -10,6 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
+from watchtower.core.meanings import VOTE_COUNT
 from watchtower.core.model import Evidence, Incident, Level, State
 from watchtower.core.probing.health import notified_finding
 from watchtower.core.settings import Settings
@@ -31,7 +32,13 @@ class SeenOutages:
                 continue
             known = before.pop(incident.service, incident)
             number = incident.number if incident.number <= context.state.last_incident else 0
-            shown = replace(incident, number=number, reason=known.reason, evidence=known.evidence)
+            shown = replace(
+                incident,
+                number=number,
+                reason=known.reason,
+                stored_meaning=known.stored_meaning,
+                evidence=known.evidence,
+            )
             self._open[incident.service] = with_own_vote(shown, own, context.settings)
         for subject, incident in before.items():
             if subject in context.settings.services:
@@ -74,4 +81,5 @@ def with_own_vote(incident: Incident, own: OwnVotes, settings: Settings) -> Inci
         latency_ms=vote.latency_ms,
         finding=notified_finding(vote.finding or "") or UNSET,
     )
-    return replace(incident, reason=f"1 of {len(service.voters)} peers see it down", evidence=(seen,))
+    reason = f"1 of {len(service.voters)} peers see it down"
+    return replace(incident, reason=reason, stored_meaning=VOTE_COUNT, evidence=(seen,))

@@ -11,6 +11,7 @@ from typing import Final
 
 from watchtower.core import phrases
 from watchtower.core.formatting import utc
+from watchtower.core.meanings import Meaning, StatusCause
 from watchtower.core.model import Instant, Level, State, Verdict, zero_if_future
 from watchtower.core.records.chaos import (
     EXPERIMENT_PREFIX,
@@ -78,11 +79,16 @@ def _of_experiment(
     name: str, result: Run | None, state: State, settings: Settings, now_wall: float
 ) -> Verdict | None:
     experiment, incident = settings.chaos.get(name), state.open_incident(EXPERIMENT_PREFIX + name)
-    if incident and phrases.is_overdue(incident.reason):
+    if incident and incident.meaning.status is StatusCause.OVERDUE:
         # Only a result ends it. If that is a failure, it is notified as a new incident.
         if result and result.ended_wall >= incident.since_wall:
             return Verdict(level=Level.UP, reason=f"run {result.id} has a result")
-        still = Verdict(level=Level.DEGRADED, reason=incident.reason, since_wall=incident.since_wall)
+        still = Verdict(
+            level=Level.DEGRADED,
+            reason=incident.reason,
+            meaning=incident.meaning,
+            since_wall=incident.since_wall,
+        )
         return still if experiment and experiment.cron else None
     if result and result.outcome is RunOutcome.FAILED:
         # An experiment that the peers do not know may never run again, so its alert must end by itself.
@@ -108,7 +114,8 @@ def _overdue(experiment: Experiment, result: Run | None, state: State, now_wall:
     if now_wall < late_wall:
         return None
     reason = f"{phrases.OVERDUE}: no result since it was due at {utc(at_wall, '%Y-%m-%d %H:%M')}"
-    return Verdict(level=Level.DEGRADED, reason=reason, since_wall=late_wall)
+    meaning = Meaning(status=StatusCause.OVERDUE)
+    return Verdict(level=Level.DEGRADED, reason=reason, meaning=meaning, since_wall=late_wall)
 
 
 def advice(subject: str, state: State) -> str:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import peers
+from watchtower.core.meanings import Meaning, StatusCause
 from watchtower.core.model import (
     Evidence,
     Heartbeat,
@@ -438,7 +439,7 @@ def _with_answers(verdict: Verdict, votes: Mapping[str, Vote]) -> Verdict:
     if len(seen_by) < 2:
         return verdict
     answers = "; ".join(f"{answer} at {', '.join(names)}" for answer, names in seen_by.items())
-    return replace(verdict, reason=f"{verdict.reason}, with different answers: {answers}")
+    return verdict.adding(f", with different answers: {answers}")
 
 
 def _watch(state: State, view: View, now: Instant) -> Watch:
@@ -462,7 +463,7 @@ def _job_verdict(
         return Verdict(level=None, reason="waiting for pings that were refused while there was no majority")
     absent = " or ".join(name for name in state.members if name not in (*voting.eligible, *voting.others))
     if absent:
-        return replace(verdict, reason=f"{verdict.reason}; a ping to peer {absent} could not be recorded")
+        return verdict.adding(f"; a ping to peer {absent} could not be recorded")
     return verdict
 
 
@@ -552,7 +553,7 @@ def judge_peer(peer: str, votes: Verdict, state: State, view: View, now: Instant
     if verdict.level in (None, Level.UP):
         return verdict
     if not view.has_quorum or quorum.is_resuming(view, now):
-        return replace(verdict, level=None, reason=quorum.waiting_reason(view, now))
+        return verdict.because(None, quorum.waiting_reason(view, now))
     return verdict
 
 
@@ -587,13 +588,14 @@ def _by_failing_votes(peer: str, votes: Verdict, state: State, view: View, now: 
     has_outlasted_a_join = any(now.boot - join_boot < failing_s for join_boot in earlier_joins)
     comes_and_goes = failing_s >= COMES_AND_GOES_S and has_outlasted_a_join
     if not comes_and_goes and quorum.joined_s(peer, view, now) < REJOIN_GRACE_S:
-        return replace(votes, level=None, reason="has just started")
+        return votes.because(None, "has just started")
     if now.boot - view.alone_boot < REJOIN_GRACE_S:
-        return replace(votes, level=None, reason=quorum.RESUMING)
+        return votes.because(None, quorum.RESUMING)
     if problem:  # the others see only that it does not answer
-        return replace(votes, reason=f"{votes.reason}{phrases.LAST_REPORTED}{problem}")
+        meaning = Meaning(status=StatusCause.PEER_PROBLEM, detail=problem)
+        return replace(votes, reason=f"{votes.reason}{phrases.LAST_REPORTED}{problem}", meaning=meaning)
     if failing_s < BUSY_S and _is_only_slow(peer, state, view):
-        return replace(votes, level=None, reason="reports, but is slow to answer")
+        return votes.because(None, "reports, but is slow to answer")
     return votes
 
 
@@ -729,7 +731,12 @@ def _cluster_verdict(
 def _completeness(state: State, settings: Settings) -> Verdict:
     """The status of a cluster that has no other problem."""
     if reason := unknown.missing_secrets_text(settings):
-        return Verdict(level=Level.DEGRADED, reason=reason, since_wall=state.founded_wall)
+        return Verdict(
+            level=Level.DEGRADED,
+            reason=reason,
+            meaning=Meaning(lacks_secrets=True),
+            since_wall=state.founded_wall,
+        )
     return Verdict(level=Level.UP, reason="the cluster can monitor every service")
 
 
@@ -741,15 +748,16 @@ def _with_unused_revision(
     behind = [peer for peer in voters if is_behind(state.revisions, state.row(peer).revision)]
     incident = state.open_incident(CLUSTER_SUBJECT)
     # The wait begins again when this peer restarts, which must not resolve the incident.
-    if not (incident and phrases.lists_unused_revision(incident.reason)):
+    if not (incident and incident.meaning.has_unused_revision):
         behind = [peer for peer in behind if _other_config_reason(peer, state, view, now)]
     if verdict.level is None or len(behind) <= len(voters) // 2:
         return verdict
     who = f"{len(behind)} of {len(voters)} peers do" if len(voters) > 1 else f"peer {behind[0]} does"
     reason = f"{who} not run revision {base_of(state.revisions)}{phrases.NOT_MONITORED}"
+    meaning = replace(verdict.meaning, has_unused_revision=True)
     if verdict.level is Level.UP:
-        return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
-    return replace(verdict, reason=f"{verdict.reason}{phrases.PART_SEPARATOR}{reason}")
+        return Verdict(level=Level.DEGRADED, reason=reason, meaning=meaning, since_wall=now.wall)
+    return replace(verdict, reason=f"{verdict.reason}{phrases.PART_SEPARATOR}{reason}", meaning=meaning)
 
 
 def are_most_unhealthy(state: State, settings: Settings) -> bool:
@@ -784,9 +792,10 @@ def judge_checkpoints(state: State) -> Verdict | None:
                 level=Level.DOWN,
                 reason=f"{phrases.DIVERGED}{one} and {other} differs at entry {mine.entries}: "
                 f"{one} has {mine.hash[:12]}, {other} has {theirs.hash[:12]}",
+                meaning=Meaning(status=StatusCause.DIVERGED),
             )
     incident = state.open_incident(CLUSTER_SUBJECT)
-    was_found = incident is not None and phrases.is_divergence(incident.reason)
+    was_found = incident is not None and incident.meaning.status is StatusCause.DIVERGED
     live = [state.row(name).checkpoint for name in state.members if state.row(name).boot_id]
     if was_found and (None in live or len(set(live)) != 1):
         return Verdict(level=None, reason="waiting for checkpoints of one entry, to compare them again")

@@ -179,7 +179,7 @@ def under_unknown_config(
         own = checked({view.me: mine.votes[name]}, name, state, view, ())[view.me]
         is_seen_up = own.opinion is Opinion.UP
     if verdict.level is Level.UP and view.me in votes and not is_seen_up:
-        return replace(verdict, level=None, reason="only peers with another configuration see it up")
+        return verdict.because(None, "only peers with another configuration see it up")
     if verdict.level is not None or not is_seen_up or state.service(name).open:
         return verdict
     is_placed_elsewhere = any(
@@ -197,7 +197,7 @@ def under_unknown_config(
         return verdict
     seen = f"{quorum.reason_for(Level.UP, verdict.counts, len(votes))}; " if ups else ""
     reason = f"{seen}no failure is reported by {joined(silent)}, with another configuration"
-    return replace(verdict, level=Level.UP, reason=reason, awaits=None)
+    return replace(verdict.because(Level.UP, reason), awaits=None)
 
 
 def _was_up(name: str, view: View) -> bool:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.formatting import joined
+from watchtower.core.meanings import Meaning, StatusCause
 from watchtower.core.model import (
     Awaited,
     Incident,
@@ -119,7 +120,8 @@ def by_the_rest(
     if (level := _agreed_level(cast, state, state.open_incident(service.name))) is None:
         return verdict
     reason = quorum.reason_for(level, verdict.counts, len(voters))
-    return replace(verdict, level=level, reason=f"{reason}{phrases.UNCONFIRMED}{joined(missing)}")
+    reason += phrases.UNCONFIRMED + joined(missing)
+    return replace(verdict, level=level, reason=reason, meaning=Meaning(status=StatusCause.UNCONFIRMED))
 
 
 def _agreed_level(votes: Mapping[str, Vote], state: State, incident: Incident | None) -> Level | None:

@@ -7,6 +7,7 @@ from typing import Final
 
 from watchtower.core import phrases
 from watchtower.core.ledger.peers import BLIND_GAP_S
+from watchtower.core.meanings import CloseCause, Meaning
 from watchtower.core.model import Level, State, Verdict, Watch
 from watchtower.core.records.prometheus import AHEAD_S, Alert
 from watchtower.core.schema.prometheus import alert_level, alert_summary
@@ -16,7 +17,9 @@ KEPT_WRITTEN_S: Final = 10.0
 """After a loss of the majority, the peers have this long to write the resends that they have kept."""
 RESOLVED: Final = "resolved by Prometheus"
 _RESOLVED: Final = Verdict(level=Level.UP, reason=RESOLVED)
-_EXPIRED: Final = Verdict(level=Level.UP, reason=phrases.EXPIRED)
+_EXPIRED: Final = Verdict(
+    level=Level.UP, reason=phrases.EXPIRED, meaning=Meaning(close_cause=CloseCause.EXPIRED)
+)
 
 
 def alert_verdict(

@@ -30,6 +30,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.formatting import coarse_duration
+from watchtower.core.meanings import PLAIN, VOTE_COUNT
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
     Awaited,
@@ -96,6 +97,7 @@ def judge(
         reason=f"some requests fail: {failed_probes_text(counted)}"
         if counted
         else reason_for(level, counts, n),
+        meaning=PLAIN if counted or level in (None, Level.UNKNOWN) else VOTE_COUNT,
         since_wall=since_wall,
         counts=counts,
         awaits=Awaited.OPEN_PATH if level is None and sum(map(is_at_login, votes)) > n // 2 else None,

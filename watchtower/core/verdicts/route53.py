@@ -37,14 +37,14 @@ def with_reading(verdict: Verdict, service: Service, state: State, now_wall: flo
     if reading is None:
         is_old = state.gate < FINDINGS_SINCE
         reason = "AWS is read once every peer has joined with this release" if is_old else "reading from AWS"
-        return verdict if verdict.level else replace(verdict, reason=reason, awaits=None)
+        return verdict if verdict.level else replace(verdict.because(None, reason), awaits=None)
     # An open incident is resolved first: that the service works again is known without AWS.
     is_fine = verdict.level is Level.UP and state.open_incident(service.name) is None
     if reading.error and (is_fine or verdict.level is None):
         level = Level.UNKNOWN if is_fine else None
-        return replace(verdict, level=level, reason=belief(reading, now_wall), awaits=None)
+        return replace(verdict.because(level, belief(reading, now_wall)), awaits=None)
     note = belief(reading, now_wall)
-    return replace(verdict, reason=f"{verdict.reason}; {note}") if note else verdict
+    return verdict.adding(f"; {note}") if note else verdict
 
 
 def error_text(error: str) -> str:

@@ -2,8 +2,8 @@
 
     cannot judge 4 services: api, shop (HTTP 401); disk (exit code 3); nobody probes lab without c
 
-Every notification keeps its reason, so any alerter can read from it which services are new to a channel. The
-latest to join come first, because the length is limited.
+Every notification keeps the meaning of its reason, so any alerter knows which services are new to a channel.
+The latest to join come first, because the length is limited.
 """
 
 from __future__ import annotations
@@ -11,13 +11,14 @@ from __future__ import annotations
 import heapq
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable
 from collections.abc import Set as AbstractSet
 from typing import Final
 
 from watchtower.core import phrases
 from watchtower.core.formatting import clean, joined, listed, plural
 from watchtower.core.ledger.incidents import worst_of
+from watchtower.core.meanings import Meaning, StatusCause, UnknownServices
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
     Awaited,
@@ -45,8 +46,6 @@ UNPROBED_NAMED_MAX: Final = 10
 SECRETS_NAMED_MAX: Final = 10
 UNHEALTHY_AFTER_S: Final = 5.0
 """As when an incident opens, a peer that is unhealthy only for a moment is not notified."""
-_OTHER_PARTS: Final = (phrases.lists_missing_secrets, phrases.lists_unused_revision)
-"""Each tests whether the reason of the cluster has one of the parts that are not about unknown services."""
 
 
 def judge(
@@ -77,13 +76,11 @@ def judge(
             return _without_overdue(unknown, state, settings)
     latest = heapq.nsmallest(NAMED_MAX, due, key=lambda name: (late_s[name], name))
     causes = ((name, _cause(services[name], due[name], state, problem)) for name in latest)
-    parts = [*_named(causes, len(due)), *_named_unprobed(list(unprobed.values()))]
-    if missing := missing_secrets_text(settings):
-        parts.append(missing)
-    count = plural(len(due) + len(unprobed), "service")
+    reason, meaning = _reason(_by_cause(causes), len(due), unprobed.values(), settings)
     return Verdict(
         level=_level(due, unprobed.values(), state, settings),
-        reason=f"{phrases.CANNOT_JUDGE}{count}: {phrases.PART_SEPARATOR.join(parts)}",
+        reason=reason,
+        meaning=meaning,
         since_wall=now.wall - (ALERT_AFTER_S if due else HOLD_UNPROBED_S),
     )
 
@@ -119,11 +116,10 @@ def _level(due: dict[str, Verdict], unprobed: Iterable[Service], state: State, s
 def unhealthy_alone(peer: str, problem: str, view: View, now: Instant) -> Verdict:
     """The status of the cluster while no probe of its only peer works."""
     old = view.held_verdicts.get(CLUSTER_SUBJECT)
-    since_wall = (
-        old.verdict.since_wall if old and phrases.is_only_peer_unhealthy(old.verdict.reason) else now.wall
-    )
+    since_wall = old.verdict.since_wall if old and old.verdict.meaning.is_only_peer_unhealthy else now.wall
     reason = f"peer {peer}{phrases.IS_UNHEALTHY}: {problem}"
-    return Verdict(level=Level.DEGRADED, reason=reason, since_wall=min(since_wall, now.wall))
+    meaning = Meaning(status=StatusCause.ONLY_PEER_UNHEALTHY)
+    return Verdict(level=Level.DEGRADED, reason=reason, meaning=meaning, since_wall=min(since_wall, now.wall))
 
 
 def _count_watched(settings: Settings) -> int:
@@ -168,7 +164,7 @@ def _needs_incident(due: Iterable[Verdict], state: State, problem: str) -> bool:
 def _has_forgotten(unknown: Iterable[HeldVerdict], state: State, view: View, now: Instant) -> bool:
     """True if the open incident may be about services that this process has not yet seen for long enough."""
     incident = state.open_incident(CLUSTER_SUBJECT)
-    return bool(incident and phrases.unknown_services(incident.reason)) and any(
+    return bool(incident and incident.meaning.unknown_services) and any(
         now.boot - ALERT_AFTER_S <= held.since_boot <= view.started_boot + JUST_NOW_S
         and not _awaits_ping(held.verdict)
         for held in unknown
@@ -199,8 +195,8 @@ def _cause(service: Service, verdict: Verdict, state: State, problem: str) -> st
 # Writing the reason
 
 
-def _named(causes: Iterable[tuple[str, str]], total: int) -> Iterator[str]:
-    """One part for each cause with the names of its services, as far as they fit."""
+def _by_cause(causes: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    """The names of the services with each cause, as far as they fit into the reason."""
     names: dict[str, list[str]] = {}
     room_bytes = NAMED_BYTES_MAX
     for name, cause in causes:
@@ -209,16 +205,36 @@ def _named(causes: Iterable[tuple[str, str]], total: int) -> Iterator[str]:
         if room_bytes < 0:
             break
         names.setdefault(text, []).append(name)
-    yield from (f"{', '.join(some)} ({text})" for text, some in names.items())
-    if more := total - sum(map(len, names.values())):
-        yield f"and {more}{phrases.MORE}"
+    return names
 
 
-def _named_unprobed(services: list[Service]) -> Iterator[str]:
-    if services:
-        names = [one.name for one in sorted(services, key=lambda one: (one.severity.rank, one.name))]
-        missing = sorted({peer for service in services for peer in service.voters})
-        yield f"{phrases.NOBODY_PROBES}{listed(names, UNPROBED_NAMED_MAX)}{phrases.WITHOUT}{joined(missing)}"
+def _reason(
+    by_cause: dict[str, list[str]], due_count: int, unprobed: Collection[Service], settings: Settings
+) -> tuple[str, Meaning]:
+    """The reason of the cluster, and its meaning."""
+    parts = [f"{', '.join(some)} ({cause})" for cause, some in by_cause.items()]
+    names = [name for some in by_cause.values() for name in some]
+    if more := due_count - len(names):
+        parts.append(f"and {more}{phrases.MORE}")
+    lost_peers = sorted({peer for service in unprobed for peer in service.voters})
+    if unprobed:
+        worst_first = sorted(unprobed, key=lambda service: (service.severity.rank, service.name))
+        shown = [service.name for service in worst_first[:UNPROBED_NAMED_MAX]]
+        some = listed(shown, UNPROBED_NAMED_MAX, len(unprobed))
+        parts.append(f"{phrases.NOBODY_PROBES}{some}{phrases.WITHOUT}{joined(lost_peers)}")
+        names += shown
+    if missing := missing_secrets_text(settings):
+        parts.append(missing)
+    services = UnknownServices(
+        count=due_count + len(unprobed),
+        names=tuple(names),
+        lost_peers=tuple(lost_peers),
+        have_never_pinged=not unprobed and all(cause == phrases.NEVER_PINGED for cause in by_cause),
+    )
+    reason = (
+        f"{phrases.CANNOT_JUDGE}{plural(services.count, 'service')}: {phrases.PART_SEPARATOR.join(parts)}"
+    )
+    return reason, Meaning(unknown_services=services, lacks_secrets=bool(missing))
 
 
 def missing_secrets_text(settings: Settings) -> str:
@@ -231,40 +247,43 @@ def missing_secrets_text(settings: Settings) -> str:
 # What is new since the previous message
 
 
-def has_become_unhealthy(verdict: Verdict, earlier: str, now_wall: float) -> bool:
-    """True if the only peer is unhealthy, and the message with the reason `earlier` was a list."""
+def has_become_unhealthy(verdict: Verdict, earlier: Meaning, now_wall: float) -> bool:
+    """True if the only peer is unhealthy, and the `earlier` message was a list."""
     is_lasting = now_wall - verdict.since_wall >= UNHEALTHY_AFTER_S
-    was_list = phrases.unknown_services(earlier) is not None or any(lists(earlier) for lists in _OTHER_PARTS)
-    return phrases.is_only_peer_unhealthy(verdict.reason) and is_lasting and was_list
+    was_list = earlier.unknown_services is not None or earlier.lacks_secrets or earlier.has_unused_revision
+    return verdict.meaning.is_only_peer_unhealthy and is_lasting and was_list
 
 
-def is_healthy_again(reason: str, earlier: str) -> bool:
-    """True if `earlier` was about the only peer, and `reason` lists only jobs that never pinged."""
-    services = phrases.unknown_services(reason)
-    return phrases.is_only_peer_unhealthy(earlier) and services is not None and services.have_never_pinged
+def is_healthy_again(current: Meaning, earlier: Meaning) -> bool:
+    """True if `earlier` was about the only peer, and `current` lists only jobs that never pinged."""
+    services = current.unknown_services
+    if services is None or current.lacks_secrets or current.has_unused_revision:
+        return False
+    return earlier.is_only_peer_unhealthy and services.have_never_pinged
 
 
-def needs_update(reason: str, earlier: str, elapsed_s: float) -> bool:
-    """True if services or other parts have joined since the message with `earlier`, `elapsed_s` ago.
+def needs_update(current: Meaning, earlier: Meaning, elapsed_s: float) -> bool:
+    """True if services or other parts have joined since the `earlier` message, `elapsed_s` ago.
 
     The first list does not wait for UPDATE_EVERY_S, nor does the loss of further named peers. One that
     follows an unhealthy peer does, because the two may alternate.
     """
     is_due = not -CLOCKS_DIFFER_S < elapsed_s < UPDATE_EVERY_S
-    if any(lists(reason) and not lists(earlier) for lists in _OTHER_PARTS):
-        return is_due or not phrases.is_only_peer_unhealthy(earlier)
-    current = phrases.unknown_services(reason)
-    if current is None:
+    has_lost_secrets = current.lacks_secrets and not earlier.lacks_secrets
+    if has_lost_secrets or (current.has_unused_revision and not earlier.has_unused_revision):
+        return is_due or not earlier.is_only_peer_unhealthy
+    services = current.unknown_services
+    if services is None:
         return False
-    notified = phrases.unknown_services(earlier)
+    notified = earlier.unknown_services
     if notified is None:
-        return is_due or bool(current.lost_peers) or not phrases.is_only_peer_unhealthy(earlier)
-    if current.lost_peers - notified.lost_peers:
+        return is_due or bool(services.lost_peers) or not earlier.is_only_peer_unhealthy
+    if set(services.lost_peers) - set(notified.lost_peers):
         return True
-    return is_due and _has_grown(current, notified)
+    return is_due and _has_grown(services, notified)
 
 
-def _has_grown(current: phrases.UnknownServices, notified: phrases.UnknownServices) -> bool:
+def _has_grown(current: UnknownServices, notified: UnknownServices) -> bool:
     known = set(notified.names)
     # A list that was cut also gains names when others leave it, but only one that joins goes to the front.
     was_cut = len(known) < notified.count

@@ -18,7 +18,6 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict, replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.alerting.unnotified import Deliveries, Unnotified
@@ -28,6 +27,7 @@ from watchtower.core.formatting import clean, to_datetime
 from watchtower.core.history.archive import Summary
 from watchtower.core.history.downtime import downtime, level_since_wall
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, note_refusal
+from watchtower.core.meanings import StepKind
 from watchtower.core.model import (
     DRILL_PREFIX,
     REASON_MAX,
@@ -39,6 +39,7 @@ from watchtower.core.model import (
     Note,
     Severity,
     State,
+    Step,
 )
 from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.rules import urgency
@@ -458,7 +459,7 @@ def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
         impact=_impact_doc(snap, incident),
         dependents=incident_docs(snap, _incidents(snap, dependents)),
         timeline=[
-            StepDoc(at=to_datetime(step.at_wall), level=step.level, reason=_timeline_text(step.reason))
+            StepDoc(at=to_datetime(step.at_wall), level=step.level, reason=_timeline_text(step))
             for step in incident.timeline
         ],
         notes=[_note_doc(note) for note in incident.notes or ()],
@@ -476,17 +477,17 @@ def _note_doc(note: Note) -> NoteDoc:
     return NoteDoc(at=to_datetime(note.at_wall), by=note.by, text=note.text)
 
 
-def _timeline_text(reason: str) -> str:
+def _timeline_text(step: Step) -> str:
     """Reword a timeline entry. The ledger keeps the first release's text, so that all peers agree."""
-    match phrases.step_kind(reason):
-        case phrases.StepKind.MUTED:
-            return f"muted: {phrases.step_detail(reason)}"
-        case phrases.StepKind.UNMUTED:
+    match step.kind:
+        case StepKind.MUTED:
+            return f"muted: {step.meaning.detail}"
+        case StepKind.UNMUTED:
             return "no longer muted"
-        case phrases.StepKind.SEEN_UP_ALONE:
+        case StepKind.SEEN_UP_ALONE:
             return "one peer reported it as recovered while there was no majority"
         case _:
-            return reason
+            return step.reason
 
 
 def _rule(snap: Snapshot, incident: Incident) -> str:

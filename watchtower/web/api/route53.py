@@ -13,7 +13,6 @@ from typing import Final
 
 from aiohttp import web
 
-from watchtower.core import phrases
 from watchtower.core.model import Level
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts.quorum import is_current
@@ -50,6 +49,6 @@ def _answer(snap: Snapshot, name: str) -> str:
         return UNKNOWN
     incident = snap.state.open_incident(name)
     if incident is not None and incident.level is Level.DOWN:
-        return UNKNOWN if phrases.is_unconfirmed(incident.reason) else FAILED
+        return UNKNOWN if incident.meaning.is_unconfirmed else FAILED
     held = snap.view.held_verdicts.get(name)
     return UNKNOWN if held is None or held.verdict.level is None else NOT_FAILED

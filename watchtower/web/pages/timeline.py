@@ -9,9 +9,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.ledger.incidents import OUTAGE_ENDED
+from watchtower.core.meanings import StepKind
 from watchtower.core.model import DRILL_PREFIX, Step
-from watchtower.core.phrases import StepKind
 from watchtower.core.records.certificates import is_certificate
 from watchtower.web.api.incidents import IncidentDetail, StepDoc
 from watchtower.web.api.notifications import NotificationDoc
@@ -55,7 +54,7 @@ def _steps(incident: IncidentDetail, steps: Sequence[Step]) -> Iterator[Entry]:
         text = "its first changes are no longer stored"
         yield Entry(at=incident.opened_at, kind="action", title="Incident opened", text=text)
     for step, shown in zip(steps, incident.timeline, strict=True):
-        if step.reason == OUTAGE_ENDED:
+        if step.kind is StepKind.OUTAGE_ENDED:
             yield Entry(at=shown.at, kind="action", title="Outage ended", text=f"still {step.level}")
         else:
             yield _action(shown) if step.kind in _ACTIONS else _status(incident, shown)

@@ -12,7 +12,7 @@ from support.core.builders import WALL, Book, down, instant, peer_services, serv
 from watchtower.core import commands as c
 from watchtower.core.ledger import peers
 from watchtower.core.model import Evidence, Level, Opinion, Vote
-from watchtower.core.phrases import FOREIGN_DATA, SLOW_DISK, unknown_services
+from watchtower.core.phrases import FOREIGN_DATA, SLOW_DISK
 from watchtower.core.settings import Confirm, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate
@@ -223,7 +223,7 @@ def test_a_cluster_with_mostly_unknown_statuses_is_down() -> None:
     for peer in ("a", "b"):
         book.report(peer, default=Opinion.UNKNOWN)
     cluster = look(book, 400.1, look(book))["cluster"]
-    assert (cluster.level, unknown_services(cluster.verdict.reason).count) == (Level.DOWN, 2)
+    assert (cluster.level, cluster.verdict.meaning.unknown_services.count) == (Level.DOWN, 2)
 
 
 def test_a_peer_with_another_file_for_two_minutes_is_degraded() -> None:

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from support.core.builders import instant, service
 
 from watchtower.core.model import Evidence, Incident, Level, Opinion, PeerRow, ServiceRow, State, Vote
-from watchtower.core.phrases import is_unconfirmed
 from watchtower.core.verdicts import quorum
 from watchtower.core.verdicts.evaluate import remember
 from watchtower.core.verdicts.placement import by_the_rest, is_unprobed
@@ -63,7 +62,7 @@ def test_the_rest_decide(seen, missing, incident, level, unconfirmed) -> None:
         state = replace(state, incidents={1: opened}, services={"wiki": ServiceRow(incident=1, open=True)})
     usual = quorum.judge(list(votes.values()), len(peers), now_wall=100.0, partial_after_s=120.0)
     verdict = by_the_rest(usual, votes, service("wiki", voters=peers, is_pinned=True), state, tuple(missing))
-    assert (verdict.level, is_unconfirmed(verdict.reason)) == (level, unconfirmed)
+    assert (verdict.level, verdict.meaning.is_unconfirmed) == (level, unconfirmed)
     assert is_unprobed(verdict) is (not votes)
 
 

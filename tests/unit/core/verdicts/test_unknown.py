@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from support.core.builders import PEERS, Book, instant, service, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core.model import Heartbeat, Level, Opinion, ResultKind, Vote
+from watchtower.core.meanings import Meaning, StatusCause
+from watchtower.core.model import Heartbeat, Incident, Level, Opinion, ResultKind, Vote
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, unknown
@@ -35,12 +36,12 @@ def alerted(
     return book, config
 
 
-def reason_of(texts: dict[str, str]) -> str:
-    return alerted(texts)[0].state.incidents[1].reason
+def incident_of(texts: dict[str, str]) -> Incident:
+    return alerted(texts)[0].state.incidents[1]
 
 
 def test_services_are_named_together_with_what_their_probes_say() -> None:
-    reason = reason_of({"shop": "HTTP 401", "disk": "exit code 3", "api": "HTTP 401"})
+    reason = incident_of({"shop": "HTTP 401", "disk": "exit code 3", "api": "HTTP 401"}).reason
     assert reason == "cannot judge 3 services: api, shop (HTTP 401); disk (exit code 3)"
 
 
@@ -70,12 +71,12 @@ def test_services_that_stay_unknown_hide_no_missing_secret(count) -> None:
     book, config = alerted(texts, missing=("services.db", "watchdog.ping"))
     message = render(book.items(1)[0], book.state, config)
     assert "disabled for lack of a secret: services.db, watchdog.ping" in repr(message.outline)
-    reason, before_restore = book.state.incidents[1].reason, reason_of(texts)
+    reason, before_restore = book.state.incidents[1].meaning, incident_of(texts).meaning
     assert unknown.needs_update(reason, before_restore, 1.0)
-    assert unknown.needs_update("disabled for lack of a secret: services.db", before_restore, 1.0)
-    assert not unknown.needs_update(reason, "peer a is unhealthy: its clock was stepped", 1.0)
+    assert unknown.needs_update(Meaning(lacks_secrets=True), before_restore, 1.0)
+    assert not unknown.needs_update(reason, Meaning(status=StatusCause.ONLY_PEER_UNHEALTHY), 1.0)
     assert not unknown.needs_update(reason, reason, unknown.UPDATE_EVERY_S)
-    assert not unknown.needs_update("disabled for lack of a secret: services.db", reason, 1.0)
+    assert not unknown.needs_update(Meaning(lacks_secrets=True), reason, 1.0)
 
 
 def test_a_job_that_never_pinged_keeps_no_critical_incident_open() -> None:
@@ -124,7 +125,7 @@ MANY = [f"s{number}" for number in range(120)]
     ],
 )
 def test_only_a_service_that_joins_is_news_and_waits_its_turn(before, after, is_news) -> None:
-    earlier = reason_of(dict.fromkeys(before, "HTTP 401"))
-    reason = reason_of(dict.fromkeys(after, "x); y (z); nobody probes lab without c"))
+    earlier = incident_of(dict.fromkeys(before, "HTTP 401")).meaning
+    reason = incident_of(dict.fromkeys(after, "x); y (z); nobody probes lab without c")).meaning
     assert unknown.needs_update(reason, earlier, unknown.UPDATE_EVERY_S) is is_news
     assert not unknown.needs_update(reason, earlier, unknown.UPDATE_EVERY_S - 1)
