@@ -461,7 +461,7 @@ class ProtocolWalk(Walk):
             self.propose(peer, c.Acknowledge(incident=incident.number, ack=ack, by="ops", at_wall=WALL))
 
     def unwanted(self, state: State, item: Notification) -> str:
-        """Sender rule 5, by the state that the sender has applied."""
+        """Why the claimed item must not be sent, by the state that the sender has applied."""
         return muting.unwanted(state, CONFIGS["a", "h1"], item, instant(BOOT).wall)
 
     # ---- invariants

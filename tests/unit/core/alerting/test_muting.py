@@ -205,7 +205,7 @@ FIRING_LIKE = [kind for kind in NoticeKind if kind.is_alert]
 
 @pytest.mark.parametrize("kind", FIRING_LIKE)
 def test_a_silenced_alert_is_not_sent(kind: NoticeKind) -> None:
-    """Somebody may set a silence between the claim and the sending (sender rule 5)."""
+    """Somebody may set a silence between the claim and the sending."""
     assert notified(kind) == ""
     assert notified(kind, silences=(silence(),)) == "silenced by ops-lead until 13:00 UTC: deploying"
 
