@@ -1,6 +1,6 @@
 """The table of speed targets, each row beside an old release in the same run. Exit code 1 on a miss.
 
-    python -m tests.benchmarks speed [PART...] [--no-baseline] [--services 10000]
+    python -m tests.benchmarks speed [PART...] [--baseline RELEASE | --no-baseline] [--services 10000]
 
 A part is a function that takes the `Run` and yields `Row`s (table.py).
 """
@@ -14,12 +14,16 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from benchmarks import idle_peers, large_file, outage, probe_costs, quorum_loss, sites, storm
 from benchmarks.figures import machine
 from benchmarks.table import BASELINE, CURRENT, Build, Row, Run
+from compat.release import RELEASES
 
+NO_REGRESSION = 1.03
+"""The targets are gains over BASELINE. Beside another release, a figure may be this many times the old."""
 PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
     # Storms.
     "storm": storm.one_peer,
@@ -46,7 +50,9 @@ def main(arguments: list[str]) -> int:
     """Measure, and print each row as soon as it is known."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks speed")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
-    parser.add_argument("--no-baseline", action="store_true", help=f"do not measure {BASELINE}")
+    releases = [release.name for release in RELEASES]
+    parser.add_argument("--baseline", choices=releases, default=BASELINE, help="the release to compare with")
+    parser.add_argument("--no-baseline", action="store_true", help="measure only the working tree")
     parser.add_argument("--services", type=int, default=10_000, help="the size of storms and large files")
     parser.add_argument("--outage", type=int, default=25_000, help="the number of services in an outage")
     parser.add_argument("--interval", type=int, default=30, help="seconds between the probes of a storm")
@@ -61,13 +67,16 @@ def main(arguments: list[str]) -> int:
     with contextlib.ExitStack() as stack:
         if not options.keep:
             stack.callback(shutil.rmtree, folder)
-        baseline = None if options.no_baseline else Build.of_release(BASELINE, Path(folder))
+        baseline = None if options.no_baseline else Build.of_release(options.baseline, Path(folder))
         for build in filter(None, (baseline, CURRENT)):
             # An installed package is compiled, so no row should pay for that.
             compileall.compile_dir(build.code / "watchtower", quiet=1)
-        _print(f"| work | {BASELINE} | now | target | |\n|---|---|---|---|---|")
+        _print(f"| work | {options.baseline} | now | target | |\n|---|---|---|---|---|")
         for part in options.parts or PARTS:
-            for row in PARTS[part](Run(options, Path(folder), baseline)):
+            for measured in PARTS[part](Run(options, Path(folder), baseline)):
+                row = measured
+                if row.times and options.baseline != BASELINE:
+                    row = replace(row, times=NO_REGRESSION)
                 _print(str(row))
                 is_missed |= row.result == "missed"
     _print(f"\n{machine()}.")
