@@ -184,7 +184,7 @@ MEANINGS = {
         "grouped: many at once": None,
     },
     "post_reason": {"3fa9": "post 3fa9"},
-    "is_missing_record": {"not found in Route53: no hosted zone": True, "access denied": False},
+    "why_missing": {"not found in Route53: no hosted zone": "no hosted zone", "access denied": ""},
     "why_unproven": {"Passed. No mitigation is proven: db was up.": "db was up.", "Passed.": ""},
     "is_inferred_failure": {"not up after the deadline: db": True, "exit code 1": False},
     "is_scheduled": {"the schedule": True, "jane": False},

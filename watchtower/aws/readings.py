@@ -21,7 +21,7 @@ from watchtower.aws.inventory import Inventory, Record, Zone
 from watchtower.aws.layouts import LAYOUT_BYTES_MAX, Health, for_gate, layout_of, records_of, without_health
 from watchtower.aws.partitions import region_of
 from watchtower.aws.target_health import TargetHealth, evaluated_balancers
-from watchtower.aws.zones import Delegation, HostedZones, UnusableError
+from watchtower.aws.zones import Delegation, HostedZones, MissingRecordError, UnusableError
 from watchtower.clock import next_tick
 from watchtower.core.commands import SetReadings
 from watchtower.core.formatting import clean
@@ -29,7 +29,7 @@ from watchtower.core.model import Reading, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Submit
 from watchtower.core.verdicts.route53 import error_text
-from watchtower.core.versions import FINDINGS_SINCE
+from watchtower.core.versions import FINDINGS_SINCE, MEANINGS_SINCE
 from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
@@ -42,6 +42,7 @@ TARGET_HEALTH_MAX_S: Final = 30.0
 """Reading the health of load balancers may delay a reading for this long."""
 _TICK_S: Final = 1 / RATE_PER_S
 _ONCE_BURST: Final = 12
+_ERROR_MAX: Final = 240
 
 FindDelegations = Callable[[Sequence[Service]], Awaitable[Mapping[str, Delegation]]]
 """Queries DNS for delegations. The probes provide the implementation."""
@@ -74,9 +75,9 @@ class Reader:
             ):
                 await self._read_inventory(services, keys)
         except AwsError as error:
-            return {key: self._failed(before.get(key), str(error)) for key in keys}
+            return {key: self._failed(before.get(key), error) for key in keys}
         groups = self._groups
-        readings = {key: self._failed(before.get(key), str(error)) for key, error in self._errors.items()}
+        readings = {key: self._failed(before.get(key), error) for key, error in self._errors.items()}
         related = {key: records_of(key, zone, records) for key, (zone, records) in groups.items()}
         ids = sorted({one.check_id for records in related.values() for one in records if one.check_id})
         try:
@@ -94,9 +95,10 @@ class Reader:
                         (health[r.check_id].at_wall for r in records if r.check_id in health), default=0.0
                     ),
                     error=problem if any(one.check_id for one in records) else "",
+                    stored_why_missing="",
                 )
             except UnusableError as error:
-                readings[key] = self._failed(before.get(key), str(error))
+                readings[key] = self._failed(before.get(key), error)
         return readings
 
     async def _read_inventory(self, services: Sequence[Service], keys: Sequence[str]) -> None:
@@ -148,10 +150,19 @@ class Reader:
             if error.trouble in (Trouble.UNREACHABLE, Trouble.THROTTLED):
                 raise
 
-    def _failed(self, before: Reading | None, error: str) -> Reading:
+    def _failed(self, before: Reading | None, error: AwsError | UnusableError) -> Reading:
         """A reading with an error. It keeps the sides, which rarely change, but drops their stale health."""
         old = before or Reading()
-        return replace(old, layout=without_health(old.layout), peer=self._me, error=clean(error, 240))
+        why_missing = ""
+        if isinstance(error, MissingRecordError):
+            why_missing = clean(error.why, _ERROR_MAX - len(error.PREFIX))
+        return replace(
+            old,
+            layout=without_health(old.layout),
+            peer=self._me,
+            error=clean(str(error), _ERROR_MAX),
+            stored_why_missing=why_missing,
+        )
 
 
 async def read_once(services: Sequence[Service], clock: Clock, find: FindDelegations) -> dict[str, Reading]:
@@ -214,9 +225,9 @@ class Poller:
         before = self._state().readings or {}
         readings = await self._reader.read(services, before, max_age_s) if services else {}
         gate = self._state().gate
-        readings = {key: replace(one, layout=for_gate(one.layout, gate)) for key, one in readings.items()}
-        for error in {one.error for one in readings.values()} - {"", *(one.error for one in before.values())}:
-            log.warning("cannot read from AWS: %s", error_text(error))
+        readings = {key: _in_version(reading, gate) for key, reading in readings.items()}
+        for error in set(map(error_text, readings.values())) - {"", *map(error_text, before.values())}:
+            log.warning("cannot read from AWS: %s", error)
         changes = {
             key: readings.get(key) for key in (*before, *readings) if before.get(key) != readings.get(key)
         }
@@ -225,6 +236,13 @@ class Poller:
             if answer is None or not answer.ok:
                 return False
         return True
+
+
+def _in_version(reading: Reading, gate: int) -> Reading:
+    """Drop the fields that older peers would ignore, so that their state would diverge."""
+    if gate < MEANINGS_SINCE:
+        reading = replace(reading, stored_why_missing=msgspec.UNSET)
+    return replace(reading, layout=for_gate(reading.layout, gate))
 
 
 def _batches(changes: Mapping[str, Reading | None]) -> Iterator[dict[str, Reading | None]]:

@@ -20,6 +20,16 @@ class UnusableError(WatchtowerError):
     """The records of a name yield no sides. The message is shown to users."""
 
 
+class MissingRecordError(UnusableError):
+    """AWS does not have the name."""
+
+    PREFIX = f"{phrases.NOT_FOUND}: "
+
+    def __init__(self, why: str) -> None:
+        super().__init__(self.PREFIX + why)
+        self.why = why
+
+
 class Delegation(Struct, frozen=True):
     """The DNS zone of a name. Unless `is_referral`, the nameservers come from the zone's own NS records."""
 
@@ -42,7 +52,7 @@ class HostedZones:
         kinds = (wanted, "CNAME") if wanted else ADDRESS_TYPES
         around = [zone for zone in self._listing if zone.contains(name)]
         if not around:
-            raise UnusableError(f"{phrases.NOT_FOUND}: no hosted zone of this AWS account contains {name}")
+            raise MissingRecordError(f"no hosted zone of this AWS account contains {name}")
         public = await self._public(name, [zone for zone in around if not zone.is_private], seen)
         private = _closest([zone for zone in around if zone.is_private])
         found = [zone for zone in public if zone.choice(name, kinds)]
@@ -54,14 +64,12 @@ class HostedZones:
         if found:
             return _unambiguous_records(public, name, kinds)
         if seen and not public and len(private) < len(around):
-            raise UnusableError(
-                f"{phrases.NOT_FOUND}: DNS delegates {seen.zone} to {listed(seen.nameservers, 1)}, "
+            raise MissingRecordError(
+                f"DNS delegates {seen.zone} to {listed(seen.nameservers, 1)}, "
                 "not to a hosted zone of this AWS account"
             )
         home = (public or around)[0].name
-        raise UnusableError(
-            f"{phrases.NOT_FOUND}: the hosted zone {home} has no {' or '.join(kinds)} record for {name}"
-        )
+        raise MissingRecordError(f"the hosted zone {home} has no {' or '.join(kinds)} record for {name}")
 
     async def _public(self, name: str, zones: list[Zone], seen: Delegation | None) -> list[Zone]:
         """The public zones that may be in use, according to DNS or else to a parent zone in the account."""
@@ -123,7 +131,5 @@ def _unambiguous_records(zones: list[Zone], name: str, kinds: Sequence[str]) -> 
             "delete the others, or set `primary` and `secondary`"
         )
     if cut := first.cut(name):
-        raise UnusableError(
-            f"{phrases.NOT_FOUND}: the hosted zone {first.name} delegates {cut} to other nameservers"
-        )
+        raise MissingRecordError(f"the hosted zone {first.name} delegates {cut} to other nameservers")
     return first, records

@@ -1083,6 +1083,14 @@ class Reading(Struct, frozen=True, kw_only=True):
     layout_wall: float = 0.0
     health_wall: float = 0.0
     error: str = ""
+    stored_why_missing: str | UnsetType = field(default=UNSET, name="why_missing")
+
+    @property
+    def why_missing(self) -> str:
+        """Why AWS does not have the name, or "" if that is not the error."""
+        if self.stored_why_missing is UNSET:
+            return phrases.why_missing(self.error)
+        return self.stored_why_missing
 
 
 # The cluster

@@ -382,9 +382,9 @@ _NO_COMMAND: Final = re.compile(
 _OUTPUT: Final = re.compile(r"(exit code \d+): .*", re.ASCII | re.DOTALL)
 
 
-def is_missing_record(error: str) -> bool:
-    """True if the error of a reading is that AWS does not have the name."""
-    return error.startswith(NOT_FOUND)
+def why_missing(error: str) -> str:
+    """Why AWS does not have the name, or "" if the error of a reading is another one."""
+    return error.removeprefix(f"{NOT_FOUND}: ") if error.startswith(NOT_FOUND) else ""
 
 
 def why_unproven(summary: str) -> str:

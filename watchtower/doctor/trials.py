@@ -158,9 +158,9 @@ class Trials:
         self._done.remove(unfinished)
         by_error: dict[str, list[str]] = {}
         for name, key in keys.items():
-            by_error.setdefault(readings[key].error, []).append(name)
+            by_error.setdefault(error_text(readings[key]), []).append(name)
         for error, names in by_error.items():
-            text = f"{error_text(error) or 'records and health can be read'} (for {listed(names, 3)})"
+            text = f"{error or 'records and health can be read'} (for {listed(names, 3)})"
             self._done.append(Tried(where, not error, text, Kind.AWS, trouble=error and text))
 
 

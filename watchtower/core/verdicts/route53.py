@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import coarse_duration, listed
 from watchtower.core.model import Level, Reading, State, Verdict
 from watchtower.core.settings import Service, Settings
@@ -47,15 +46,15 @@ def with_reading(verdict: Verdict, service: Service, state: State, now_wall: flo
     return verdict.adding(f"; {note}") if note else verdict
 
 
-def error_text(error: str) -> str:
-    """The stored error of a reading, as it is shown to people."""
-    return error.replace(phrases.NOT_FOUND, "not found in Route 53", 1)
+def error_text(reading: Reading) -> str:
+    """The error of a reading as it is shown to people, or ""."""
+    return f"not found in Route 53: {reading.why_missing}" if reading.why_missing else reading.error
 
 
 def belief(reading: Reading, now_wall: float) -> str:
     """A text like `Route 53 saw primary unhealthy 40 s ago`, the error, or "" without health checks."""
-    if phrases.is_missing_record(reading.error):
-        return error_text(reading.error)
+    if reading.why_missing:
+        return error_text(reading)
     if reading.error:
         return f"AWS cannot be read{f' on peer {reading.peer}' if reading.peer else ''}: {reading.error}"
     known = [side for side in reading.layout.sides if side.is_healthy is not None]
