@@ -13,9 +13,9 @@ from typing import Final
 from watchtower.audit.findings import Finding
 from watchtower.audit.monitoring import SELF
 from watchtower.audit.report import Report
-from watchtower.core import phrases
 from watchtower.core.dependencies.inferred import NAMES_MAX
 from watchtower.core.formatting import clean, with_more
+from watchtower.core.records.audit import ChecklistCounts
 from watchtower.notify.text_formats import escaped
 
 _TEXT_MAX: Final = 2_000
@@ -28,8 +28,14 @@ _Row = tuple[str, str]
 
 
 def brief(report: Report) -> list[str]:
-    """A line for each open finding, and one for the checklist."""
-    return [*_rows(_open_rows(report), is_aligned=False), _checklist_title(report)]
+    """A line for each open finding."""
+    return _rows(_open_rows(report), is_aligned=False)
+
+
+def checklist_counts(report: Report) -> ChecklistCounts:
+    """The result of the checklist."""
+    counts = Counter(line.status for line in report.checklist)
+    return ChecklistCounts(passed=counts["pass"], failed=counts["fail"], unknown=counts["unknown"])
 
 
 def brief_inferences(report: Report) -> list[_Row]:
@@ -218,8 +224,7 @@ def _changes(report: Report) -> list[_Row]:
 
 
 def _checklist_title(report: Report) -> str:
-    counts = Counter(line.status for line in report.checklist)
-    return f"{phrases.CHECKLIST}{counts['pass']} pass, {counts['fail']} fail, {counts['unknown']} unknown"
+    return f"Checklist: {checklist_counts(report).text}"
 
 
 def _rows(rows: Iterable[_Row], *, is_aligned: bool) -> list[str]:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.commands import SendAudit
@@ -16,11 +17,11 @@ from watchtower.core.dependencies.dependency_map import map_of
 from watchtower.core.dependencies.inferred import Inferences
 from watchtower.core.formatting import clean, listed, utc, with_more
 from watchtower.core.model import State, zero_if_future
-from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.audit import AuditLists, ChecklistCounts, Excerpt, SentAudit
 from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
-from watchtower.core.versions import AUDITS_SINCE
+from watchtower.core.versions import AUDITS_SINCE, MEANINGS_SINCE
 
 CHECK_EVERY_S: Final = 10.0
 RETRY_S: Final = 3_600.0
@@ -31,6 +32,7 @@ GAPS_MAX: Final = 5
 KEYS_MAX: Final = 3_000
 """This limit keeps the command within one log entry."""
 _LINE_CHARS_MAX: Final = 280
+_INFERENCE_CHARS_MAX: Final = _LINE_CHARS_MAX - len(phrases.INFERRED)
 
 
 async def send_audits(
@@ -70,16 +72,17 @@ def audit_command(
     """Audit the configuration, including what was `found` and any redundancy that is currently lost."""
     from watchtower.audit.evidence import proofs_of  # noqa: PLC0415 - most peers never need this memory
     from watchtower.audit.inference import outcomes_of  # noqa: PLC0415 - as above
-    from watchtower.audit.render import brief, brief_inferences  # noqa: PLC0415 - as above
+    from watchtower.audit.render import brief, brief_inferences, checklist_counts  # noqa: PLC0415 - as above
     from watchtower.audit.report import audit  # noqa: PLC0415 - as above
 
     lost = {name: f"it {why}" for name, why in risk.risk_of(state, settings).lost.items()}
     outcomes = outcomes_of(found, map_of(settings)) if found else ()
     report = audit(settings, now_wall, proofs_of(state.runs or (), settings), lost, outcomes)
-    inferred_lines = _inferred_lines(brief_inferences(report))
-    *lines, checklist = (clean(line, _LINE_CHARS_MAX) for line in brief(report))
-    if gaps := [clean(f"{gap.subject}: {gap.reason}", _LINE_CHARS_MAX) for gap in report.not_checked]:
-        checklist += phrases.NOT_CHECKED + "\n".join(with_more(gaps[:GAPS_MAX], len(gaps)))
+    lists = AuditLists(
+        findings=_first(brief(report), LINES_MAX),
+        inferences=_first_inferences(brief_inferences(report)),
+        gaps=_first([f"{gap.subject}: {gap.reason}" for gap in report.not_checked], GAPS_MAX),
+    )
     subjects = {
         hashlib.sha256(f"{finding.rule} {finding.subject}".encode()).hexdigest()[:10]: finding.subject
         for finding in report.findings
@@ -88,24 +91,42 @@ def audit_command(
     sent = SentAudit(
         at_wall=now_wall,
         summary=clean(report.summary),
-        lines=(*with_more(lines[:LINES_MAX], len(lines)), *inferred_lines),
-        checklist=checklist,
         changes=_changes(state.audit, subjects) if state.audit else "",
         keys=tuple(subjects)[:KEYS_MAX],
     )
+    if state.gate >= MEANINGS_SINCE:
+        sent = replace(sent, stored_lists=lists, stored_counts=checklist_counts(report))
+    else:
+        sent = _with_text(sent, lists, checklist_counts(report))
     seen_wall = state.audit.at_wall if state.audit else 0.0
     channel = oncall.channel_of(settings.audit.notify, settings, state.swaps, now_wall)
     return SendAudit(epoch=state.lease.epoch, seen_wall=seen_wall, channel=channel, audit=sent)
 
 
-def _inferred_lines(inferred: Sequence[tuple[str, str]]) -> list[str]:
+def _first(lines: Sequence[str], limit: int) -> Excerpt:
+    return Excerpt(tuple(clean(line, _LINE_CHARS_MAX) for line in lines[:limit]), len(lines[limit:]))
+
+
+def _first_inferences(inferred: Sequence[tuple[str, str]]) -> Excerpt:
     """The advice gets a line of its own where it would be cut off."""
     lines: list[str] = []
     for text, advice in inferred[:INFERRED_MAX]:
-        fits = len(f"{phrases.INFERRED}{text} {advice}") <= _LINE_CHARS_MAX
+        fits = len(f"{text} {advice}") <= _INFERENCE_CHARS_MAX
         lines += [f"{text} {advice}"] if fits else [text, advice]
-    total = len(lines) + len(inferred[INFERRED_MAX:])
-    return [clean(phrases.INFERRED + one, _LINE_CHARS_MAX) for one in with_more(lines, total)]
+    return Excerpt(tuple(clean(line, _INFERENCE_CHARS_MAX) for line in lines), len(inferred[INFERRED_MAX:]))
+
+
+def _with_text(sent: SentAudit, lists: AuditLists, counts: ChecklistCounts) -> SentAudit:
+    """The audit with its lists and counts as text, which every release can store and send."""
+    findings, inferences, gaps = (
+        with_more(excerpt.lines, len(excerpt.lines) + excerpt.omitted)
+        for excerpt in (lists.findings, lists.inferences, lists.gaps)
+    )
+    checklist = phrases.CHECKLIST + counts.text
+    if gaps:
+        checklist += phrases.NOT_CHECKED + "\n".join(gaps)
+    lines = (*findings, *(phrases.INFERRED + line for line in inferences))
+    return replace(sent, lines=lines, checklist=checklist)
 
 
 def audit_on_request(snap: Snapshot) -> Struct:

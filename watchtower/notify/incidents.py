@@ -386,7 +386,8 @@ def _unknown_services(context: _Context) -> tuple[Group, ...]:
     lines = []
     for part in reason.partition(": ")[2].split("; "):
         lines += textwrap.wrap(part, LINE_MAX, break_on_hyphens=False)
-    return wording.stored_listing("Status unknown", lines)
+    omitted = phrases.omitted_count(lines[-1]) if lines else 0
+    return wording.stored_listing("Status unknown", lines[:-1] if omitted else lines, omitted)
 
 
 def _since_with_delay(context: _Context) -> str:

@@ -116,7 +116,9 @@ def _is_own(link: Link) -> bool:
 def of_notification(item: Notification, state: State, settings: Settings, *, may_repeat: bool) -> Message:
     """The plain form of a notification, for use when `render` fails."""
     notice = item.notice
-    has_findings = item.kind is NoticeKind.AUDIT and bool(state.audit and state.audit.lines)
+    has_findings = False
+    if item.kind is NoticeKind.AUDIT and state.audit:
+        has_findings = bool(state.audit.lists.findings.lines or state.audit.lists.inferences.lines)
     message = Message(
         state=item.kind.upper(),
         tone=Tone.INFO if item.kind in _INFORMATIVE and not has_findings else Tone.WARNING,

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.formatting import listed, utc_and_local
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Severity, State
-from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.audit import AuditLists, SentAudit
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.settings import Settings
 from watchtower.core.status import Notified
@@ -259,23 +259,21 @@ def _ceiling(item: Notification, settings: Settings) -> Message:
 def _audit(item: Notification, stored: SentAudit | None, settings: Settings) -> Message:
     """The result of the scheduled audit. If a newer audit has replaced it, only its summary remains."""
     summary = clean(item.notice.reason, LINE_MAX)
-    audit = stored or SentAudit(at_wall=item.notice.at_wall, summary=summary)
-    checklist, gaps = phrases.checklist_and_gaps(audit.checklist)
-    findings, inferences = _findings_and_inferences(audit)
+    lists = stored.lists if stored else AuditLists()
     facts = filled(
-        ("Changes", clean(audit.changes, LINE_MAX)),
-        ("Checklist", clean(checklist, LINE_MAX)),
-        ("At", utc_and_local(audit.at_wall, settings.alerting.timezone)),
+        ("Changes", clean(stored.changes, LINE_MAX) if stored else ""),
+        ("Checklist", clean(stored.checklist_result, LINE_MAX) if stored else ""),
+        ("At", utc_and_local(item.notice.at_wall, settings.alerting.timezone)),
         ("Full report", "run: watchtower audit"),
     )
     groups = (
-        *wording.stored_listing("Open findings", findings),
-        *wording.stored_listing("Inferred", inferences),
-        *wording.stored_listing("Not checked", gaps.splitlines()),
+        *wording.stored_listing("Open findings", lists.findings.lines, lists.findings.omitted),
+        *wording.stored_listing("Inferred", lists.inferences.lines, lists.inferences.omitted),
+        *wording.stored_listing("Not checked", lists.gaps.lines, lists.gaps.omitted),
     )
     return Message(
         state="AUDIT",
-        tone=Tone.WARNING if findings else Tone.INFO,
+        tone=Tone.WARNING if lists.findings.lines else Tone.INFO,
         subject=subject_line([f"[AUDIT] {summary}"], settings),
         summary=clean(f"Scheduled audit for single points of failure: {summary}.", LINE_MAX),
         outline=Outline(
@@ -285,18 +283,6 @@ def _audit(item: Notification, stored: SentAudit | None, settings: Settings) -> 
         groups=groups,
         root=f"audit-{item.id}",
     )
-
-
-def _findings_and_inferences(audit: SentAudit) -> tuple[list[str], list[str]]:
-    findings = []
-    inferences = []
-    for line in audit.lines:
-        inference = phrases.inference(line)
-        if inference is None:
-            findings.append(line)
-        else:
-            inferences.append(inference)
-    return findings, inferences
 
 
 def _revision(item: Notification, settings: Settings) -> Message:

@@ -222,12 +222,12 @@ def label(name: str, value: str) -> str:
     return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 
 
-def stored_listing(title: str, lines: Sequence[str]) -> tuple[Group, ...]:
-    """A group of lines from the ledger, where a long list was already cut. None for an empty list."""
-    if not lines:
+def stored_listing(title: str, lines: Sequence[str], omitted: int) -> tuple[Group, ...]:
+    """A group of lines from the ledger, and one that counts the `omitted` entries. None for an empty list."""
+    if not lines and not omitted:
         return ()
-    cleaned = tuple(clean(line, LINE_MAX) for line in lines)
-    return (Group(title=title, lines=cleaned, omitted=phrases.omitted_count(cleaned[-1])),)
+    cleaned = [clean(line, LINE_MAX) for line in lines]
+    return (Group(title=title, lines=with_more(cleaned, len(cleaned) + omitted), omitted=omitted),)
 
 
 # Evidence

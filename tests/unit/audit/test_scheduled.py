@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from apprise.common import NotifyType
+from msgspec import UNSET
 from msgspec.structs import replace
 from support.cli.config_files import load_text
 from support.core.builders import Book
@@ -18,9 +19,11 @@ from watchtower.audit.scheduled import audit_command, is_due
 from watchtower.core.alerting.muting import unwanted
 from watchtower.core.dependencies.inferred import Inference, InferenceRule, Inferences
 from watchtower.core.model import State
+from watchtower.core.records.audit import AuditLists, ChecklistCounts, Excerpt, SentAudit
 from watchtower.core.schema.parts import AuditSettings, Part
 from watchtower.core.settings import Settings
-from watchtower.core.versions import AUDITS_SINCE
+from watchtower.core.versions import AUDITS_SINCE, MEANINGS_SINCE
+from watchtower.notify import plain_form
 from watchtower.notify.pagers import event_of
 from watchtower.notify.render import render
 
@@ -130,3 +133,44 @@ def test_a_guess_keeps_its_doubt_and_its_experiment(tmp_path: Path, length: int)
     assert sum("o decide, break only" in line for line in lines) == 5
     assert all("Perhaps" in line for line in lines if "depends" in line)
     assert lines[-1] == "(inferred) and 2 more"
+
+
+@pytest.mark.parametrize("count", [2, 14])
+def test_lists_and_counts_give_the_same_message_as_their_text(tmp_path: Path, count: int) -> None:
+    names = [letter * 63 for letter in "abcdefghijklmn"[:count]]
+    services = "".join(f"  {name}: http://{name}.invalid\n" for name in names)
+    settings = load_text(tmp_path, f"services:\n{services}")
+    keys = {f"key-{name[0]}": Part(name=f"key-{name[0]}", kind="credential") for name in names}
+    settings = replace(settings, parts={**settings.parts, **keys}, audit=AuditSettings(notify="chat"))
+    found = Inferences(
+        tuple(
+            Inference(rule=InferenceRule.FAIL_TOGETHER, services=pair, guess=pair[0], when="4 times")
+            for pair in pairwise(names)
+        )
+    )
+    book, _ = _cluster(tmp_path)
+    old, new = (
+        audit_command(replace(book.state, gate=gate), settings, SENT, found)
+        for gate in (MEANINGS_SINCE - 1, MEANINGS_SINCE)
+    )
+    assert (old.audit.stored_lists, old.audit.stored_counts) == (UNSET, UNSET)
+    assert (new.audit.lines, new.audit.checklist) == ((), "")
+    lists = new.audit.stored_lists
+    assert all((lists.findings.omitted, lists.inferences.omitted, lists.gaps.omitted)) is (count > 2)
+
+    book.must("a", old)
+    (item,) = book.state.notifications.values()
+    states = (book.state, replace(book.state, audit=new.audit))
+    assert render(item, states[0], settings) == render(item, states[1], settings)
+    tones = {plain_form.of_notification(item, state, settings, may_repeat=False).tone for state in states}
+    assert tones == {"warning"}
+
+
+def test_the_wording_of_a_stored_line_decides_nothing(tmp_path: Path) -> None:
+    book, settings = _cluster(tmp_path)
+    lines = ("(inferred) is a name", "and 3 more")
+    lists = AuditLists(findings=Excerpt(lines))
+    sent = SentAudit(at_wall=SENT, summary="", stored_lists=lists, stored_counts=ChecklistCounts())
+    book.must("a", replace(audit_command(book.state, settings, SENT), audit=sent))
+    (group,) = render(*book.state.notifications.values(), book.state, settings).groups
+    assert (group.title, group.lines, group.omitted) == ("Open findings", lines, 0)
