@@ -11,7 +11,6 @@ from typing import Final
 from msgspec import Struct
 
 from watchtower.audit.findings import Proof, Unproven
-from watchtower.core import phrases
 from watchtower.core.dependencies import redundancy
 from watchtower.core.dependencies.dependency_map import DependencyMap, Loss
 from watchtower.core.diagnostics.uplinks import Uplinks
@@ -47,7 +46,7 @@ def proofs_of(runs: Sequence[Run], settings: Settings) -> dict[str, Proof | Unpr
         part: Unproven(on=started[:10], by=run.experiment, reason=clean(reason).removesuffix("."))
         for run in conclusive_runs(sorted(runs, key=lambda run: run.started_wall)).values()
         if run.experiment in settings.chaos and (started := rfc3339(run.started_wall))
-        if (reason := phrases.why_unproven(run.summary))
+        if (reason := run.why_unproven)
         for part in run.broken
     }
     return unproven | {

@@ -43,7 +43,13 @@ GUARDIAN_S: Final = 5.0
 RECOVER_S: Final = 120.0
 """The time allowed for services to recover, unless this peer's configuration defines the experiment."""
 _NO_MATCH: Final = "the runner is gone, and peer {} has no restore that is known to match this run"
-_RestoreResult = tuple[Restored, str]
+
+
+@dataclass(frozen=True)
+class _RestoreResult:
+    restored: Restored
+    detail: str
+    is_inferred_failure: bool = False
 
 
 @dataclass(kw_only=True)
@@ -91,9 +97,7 @@ class ExperimentSupervisor:
         if is_built_in and not run.abort and (cause := builtin.stopped_by(run, snap)):
             log.warning("experiment %s was stopped by %s", run.experiment, cause)
             await self._submit(AbortRun(id=run.id, by=clean(cause, TEXT_MAX)))
-        elif is_built_in and (
-            phrases.is_scheduled(run.by) or (run.abort and _is_abandoned(run, watch, snap))
-        ):
+        elif is_built_in and (run.is_scheduled or (run.abort and _is_abandoned(run, watch, snap))):
             await self._follow(run, snap)
         elif run.outcome is not RunOutcome.RUNNING:
             await self._restore(run, watch, snap)
@@ -119,11 +123,13 @@ class ExperimentSupervisor:
             await _undo(experiment, run, watch, snap)
             found = _undo_result(experiment, run, watch, snap)
         elif restores.has_no_guardian(run):
-            found = Restored.FAILED, _NO_MATCH.format(snap.settings.me)
+            found = _RestoreResult(Restored.FAILED, _NO_MATCH.format(snap.settings.me))
         else:
             found = _guardian_result(run, watch, snap)
-        if found and found[0] is not run.restored:
-            command = proposals.set_restored(run.id, *found, snap)
+        if found and found.restored is not run.restored:
+            command = proposals.set_restored(
+                run.id, found.restored, found.detail, snap, is_inferred_failure=found.is_inferred_failure
+            )
             how = "restored" if command.is_restored else "NOT restored"
             log.warning("experiment %s is %s: %s", run.experiment, how, command.detail)
             await self._submit(command)
@@ -225,12 +231,12 @@ def _undo_result(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot
     A restore can succeed without effect.
     """
     if watch.undone_boot is None:
-        return (Restored.FAILED, watch.problem) if watch.problem else None
+        return _RestoreResult(Restored.FAILED, watch.problem) if watch.problem else None
     if unwell := restores.not_up(run, snap):
         if snap.now.boot - watch.undone_boot < experiment.recover_s:
             return None
         if broken := [name for name in unwell if name in run.broken]:
-            return Restored.FAILED, f"not up after the restore: {listed(broken, 5)}"
+            return _RestoreResult(Restored.FAILED, f"not up after the restore: {listed(broken, 5)}")
     is_checked = experiment.has_check or restores.was_seen_to_end(run, snap)
     return _restored_result(f"undone by peer {snap.settings.me}", is_checked=is_checked)
 
@@ -238,15 +244,15 @@ def _undo_result(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot
 def _guardian_result(run: Run, watch: _Watch, snap: Snapshot) -> _RestoreResult | None:
     """Infer from service statuses whether the guardian has restored its fault. None means undecided."""
     if run.experiment in BUILT_IN and builtin.progress(run, snap).is_gone:
-        return Restored.YES, "the peers have ended it"
+        return _RestoreResult(Restored.YES, "the peers have ended it")
     late_s = _elapsed_s(run, watch, snap) - run.deadline_s - GUARDIAN_S
     # A runner that saw the restore fail knows more than the probes.
-    if late_s < 0 or (
-        run.restored is Restored.FAILED and not phrases.is_inferred_failure(run.restore_detail)
-    ):
+    if late_s < 0 or (run.restored is Restored.FAILED and not run.is_inferred_failure):
         return None
     if not run.services:
-        return Restored.FAILED, "the runner is gone, and no probe shows whether it was restored"
+        return _RestoreResult(
+            Restored.FAILED, "the runner is gone, and no probe shows whether it was restored"
+        )
     unwell = restores.not_up(run, snap)
     if not unwell:
         is_checked = run.restored is Restored.FAILED or restores.was_seen_to_end(run, snap)
@@ -259,10 +265,10 @@ def _guardian_result(run: Run, watch: _Watch, snap: Snapshot) -> _RestoreResult 
         experiment.recover_s if experiment else RECOVER_S
     ):
         return None
-    return Restored.FAILED, phrases.NOT_UP + listed(unwell, 5)
+    return _RestoreResult(Restored.FAILED, phrases.NOT_UP + listed(unwell, 5), is_inferred_failure=True)
 
 
 def _restored_result(detail: str, *, is_checked: bool) -> _RestoreResult:
     if is_checked:
-        return Restored.YES, detail
-    return Restored.UNCHECKED, f"{detail} (not checked: no probe saw the fault come and go)"
+        return _RestoreResult(Restored.YES, detail)
+    return _RestoreResult(Restored.UNCHECKED, f"{detail} (not checked: no probe saw the fault come and go)")

@@ -36,6 +36,7 @@ from watchtower.core.records.chaos import (
     RunOutcome,
     RunUpdate,
     in_version,
+    without_meanings,
 )
 from watchtower.core.schema.chaos import AwsAction, Experiment
 from watchtower.core.schema.chaos_masking import masked_progress
@@ -264,6 +265,7 @@ class Runner:
             summary=found.summary,
             fell=found.fell,
             proves=found.proves,
+            stored_why_unproven=found.why_unproven,
             checks=found.checks,
         )
         if trouble:
@@ -457,6 +459,8 @@ class Runner:
 
     async def _write(self, run: Run, update: RunUpdate) -> Run:
         self._rev += 1
+        if update.summary is not None:  # a summary that comes alone is taken for that of an older runner
+            update = replace(update, stored_why_unproven=update.stored_why_unproven or "")
         # A peer of an older release would store the output of a command, and refuse a newer result.
         update = in_version(masked_progress(update), self._gate)
         kept = await self._ledger.update(run.id, replace(update, rev=self._rev))
@@ -477,7 +481,7 @@ class Runner:
                 return kept
             await _pause(POLL_S)
         changes = {name: value for name, value in asdict(result).items() if value is not None}
-        return replace(run, ended_wall=self._clock.now().wall, **changes)
+        return without_meanings(replace(run, ended_wall=self._clock.now().wall, **changes))
 
     def _timeline(self) -> tuple[RunEvent, ...]:
         return tuple(sorted(self._events, key=lambda event: event.at_s))

@@ -56,7 +56,7 @@ class _OwnLedger:
         return snapshot_of(self._snapshot())
 
     async def start(self, run: Run) -> Run:
-        command = proposals.start(run, self._snapshot())
+        command = proposals.start(run, self._snapshot(), is_scheduled=True)
         answer = await self._commit(command)
         if not answer.ok:
             raise RunRefusedError(answer.reason)

@@ -599,6 +599,7 @@ class SetRestored(Struct, frozen=True, kw_only=True, tag="set_restored"):
     is_restored: bool
     detail: str
     is_checked: bool | UnsetType = UNSET
+    is_inferred_failure: bool | UnsetType = UNSET
 
 
 # Revisions

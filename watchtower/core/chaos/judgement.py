@@ -21,13 +21,14 @@ class Judgement(Struct, frozen=True, kw_only=True):
     """The result of a run.
 
     `fell` names what went down against the hypothesis. `proves` names the parts whose mitigation worked,
-    which proof.py decides.
+    which proof.py decides. If it finds no proof, `why_unproven` has the reasons.
     """
 
     held: bool
     summary: str
     fell: tuple[str, ...] = ()
     proves: tuple[str, ...] = ()
+    why_unproven: str = ""
     checks: tuple[RunCheck, ...] = ()
     is_conclusive: bool = True
 

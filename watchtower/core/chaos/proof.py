@@ -116,8 +116,11 @@ class Observations:
         doubts = [one.observed for one in found if not one.held]
         if not doubts:
             return replace(passed, proves=self._experiment.breaks if passed.is_conclusive else ())
-        why = f"{phrases.NOT_PROVEN}{'; '.join(doubts)}."
-        return replace(passed, summary=clean(passed.summary, max(TEXT_MAX - len(why), _SUMMARY_MIN)) + why)
+        why = f"{'; '.join(doubts)}."
+        room = max(TEXT_MAX - len(phrases.NOT_PROVEN + why), _SUMMARY_MIN)
+        lead = clean(passed.summary, room) + phrases.NOT_PROVEN
+        # The reasons are cut where the ledger cuts the summary.
+        return replace(passed, summary=lead + why, why_unproven=clean(why, TEXT_MAX - len(lead)))
 
     # The fault took effect
 

@@ -10,17 +10,23 @@ from watchtower.core.chaos.restores import keyed
 from watchtower.core.commands import SetRestored, StartRun, UpdateRun
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.chaos import TEXT_MAX, cleaned
-from watchtower.core.records.chaos import Restored, Run, RunUpdate, in_version
+from watchtower.core.records.chaos import Restored, Run, RunUpdate, in_version, without_meanings
 from watchtower.core.schema.chaos_masking import masked_progress, masked_run
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import CHAOS_HASHES_SINCE
+from watchtower.core.versions import CHAOS_HASHES_SINCE, MEANINGS_SINCE
 
 
-def start(run: Run, snap: Snapshot) -> StartRun:
+def start(run: Run, snap: Snapshot, *, is_scheduled: bool = False) -> StartRun:
     """The command that starts the run now."""
     hashes = (
         keyed(run.hashes[0], snap.settings) if run.hashes and snap.state.gate >= CHAOS_HASHES_SINCE else UNSET
     )
+    if snap.state.gate >= MEANINGS_SINCE:
+        run = replace(
+            run, stored_is_scheduled=is_scheduled, stored_why_unproven="", stored_is_inferred_failure=False
+        )
+    else:
+        run = without_meanings(run)  # a client may have sent them
     return StartRun(run=masked_run(cleaned(replace(run, started_wall=snap.now.wall, hashes=hashes))))
 
 
@@ -30,7 +36,9 @@ def update(run_id: str, progress: RunUpdate, snap: Snapshot) -> UpdateRun:
     return UpdateRun(id=run_id, update=progress, at_wall=snap.now.wall)
 
 
-def set_restored(run_id: str, restored: Restored, detail: str, snap: Snapshot) -> SetRestored:
+def set_restored(
+    run_id: str, restored: Restored, detail: str, snap: Snapshot, *, is_inferred_failure: bool = False
+) -> SetRestored:
     """The command that records whether the run's fault was restored."""
     return SetRestored(
         id=run_id,
@@ -39,4 +47,5 @@ def set_restored(run_id: str, restored: Restored, detail: str, snap: Snapshot) -
         is_checked=False
         if restored is Restored.UNCHECKED and snap.state.gate >= CHAOS_HASHES_SINCE
         else UNSET,
+        is_inferred_failure=is_inferred_failure if snap.state.gate >= MEANINGS_SINCE else UNSET,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeVar
 
+from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from watchtower.core import commands as c
@@ -22,7 +23,7 @@ from watchtower.core.records.chaos import (
     revealing_runs,
 )
 from watchtower.core.records.revisions import pending
-from watchtower.core.versions import CHAOS_HASHES_SINCE, CHAOS_SINCE
+from watchtower.core.versions import CHAOS_HASHES_SINCE, CHAOS_SINCE, MEANINGS_SINCE
 
 RECENT_KEPT: Final = 30
 """Beyond this many, only each experiment's latest run, result and discoveries stay, without timelines."""
@@ -95,9 +96,16 @@ def update(state: State, command: c.UpdateRun) -> Applied:
     changes = {name: value for name, value in asdict(command.update).items() if value is not None}
     if changes.get("restored") is Restored.PENDING:
         del changes["restored"]
+    if "restore_detail" in changes and state.gate >= MEANINGS_SINCE:
+        changes["stored_is_inferred_failure"] = False  # the runner has seen the restore
+    # An older runner sends only the summary. A built-in experiment, which has no `on`, never has a proof.
+    if "summary" in changes and run.on:
+        changes.setdefault("stored_why_unproven", UNSET)
     changed = replace(run, **changes)
     if run.outcome is not RunOutcome.RUNNING:
-        changed = replace(changed, outcome=run.outcome, summary=run.summary)
+        changed = replace(
+            changed, outcome=run.outcome, summary=run.summary, stored_why_unproven=run.stored_why_unproven
+        )
     elif changed.outcome is not RunOutcome.RUNNING:
         changed = replace(changed, ended_wall=command.at_wall)
     return _with(state, changed)
@@ -134,7 +142,8 @@ def set_restored(state: State, command: c.SetRestored) -> Applied:
         restored = Restored.UNCHECKED
     if run.restored is restored:
         return state, refuse("it is so already")
-    return _with(state, replace(run, restored=restored, restore_detail=command.detail))
+    changed = replace(run, restored=restored, restore_detail=command.detail)
+    return _with(state, replace(changed, stored_is_inferred_failure=command.is_inferred_failure))
 
 
 def _with(state: State, changed: Run) -> Applied:

@@ -11,10 +11,11 @@ from collections.abc import Container, Iterable
 from enum import StrEnum
 from typing import Final, TypeVar
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
-from watchtower.core.versions import CHAOS_HASHES_SINCE, FOLLOWED_SINCE
+from watchtower.core import phrases
+from watchtower.core.versions import CHAOS_HASHES_SINCE, FOLLOWED_SINCE, MEANINGS_SINCE
 
 RENEW_EVERY_S: Final = 3.0
 SILENT_MAX_S: Final = 15.0
@@ -99,6 +100,7 @@ class Run(Struct, frozen=True, kw_only=True):
     `forced`: the reason given with `--force`. `abort`: who asked the runner to stop.
     `rev`: the number of the runner's latest update.
     `hashes`: the runner sends one without a key, the ledger keeps keyed ones, and no answer has any.
+    `is_scheduled`, `why_unproven`, `is_inferred_failure`: only the ledger has them.
     """
 
     id: str
@@ -127,6 +129,30 @@ class Run(Struct, frozen=True, kw_only=True):
     checks: tuple[RunCheck, ...] = ()
     hashes: tuple[StepHashes, ...] | UnsetType = UNSET
     followed: tuple[str, ...] | UnsetType = UNSET
+    stored_is_scheduled: bool | UnsetType = field(default=UNSET, name="is_scheduled")
+    stored_why_unproven: str | UnsetType = field(default=UNSET, name="why_unproven")
+    stored_is_inferred_failure: bool | UnsetType = field(default=UNSET, name="is_inferred_failure")
+
+    @property
+    def is_scheduled(self) -> bool:
+        """True if the schedule, and not a person, has started it."""
+        if self.stored_is_scheduled is UNSET:
+            return phrases.is_scheduled(self.by)
+        return self.stored_is_scheduled
+
+    @property
+    def why_unproven(self) -> str:
+        """Why it proves no mitigation although it has passed, or ""."""
+        if self.stored_why_unproven is UNSET:
+            return phrases.why_unproven(self.summary)
+        return self.stored_why_unproven
+
+    @property
+    def is_inferred_failure(self) -> bool:
+        """True if the restore counts as failed only because the services were not up in time."""
+        if self.stored_is_inferred_failure is UNSET:
+            return phrases.is_inferred_failure(self.restore_detail)
+        return self.stored_is_inferred_failure
 
     @property
     def is_active(self) -> bool:
@@ -153,6 +179,7 @@ class RunUpdate(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_un
     events: tuple[RunEvent, ...] | None = None
     checks: tuple[RunCheck, ...] | None = None
     followed: tuple[str, ...] | None = None
+    stored_why_unproven: str | None = field(default=None, name="why_unproven")
 
 
 _Record = TypeVar("_Record", Run, RunUpdate)
@@ -160,6 +187,8 @@ _Record = TypeVar("_Record", Run, RunUpdate)
 
 def in_version(record: _Record, version: int) -> _Record:
     """The record with the nearest results that a release of this command version can read."""
+    if version < MEANINGS_SINCE and isinstance(record, RunUpdate):
+        record = replace(record, stored_why_unproven=None)
     if version < FOLLOWED_SINCE and isinstance(record, RunUpdate):
         record = replace(record, followed=None)
     if version >= CHAOS_HASHES_SINCE:
@@ -167,6 +196,13 @@ def in_version(record: _Record, version: int) -> _Record:
     if record.outcome is RunOutcome.INCONCLUSIVE:
         record = replace(record, outcome=RunOutcome.ABORTED)
     return replace(record, restored=Restored.YES) if record.restored is Restored.UNCHECKED else record
+
+
+def without_meanings(run: Run) -> Run:
+    """The run without the fields that only the ledger has, and only from MEANINGS_SINCE."""
+    return replace(
+        run, stored_is_scheduled=UNSET, stored_why_unproven=UNSET, stored_is_inferred_failure=UNSET
+    )
 
 
 def active_run(runs: Iterable[Run]) -> Run | None:

@@ -56,6 +56,8 @@ def masked_progress(record: _Record) -> _Record:
     """The record without arguments and output in its result and timeline."""
     if record.summary:
         record = replace(record, summary=phrases.without_output(record.summary))
+    if record.stored_why_unproven:
+        record = replace(record, stored_why_unproven=phrases.without_output(record.stored_why_unproven))
     if record.restore_detail:
         record = replace(record, restore_detail=phrases.without_output(record.restore_detail))
     return replace(record, events=tuple(map(_masked_event, record.events))) if record.events else record

@@ -16,7 +16,15 @@ from watchtower.core.chaos.snapshot import ClusterSnapshot, RunList, snapshot_of
 from watchtower.core.commands import AbortRun, Command
 from watchtower.core.history.run_probes import RunProbes
 from watchtower.core.ledger import chaos as runs
-from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate, StepHashes, in_version
+from watchtower.core.records.chaos import (
+    Restored,
+    Run,
+    RunOutcome,
+    RunUpdate,
+    StepHashes,
+    in_version,
+    without_meanings,
+)
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.status import Snapshot
@@ -58,7 +66,7 @@ def _for_client(run: Run, request: web.Request) -> Run:
 
     The CLI of older releases sends no version, and rejects a whole response that has one unknown result.
     """
-    run = masked_run(run)  # during an upgrade the ledger still has the arguments
+    run = masked_run(without_meanings(run))  # during an upgrade the ledger still has the arguments
     is_older = request.headers.get("User-Agent") == "watchtower-cli"
     return replace(in_version(run, CHAOS_SINCE) if is_older else run, hashes=UNSET)
 
@@ -116,7 +124,7 @@ class ChaosApi(Resource):
         if not 0 < body.deadline_s <= DEADLINE_MAX_S:
             raise BadBody(f"deadline_s must be above 0 and at most {DEADLINE_MAX_S:.0f}")
         command = proposals.start(replace(body, by=author(request, body.by)), snap)
-        run = command.run
+        run = without_meanings(command.run)  # the gate may rise before the request is repeated
         # This is checked before proposing, because a peer of an older release could not read the entry.
         if not runs.find(snap.state, run.id) and (refusal := _start_refusal(run, snap)):
             raise HttpError(409, "not started", refusal)
@@ -124,7 +132,9 @@ class ChaosApi(Resource):
             request,
             command,
             run.id,
-            lambda kept: kept == replace(run, started_wall=kept.started_wall, hashes=kept.hashes),
+            lambda kept: (
+                without_meanings(kept) == replace(run, started_wall=kept.started_wall, hashes=kept.hashes)
+            ),
         )
 
     @route("POST", RUNS + "/{id}", Scope.ADMIN, body=RunUpdate, errors=(409,))

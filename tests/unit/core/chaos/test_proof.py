@@ -156,7 +156,8 @@ def test_a_proof_names_its_evidence(tmp_path: Path, changes: dict[str, str], evi
 def test_anything_less_passes_and_says_why(tmp_path: Path, changes: dict[str, str], reason: str) -> None:
     found = _judged(tmp_path, changes)
     assert not found.proves
-    assert reason in found.summary.partition("As expected. No mitigation is proven: ")[2]
+    assert reason in found.why_unproven
+    assert found.summary == f"As expected. No mitigation is proven: {found.why_unproven}"
 
 
 @pytest.mark.parametrize(("login", "proves"), [("++", ("db",)), ("+x", ()), ("", ())])
