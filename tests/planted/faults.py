@@ -1936,7 +1936,7 @@ def _(patch):
 )
 def _(patch):
     """During an upgrade, a digest opens a page that an older peer cannot close."""
-    patch(Channel, "is_pager_to_all", lambda self, _gate: self.is_pager)
+    patch(Channel, "agreed_traits", lambda self, _gate: self.traits)
 
 
 @fault("recoveries-call", _providers("a_channel_that_always_rings_gets_recoveries_only_on_request"))
@@ -2103,7 +2103,7 @@ def _(patch):
 @fault("recovery-takes-every-retry", PlanFile("recovery-before-a-refused-alert"))
 def _(patch):
     """On a failing primary channel, alerts wait for a recovery that is retried forever."""
-    patch(Sending, "_goes_first", lambda self, _step, missing: missing.channel in self._pagers)
+    patch(Sending, "_goes_first", lambda self, _step, missing: self._traits(missing.channel).has_pages)
 
 
 @fault("acknowledges-what-has-worsened", PlanFile("acknowledge-all-after-a-worsening"))

@@ -273,7 +273,7 @@ def _print_services(settings: Settings, loads: list[estimate.Load]) -> None:
 
 def _print_digest_wait(settings: Settings) -> None:
     """Print what the times of the table leave out when several services fail."""
-    names = [name for name, channel in settings.alert_channels.items() if channel.is_for_people]
+    names = [name for name, channel in settings.alert_channels.items() if channel.traits.is_for_people]
     if names and len(settings.watched) > 1:
         wait_s = max(digest_waits.wait_s(service.name, settings) for service in settings.watched)
         click.echo(

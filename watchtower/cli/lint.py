@@ -271,7 +271,7 @@ def _unrouted_services(settings: Settings) -> Iterator[str]:
 
 def _unwarned_certificates(settings: Settings) -> Iterator[str]:
     """Services whose warnings go only to on-call services, which get none about a certificate."""
-    if not any(map(settings.is_pager, settings.channels)):
+    if not any(channel.traits.wakes_on_call for channel in settings.channels.values()):
         return
     verifying = (
         one for one in settings.watched if expiries.has_tls(one) and getattr(one.target, "verify", False)

@@ -21,6 +21,7 @@ from watchtower.core.model import PUBLIC_TEXT_MAX, Matcher, Severity
 from watchtower.core.probing.conditions import Condition
 from watchtower.core.records.oncall import Rotation
 from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.channel_kinds import PAGERS, Traits, traits_of
 from watchtower.core.schema.chaos import Experiment
 from watchtower.core.schema.graph import Graph, build_graph
 from watchtower.core.schema.parts import AuditSettings, Need, Part
@@ -321,15 +322,6 @@ class ChannelTemplate(Struct, frozen=True, kw_only=True):
 
 PLACEHOLDER_SCHEMA: Final = "todo"
 """The URL scheme of a channel that an import could not convert."""
-PAGERS: Final = frozenset(
-    ("pagerduty", "opsgenie", "jira", "splunk", "victorops", "ilert", "pagertree", "squadcast", "incidentio",
-     "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates")
-)  # fmt: skip
-"""Schemes of on-call services, which merge messages with the same key into a page that must be closed."""
-PROGRAMS: Final = frozenset(
-    ("json", "jsons", "form", "forms", "xml", "xmls", "amqp", "amqps", "mqtt", "mqtts", "syslog", "rsyslog")
-)
-"""Schemes of webhooks, brokers and logs."""
 
 
 class Channel(Struct, frozen=True, kw_only=True):
@@ -437,23 +429,23 @@ class Channel(Struct, frozen=True, kw_only=True):
         return self.format == "alertmanager"
 
     @property
-    def is_pager(self) -> bool:
-        """True for an on-call service."""
-        return self.schema in PAGERS
-
-    @property
-    def is_for_people(self) -> bool:
-        """True for a chat, mail, push or on-call service, where each message interrupts somebody."""
-        return self.schema not in PROGRAMS and not self.dead_mans_switch
-
-    @property
     def written_schema(self) -> str:
         """The scheme that the URL begins with."""
         return self.url.reveal().partition(":")[0].lower()
 
-    def is_pager_to_all(self, gate: int) -> bool:
-        """True if every peer treats it as an on-call service, and so can close a page with a shared key."""
-        return self.is_pager and (gate >= PASTED_PAGERS_SINCE or self.written_schema not in ("http", "https"))
+    @property
+    def traits(self) -> Traits:
+        """How it treats messages. The rules ask for these properties, and not for its kind."""
+        return self._traits_as(self.schema)
+
+    def agreed_traits(self, gate: int) -> Traits:
+        """The properties that every peer knows of. Older ones cannot close the pages of a pasted URL."""
+        if gate < PASTED_PAGERS_SINCE and self.written_schema in ("http", "https"):
+            return self._traits_as(self.written_schema)
+        return self.traits
+
+    def _traits_as(self, schema: str) -> Traits:
+        return traits_of(schema, is_alertmanager=self.is_alertmanager, is_switch=bool(self.dead_mans_switch))
 
 
 class Confirm(Struct, frozen=True, kw_only=True):
@@ -1025,13 +1017,21 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
         """True for a channel of a status page. Customers read it, so it gets no alerts."""
         return any(channel in page.notify for page in self.status_pages.values())
 
+    def traits(self, channel: str) -> Traits:
+        """See `Channel.traits`; the defaults for a channel that is not configured."""
+        return self.channels[channel].traits if channel in self.channels else Traits()
+
+    def agreed_traits(self, channel: str, gate: int) -> Traits:
+        """See `Channel.agreed_traits`; the defaults for a channel that is not configured."""
+        return self.channels[channel].agreed_traits(gate) if channel in self.channels else Traits()
+
     def is_switch(self, channel: str) -> bool:
         """True for a dead man's switch."""
         return channel in self.channels and bool(self.channels[channel].dead_mans_switch)
 
     def is_pager_to_all(self, channel: str, gate: int) -> bool:
-        """See `Channel.is_pager_to_all`; false for a channel that is not configured."""
-        return channel in self.channels and self.channels[channel].is_pager_to_all(gate)
+        """True if every peer treats the channel as an on-call service."""
+        return self.is_pager(channel) and self.agreed_traits(channel, gate).has_pages
 
     def acknowledges(self, channel: str) -> bool:
         """True if acknowledgements are passed on to the channel's on-call service."""
@@ -1039,7 +1039,7 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
 
     def is_pager(self, channel: str) -> bool:
         """True for a configured on-call service."""
-        return channel in self.channels and self.channels[channel].is_pager
+        return channel in self.channels and self.channels[channel].schema in PAGERS
 
     @property
     def alert_channels(self) -> dict[str, Channel]:

@@ -454,7 +454,8 @@ def _edit(alert: _Unconfirmed, content: Outgoing, now: Instant) -> Amendment:
 
 def amended_channels(settings: Settings) -> list[str]:
     """The channels that may get amendments."""
-    return [name for name, one in settings.channels.items() if one.schema == "slack" or one.acknowledge]
+    channels = settings.channels.items()
+    return [name for name, channel in channels if channel.traits.can_be_edited or channel.acknowledge]
 
 
 def _closed(incident: Incident, now: Instant) -> Incident:

@@ -93,19 +93,15 @@ def answer_s(channel: Channel | None) -> float:
     """How long the channel may take to respond after the first byte."""
     if channel is None:
         return BUDGET_S
-    return channel.timeout_s or (MAIL_BUDGET_S if _is_mail(channel) else BUDGET_S)
+    return channel.timeout_s or (MAIL_BUDGET_S if channel.traits.has_slow_delivery else BUDGET_S)
 
 
 def hold_s(channel: Channel | None) -> float:
     """Duration of a claim for the channel; for mail it includes the wait for the greeting."""
     greeting_s = 0.0
-    if channel is not None and _is_mail(channel):
+    if channel is not None and channel.traits.has_slow_delivery:
         greeting_s = channel.timeout_s or GREETING_S
     return BEGIN_S + greeting_s + answer_s(channel)
-
-
-def _is_mail(channel: Channel) -> bool:
-    return channel.schema in ("mailto", "mailtos")
 
 
 class Trace(StrEnum):
@@ -564,7 +560,7 @@ def _settlement(order: Sending, ending: Ending) -> Ending:
     """The result as the ledger is to store it. Later decisions read its phrases (core/phrases.py)."""
     is_only_copy = order.item.arrival is Arrival.MAYBE and not order.may_repeat
     # Nobody reads the copies at a dead man's switch, and a long pause after them would set it off.
-    if (is_only_copy or order.channel.dead_mans_switch) and ending.outcome is Outcome.AMBIGUOUS:
+    if (is_only_copy or order.channel.traits.shows_nothing) and ending.outcome is Outcome.AMBIGUOUS:
         kept = ending.detail[: DETAIL_MAX - len(phrases.UNSEEN)]
         ending = replace(ending, detail=f"{kept}{phrases.UNSEEN}")
 

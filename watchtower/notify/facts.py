@@ -105,11 +105,10 @@ def gather(
 
     is_repeat = is_repeat or _replaces_uncertain_alert(item, state)
     about = _about(item, state, settings)
-    channel = settings.channels.get(item.channel)
     silences = Silences(state, settings, now_wall or item.notice.at_wall)
     group = None
     alert_group = None
-    if channel is not None and channel.is_alertmanager:
+    if settings.traits(item.channel).lists_whole_group:
         alert_group = _alert_group(item, state, silences)
     elif item.notice.group:
         members = about.members if isinstance(about, DigestFacts | MissedFacts) else ()
@@ -229,7 +228,7 @@ def _confirmed(parts: Iterable[Notification], state: State, notified: Notified) 
 
 def thread_of(item: Notification, state: State, settings: Settings) -> str:
     """The mail thread or page of a notification about one incident."""
-    if settings.is_pager(item.channel):
+    if settings.traits(item.channel).has_pages:
         return Pages(state).key(item)
     return outbox.incident_key(state, item.incident)
 

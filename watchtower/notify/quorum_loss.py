@@ -89,8 +89,7 @@ def describe(
     """The message for `outgoing` on `channel`, which is by default its first. Never raises."""
     channel = channel or outgoing.channels[0]
     message = _content(outgoing, settings, at_wall)
-    configured = settings.channels.get(channel)
-    if outgoing.incidents and configured and configured.is_alertmanager:
+    if outgoing.incidents and settings.traits(channel).lists_whole_group:
         alerts = [
             _grouped_alert(incident, message, settings) for incident in outgoing.incidents + outgoing.rest
         ]
@@ -132,7 +131,7 @@ def _content(outgoing: Outgoing, settings: Settings, at_wall: float) -> Message:
 
 def _thread(outgoing: Outgoing, channel: str, settings: Settings) -> str:
     """A mail may continue the thread of an earlier alert, but a page always has the alert's own key."""
-    if outgoing.thread and not settings.is_pager(channel):
+    if outgoing.thread and not settings.traits(channel).has_pages:
         return outgoing.thread
     return outgoing.alerts[0].thread
 

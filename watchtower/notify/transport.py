@@ -369,7 +369,7 @@ def apply_template(message: Message, channel: Channel) -> Message:
         values = values_of(message)
         subject = tidy(templating.render(template.subject, values), SUBJECT_MAX) if template.subject else ""
         lines = templating.render(template.body, values).splitlines() if template.body else []
-        if message.is_list and channel.is_for_people:
+        if message.is_list and channel.traits.is_for_people:
             # A template that was written for single alerts would not say which services fail.
             if subject and not templating.uses(template.subject, "subject"):
                 subject = f"{subject} {message.subject}"

@@ -36,7 +36,8 @@ from watchtower.core.ledger.outbox import extra_page
 from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import NoticeKind, Notification, Outcome
 from watchtower.core.revisions.editing import ChannelTest
-from watchtower.core.settings import PAGERS, Channel, Settings
+from watchtower.core.schema.channel_kinds import PAGERS
+from watchtower.core.settings import Channel, Settings
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, transport
 from watchtower.notify.channels import validate

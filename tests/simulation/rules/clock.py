@@ -111,7 +111,7 @@ def alert_waits_s(facts: Facts, promise: Promise, period: range) -> float:
             if (
                 is_as_severe
                 and not delivery.closes
-                and facts.settings.channels[delivery.channel].is_for_people
+                and facts.settings.channels[delivery.channel].traits.is_for_people
             ):
                 return wait_s
     is_after_digest = promise.is_step and _was_in_digest(facts, promise.service, (), period[-1])
@@ -121,7 +121,7 @@ def alert_waits_s(facts: Facts, promise: Promise, period: range) -> float:
 def recovery_waits_s(facts: Facts, name: str, channel: str, at: float) -> float:
     """Guarantee 19: the recoveries of a digest's members wait for each other, except on a pager."""
     configured = facts.settings.channels[channel]
-    does_wait = configured.is_for_people and not configured.is_pager
+    does_wait = configured.traits.is_for_people and not facts.settings.is_pager(channel)
     return _digest_s(facts, name) if does_wait and _was_in_digest(facts, name, (channel,), at) else 0.0
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from watchtower.config import providers, schema
 from watchtower.config.urls import parse_channel_url
-from watchtower.core.alerting.missed import READ_LATER
-from watchtower.core.settings import PAGERS, Channel
+from watchtower.core.schema.channel_kinds import traits_of
+from watchtower.core.settings import Channel
 from watchtower.core.versions import PASTED_PAGERS_SINCE
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, pagers
@@ -40,7 +40,7 @@ def test_a_pasted_url_has_the_scheme_of_its_plugin() -> None:
     for one in map(channel, PASTED):
         plugin = channels.build(one)
         assert one.schema in plugin.schemas()
-        assert one.is_pager is pagers.is_joined(plugin) is (one.schema not in READ_LATER)
+        assert one.traits.has_pages is pagers.is_joined(plugin) is (not one.traits.is_read_later)
 
 
 def test_the_tables_agree_with_the_installed_plugins() -> None:
@@ -48,8 +48,7 @@ def test_the_tables_agree_with_the_installed_plugins() -> None:
         schemes = plugin.schemas(plugin)
         takes_pasted = "parse_native_url" in vars(plugin) and "wechat" not in schemes  # it always declines
         assert bool(schemes & providers.DOMAINS.keys()) is takes_pasted, schemes
-        for kind in (PAGERS, READ_LATER):
-            assert schemes <= kind or schemes.isdisjoint(kind), schemes
+        assert len({traits_of(scheme) for scheme in schemes}) == 1, schemes
 
 
 def test_other_urls_keep_their_scheme() -> None:
@@ -61,9 +60,9 @@ def test_other_urls_keep_their_scheme() -> None:
 
 
 def test_a_pasted_pager_shares_pages_once_every_peer_can_close_them() -> None:
-    assert channel(SPLUNK).is_pager_to_all(PASTED_PAGERS_SINCE)
-    assert not channel(SPLUNK).is_pager_to_all(PASTED_PAGERS_SINCE - 1)
-    assert channel(f"splunk://ops@{KEY}").is_pager_to_all(1)
+    assert channel(SPLUNK).agreed_traits(PASTED_PAGERS_SINCE).has_pages
+    assert not channel(SPLUNK).agreed_traits(PASTED_PAGERS_SINCE - 1).has_pages
+    assert channel(f"splunk://ops@{KEY}").agreed_traits(1).has_pages
 
 
 def test_a_channel_that_always_rings_gets_recoveries_only_on_request() -> None:

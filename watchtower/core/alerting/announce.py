@@ -475,7 +475,9 @@ def follow_up_recipients(context: Context, incident: Incident) -> list[Recipient
     After an acknowledgement these are only dead man's switches, which would fire if the messages stopped.
     """
     calls = routing.of(context, incident).calls
-    return [call for call in calls if incident.ack is None or context.settings.is_switch(call.channel)]
+    if incident.ack is None:
+        return list(calls)
+    return [call for call in calls if context.settings.traits(call.channel).must_be_fed]
 
 
 def _no_longer_fails(context: Context, incident: Incident) -> bool:

@@ -220,7 +220,8 @@ def _successors_of(context: Context, recovery: Notification) -> list[tuple[str, 
     audience = routing.of(context, incident)
     found = dict.fromkeys(audience.at_once, "")
     if extra := outbox.extra_page_of(context.state, recovery):
-        found |= {call.channel: extra for call in audience.calls if context.settings.is_pager(call.channel)}
+        channels = (call.channel for call in audience.calls)
+        found |= {name: extra for name in channels if context.settings.traits(name).has_pages}
     return list(found.items())
 
 

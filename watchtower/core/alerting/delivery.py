@@ -52,6 +52,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import oncall
+from watchtower.core.schema.channel_kinds import Traits
 from watchtower.core.settings import Channel, Rate, Settings
 from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE, TOGETHER_SINCE
 
@@ -104,10 +105,10 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     it is fixed. `ceiling`: a hard hourly limit; delays all but the notice about it. `slowed`: why messages
     are spaced out, or ""; `latest_wall`: the end of the latest attempt. `stuck`: lanes with failures;
     `elsewhere`: ids already copied to the fallback. `dead`: ids given up, or refused for their content.
-    `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
-    pager. `is_near_limit`: a storm is using up its hourly limit. `urgent`: its `urgent_messages`, while
+    `traits`: how it treats messages. `copies_recoveries`: its fallback wants recoveries and would show
+    them. `is_near_limit`: a storm is using up its hourly limit. `urgent`: its `urgent_messages`, while
     it is slowed. `waits`: its `digest_waits.until_walls`, which only senders and the API fill in.
-    `fallback_waits`: a copy for its fallback may have such a wait. `fallback_pages`: that is a pager.
+    `fallback_waits`: a copy for its fallback may have such a wait. `fallback_wakes`: it would wake somebody.
     """
 
     name: str
@@ -125,11 +126,11 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     stuck: frozenset[str] = frozenset()
     dead: frozenset[str] = frozenset()
     elsewhere: frozenset[str] = frozenset()
-    is_pager: bool = False
+    traits: Traits = Traits()
     copies_recoveries: bool = True
     waits: dict[str, float] = {}
     fallback_waits: bool = False
-    fallback_pages: bool = False
+    fallback_wakes: bool = False
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -279,7 +280,7 @@ def _pause(item: Notification, channel: ChannelState) -> Delay:
     # An item that was attempted cannot join a digest, and would block more severe items in its lane.
     if not channel.slowed or item.failures or item.attempt or _tests_channel(item):
         return Delay(0.0, "")
-    if channel.is_pager and item.kind.is_end:  # closing a page disturbs nobody
+    if channel.traits.shows_only_alerts and item.kind.is_end:  # closing a page disturbs nobody
         return Delay(0.0, "")
     since_wall = min(item.created_wall, channel.latest_wall)
     # A summary can cover alerts of any severity.
@@ -299,7 +300,9 @@ def is_gathered(item: Notification, channel: ChannelState) -> bool:
 
     Only a message that later ones can join waits. An alert behind it does so, and thereby ends the wait.
     """
-    if not channel.is_near_limit or channel.is_pager or item.attempt or item.notice.group or _is_drill(item):
+    if not channel.is_near_limit or channel.traits.has_pages:
+        return False
+    if item.attempt or item.notice.group or _is_drill(item):
         return False
     if item.kind is NoticeKind.DIGEST:
         return item.notice.level is Level.UP and len(item.members) < MEMBERS_MAX and not is_part(item)
@@ -383,7 +386,7 @@ def can_fall_back(item: Notification, channel: ChannelState) -> bool:
 
     A pager gets its own recovery if it has a page to close.
     """
-    if channel.fallback_pages and not channel.is_pager and is_certificate(item.service):
+    if channel.fallback_wakes and not channel.traits.wakes_on_call and is_certificate(item.service):
         return False
     return channel.copies_recoveries or not item.kind.is_end
 
@@ -432,7 +435,7 @@ def channel_state(
     """The state of one channel without its fallback; `channel` is None if it is not configured."""
     rate = channel.rate if channel else Rate()
     used_up = _limit_reason(row, rate, now_wall)
-    is_program = channel is not None and (channel.is_alertmanager or channel.dead_mans_switch)
+    traits = channel.traits if channel else Traits()
     next_hour_wall = (now_wall // HOUR_S + 1) * HOUR_S
     gates = [
         Delay(row.retry_at_wall, "the channel asked to wait"),
@@ -454,11 +457,11 @@ def channel_state(
         gate=max(gates, key=lambda gate: gate.at_wall),
         repair=repair,
         ceiling=Delay(next_hour_wall, used_up) if used_up and rate.is_hard else Delay(0.0, ""),
-        slowed="" if rate.is_hard or is_program else used_up,
-        is_near_limit=not is_program and _is_near_limit(row, rate, now_wall),
+        slowed=used_up if traits.can_be_slowed and not rate.is_hard else "",
+        is_near_limit=traits.can_be_slowed and _is_near_limit(row, rate, now_wall),
         latest_wall=max(row.recent, default=0.0),
         trouble=trouble,
-        is_pager=channel is not None and channel.is_pager,
+        traits=traits,
     )
 
 
@@ -500,10 +503,11 @@ def channel_states(
             alone,
             urgent=urgent_messages(state, name) if alone.slowed else frozenset(),
             fallback=fallbacks.get(name, ""),
-            is_pager=settings.is_pager_to_all(name, state.gate),  # any peer may have to close its pages
-            copies_recoveries=fallback is None or (fallback.resolved and not fallback.is_pager),
-            fallback_waits=fallback is not None and fallback.is_for_people and state.gate >= TOGETHER_SINCE,
-            fallback_pages=fallback is not None and fallback.is_pager,
+            traits=settings.agreed_traits(name, state.gate),  # any peer may have to close its pages
+            copies_recoveries=fallback is None
+            or (fallback.resolved and not fallback.traits.shows_only_alerts),
+            fallback_waits=bool(fallback and fallback.traits.is_for_people) and state.gate >= TOGETHER_SINCE,
+            fallback_wakes=fallback is not None and fallback.traits.wakes_on_call,
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(copied.get(name, ())),

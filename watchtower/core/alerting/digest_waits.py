@@ -38,7 +38,7 @@ def wait_s(subject: str, settings: Settings) -> float:
 def until_walls(state: State, settings: Settings, name: str, now_wall: float) -> dict[str, float]:
     """The end of the wait of each of the channel's queued messages that has one, by id."""
     channel = settings.channels.get(name)
-    if channel is None or not channel.is_for_people or state.gate < TOGETHER_SINCE:
+    if channel is None or not channel.traits.is_for_people or state.gate < TOGETHER_SINCE:
         return {}
     queued = [item for item in state.queued() if item.channel == name]
     waits = _Waits(state, settings, name, queued, now_wall)
@@ -78,7 +78,7 @@ class _Waits:
         self._state, self._settings, self._queued = state, settings, queued
         self._latest_wall = now_wall + SKEW_S
         self._alerted = state.channels.get(channel, ChannelRow()).alerted or {}
-        self._is_pager = settings.is_pager(channel)
+        self._has_pages = settings.traits(channel).has_pages
         self._unfinished: set[str] | None = None
         self._is_shared: dict[str, bool] = {}
 
@@ -103,7 +103,7 @@ class _Waits:
 
     def _follows_digest(self, item: Notification) -> bool:
         """True for a step, reminder or recovery of which other members of a digest may get theirs too."""
-        if not (item.kind.is_follow_up or (item.kind.is_end and not self._is_pager)):
+        if not (item.kind.is_follow_up or (item.kind.is_end and not self._has_pages)):
             return False
         # The recovery of an incident with a warning is about that, and ends its outage too.
         ends_all = item.kind is NoticeKind.RESOLVED

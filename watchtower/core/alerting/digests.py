@@ -114,7 +114,7 @@ def _has_room(
     """True if these alerts for that page can join the digest."""
     if digest is None or len(digest.members) >= MEMBERS_MAX or _existing_page(digest) != page:
         return False
-    return not channel.is_pager or _is_of_outages(state, digest) is bool(alerts[0].notice.outage)
+    return not channel.traits.has_pages or _is_of_outages(state, digest) is bool(alerts[0].notice.outage)
 
 
 def _is_of_outages(state: State, digest: Notification) -> bool:
@@ -155,7 +155,7 @@ def new_digest(context: Context, channel: ChannelState, members: list[Notificati
 
 
 def _draft(state: State, channel: ChannelState, identifier: str, notice: Notice, page: str) -> Draft:
-    if channel.is_pager and state.gate >= DIGEST_PAGES_SINCE:
+    if channel.traits.has_pages and state.gate >= DIGEST_PAGES_SINCE:
         notice = replace(notice, page=page or outbox.digest_page(identifier))
     return Draft(
         id=identifier, channel=channel.name, kind=NoticeKind.DIGEST, sender=channel.turns[0], notice=notice
@@ -224,7 +224,7 @@ def _by_page(
     Outages and warnings stay apart too, or a warning would keep the page of an outage open.
     """
     state = context.state
-    if not channel.is_pager or not joining:
+    if not channel.traits.has_pages or not joining:
         return [("", joining)] if joining else []
     mine = indexes.of_subjects(state, {item.service for item in joining})
     ahead = {item.lane for item in mine if _is_ahead(state, item, known)}
@@ -294,21 +294,16 @@ def merges_groups(context: Context, channel: ChannelState, count: int) -> bool:
     A receiver of Alertmanager's JSON tracks groups, so it gets such digests only if it is failing and a full
     outbox would keep alerts from its fallback.
     """
-    if _tracks_groups(context, channel):
+    if channel.traits.tracks_groups:
         is_failing = channel.name in routing.broken_channels(context)
         return is_failing and bool(channel.fallback) and count > outbox.UNFINISHED_MAX // 2
     return bool(channel.slowed) or count > GROUPS_MAX
 
 
-def _tracks_groups(context: Context, channel: ChannelState) -> bool:
-    configured = context.settings.channels.get(channel.name)
-    return configured is not None and configured.is_alertmanager
-
-
 def _joinable(context: Context, channel: ChannelState, items: list[Notification]) -> list[Notification]:
     """The unsent alerts that can join a digest without overtaking anything in their lane."""
     is_merging = merges_groups(context, channel, len(items))
-    if not is_merging and _tracks_groups(context, channel):
+    if not is_merging and channel.traits.tracks_groups:
         return []
     first_held = _first_held(context)
     barred: set[str] = set()
@@ -343,7 +338,7 @@ def _unsent_digests(context: Context, channel: ChannelState) -> list[Notificatio
     """
     of_all = notifications_by_subject(context).get(DIGEST_SUBJECT, ())
     digests = sorted((item for item in of_all if item.channel == channel.name), key=lambda item: item.order)
-    if not (channel.is_pager and context.state.gate >= TOGETHER_SINCE):
+    if not (channel.traits.has_pages and context.state.gate >= TOGETHER_SINCE):
         digests = digests[-1:]
     return [item for item in digests if outbox.is_waiting(item) and not (is_part(item) or item.notice.group)]
 
@@ -385,11 +380,11 @@ def _notice(context: Context, channel: ChannelState, alerts: list[Notification])
 def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
     """The notice that the channel has reached its hourly limit, once per hour."""
     state, now_wall = context.state, context.now.wall
-    if context.settings.is_switch(channel.name):
+    if channel.traits.shows_nothing:
         return
     if channel.ceiling.at_wall > now_wall:
         reason = f"{channel.ceiling.reason}; waiting alerts are sent when the next hour begins"
-    elif channel.slowed and not channel.is_pager:  # it needs no action, and its page would stay open
+    elif channel.slowed and not channel.traits.shows_only_alerts:  # it needs no action
         then = "alerts are grouped: critical ones are sent within a minute, others within five"
         reason = f"{channel.slowed}; until the next hour {then}"
     else:

@@ -72,7 +72,7 @@ def labels_of(route: Route, labels: Mapping[str, str]) -> dict[str, str]:
 def of(context: Context, incident: Incident, channel: str) -> str:
     """The current group of an incident on a channel, or ""."""
     settings = context.settings
-    if channel in settings.channels and settings.channels[channel].is_alertmanager:
+    if settings.traits(channel).tracks_groups:
         # Keep the first group. The receiver would never see a group resolve that the incident has left.
         items = notifications_by_subject(context).get(incident.service, ())
         mine = [item for item in items if (item.incident, item.channel) == (incident.number, channel)]
@@ -141,7 +141,7 @@ def due_wall(context: Context, row: str) -> float:
     if route is None or channel not in context.settings.alert_channels:
         return now_wall
     kinds = {item.kind for item in items}
-    if not context.settings.is_pager(channel) and NoticeKind.REMINDER in kinds:
+    if not context.settings.traits(channel).has_pages and NoticeKind.REMINDER in kinds:
         return now_wall  # its message names the whole group
     walls = [zero_if_future(wall, now_wall) for wall in sorted({item.created_wall for item in items})]
     sent_wall = flushed_wall(state, key, channel, now_wall)
@@ -183,7 +183,7 @@ def waiting_cause(context: Context, incident: Incident, waiting: Container[str])
         key = of(context, incident, channel)
         route = route_of(key, settings)
         is_covered = channel in routing.channels(context, root) and of(context, root, channel) in ("", key)
-        if not is_covered and (why.root or route is None or settings.is_pager(channel)):
+        if not is_covered and (why.root or route is None or settings.traits(channel).wakes_on_call):
             waits_s.append(route.group_wait_s if route else 0.0)
     opened_wall = zero_if_future(incident.opened_wall, context.now.wall)
     return (root.service, opened_wall + min(waits_s)) if waits_s else None
@@ -263,7 +263,7 @@ def is_within_wait(context: Context, item: Notification) -> bool:
 
 def reminded_every_s(call: routing.Recipient, route: Route | None, settings: Settings) -> float:
     """`repeat`, rounded up to a multiple of `group_interval` unless the channel is a dead man's switch."""
-    if route is None or not route.group_interval_s or settings.is_switch(call.channel):
+    if route is None or not route.group_interval_s or settings.traits(call.channel).must_be_fed:
         return call.repeat_s
     return math.ceil(call.repeat_s / route.group_interval_s) * route.group_interval_s
 
@@ -277,7 +277,7 @@ def reminder_wall(
     """
     state, now_wall = context.state, context.now.wall
     channel, key = context.settings.channels.get(call.channel), of(context, incident, call.channel)
-    if channel is None or not (key or channel.dead_mans_switch):
+    if channel is None or not (key or channel.traits.must_be_fed):
         return None
     sent = [item for item in items if outbox.announces(state, item)]
     mine = [item for item in sent if item.channel == channel.name]
@@ -286,11 +286,12 @@ def reminder_wall(
     latest = max(mine or sent, key=lambda item: item.order)
     own_wall, route = zero_if_future(latest.created_wall, now_wall), route_of(key, context.settings)
     repeat_s = reminded_every_s(call, route, context.settings) or math.inf
-    if route is None or channel.dead_mans_switch:
+    if route is None or channel.traits.must_be_fed:
         return own_wall + repeat_s
     # A message to a pager is about one page, and does not cover the group's other pages.
-    sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
-    if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
+    group_wall = 0.0 if channel.traits.has_pages else flushed_wall(state, key, channel.name, now_wall)
+    sent_wall = max(own_wall, group_wall)
+    if channel.traits.lists_whole_group and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
         # The receiver last saw the group without this incident. The pass that unmutes the incident does not
         # see that step in its timeline yet.
         unmuted_wall = now_wall if incident.muted else zero_if_future(incident.timeline[-1].at_wall, now_wall)

@@ -130,7 +130,7 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
         return
     if is_crowded:
         yield _flush(context, wanted[:QUEUED_MAX])
-    elif context.settings.is_pager_to_all(wanted[0].channel, context.state.gate):
+    elif context.settings.agreed_traits(wanted[0].channel, context.state.gate).has_pages:
         for page, some in _by_page(context, wanted).items():
             yield from _combined(context, some, page) if page else (_flush(context, some),)
     else:
@@ -143,8 +143,9 @@ def _drop_reason(context: Context, item: Notification) -> str:
     if not item.kind.is_alert:
         is_shared = any(not outbox.is_unfinished(state, other) for other in _page_sharers(context, item))
         return "another alert of its group keeps the page open" if is_shared else ""
-    channel = context.settings.channels.get(item.channel)
-    if item.kind is NoticeKind.REMINDER and channel and not (channel.is_pager or channel.dead_mans_switch):
+    is_configured = item.channel in context.settings.channels
+    traits = context.settings.traits(item.channel)
+    if item.kind is NoticeKind.REMINDER and is_configured and not (traits.has_pages or traits.must_be_fed):
         sent_wall = flushed_wall(state, item.notice.group or "", item.channel, context.now.wall)
         if item.created_wall <= sent_wall:
             return "a message about its group has just been sent"
@@ -225,7 +226,7 @@ def _page_to_join(context: Context, new: list[Notification]) -> str:
 
 def _page_sharers(context: Context, item: Notification) -> list[Notification]:
     """The alerts whose page this recovery would close. The recovery waits to see whether they arrive."""
-    if not item.kind.is_end or not context.settings.is_pager(item.channel):
+    if not item.kind.is_end or not context.settings.traits(item.channel).has_pages:
         return []
     return _on_page(context, item.channel, _pages(context).key(item))
 

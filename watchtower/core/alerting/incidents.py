@@ -246,7 +246,7 @@ def _warning_drafts(context: Context, incident: Incident, of_outage: list[Notifi
     notified = (name for name in outbox.notified_channels(state, of_outage) if name in configured)
     wanted = (
         *routing.channels(context, incident),
-        *(name for name in notified if configured[name].is_alertmanager),
+        *(name for name in notified if configured[name].traits.lists_whole_group),
     )
     channels = tuple(name for name in dict.fromkeys(wanted) if name not in informed)
     number = announce.number_of(incident)
@@ -411,8 +411,7 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         content = with_problem(content, incident.problem)
     elif flapping.starts_flapping(context, subject):
         # Muting an alert that feeds a dead man's switch would make the switch fire.
-        feeds_switch = any(map(context.settings.is_switch, routing.channels(context, incident)))
-        incident = replace(incident, is_flapping=not feeds_switch)
+        incident = replace(incident, is_flapping=not routing.feeds_channel(context, incident))
     kind = announce.first_kind(incident)
     why = announce.mute_reason(context, incident)
     drafts: tuple[Draft, ...] = ()

@@ -34,14 +34,6 @@ MISSED_MAX: Final = 500
 """The limit of alerts in one summary, so that it fits into an entry. Further ones go into the next."""
 WAITED_S: Final = 5.0
 """An alert that has waited less than this does not count as missed if another channel got the outage."""
-READ_LATER: Final = frozenset(
-    ("azure", "brevo", "discord", "flock", "fluxer", "fluxers", "form", "forms", "gchat", "guilded", "json",
-     "jsons", "lark", "mailgun", "mailto", "mailtos", "matrix", "matrixs", "mmost", "mmosts", "msteams",
-     "nctalk", "nctalks", "o365", "resend", "revolt", "revolts", "rocket", "rockets", "ryver", "sendgrid",
-     "ses", "slack", "smtp2go", "sparkpost", "stoat", "stoats", "telegram", "tgram", "twist", "webex",
-     "workflow", "workflows", "wxteams", "xml", "xmls", "zulip")
-)  # fmt: skip
-"""The URL schemes of chats, mail and webhooks."""
 
 
 def missed_summaries(context: Context) -> Iterator[Command]:
@@ -83,17 +75,17 @@ def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> 
     """
     channels = settings.alert_channels
     own = channels.get(channel)
-    if settings.is_switch(channel):
+    if settings.traits(channel).shows_nothing:
         return ""
-    if own is not None and own.schema in READ_LATER:
+    if own is not None and own.traits.is_read_later:
         return channel
     if is_mentioned:
         return ""
     others = (own.fallback if own else "", *read_by_people(settings))
-    read_later = (name for name in others if name in channels and channels[name].schema in READ_LATER)
+    read_later = (name for name in others if name in channels and channels[name].traits.is_read_later)
     # A receiver of Alertmanager's JSON would take it for the recovery of another receiver's alert.
-    read_later = (name for name in read_later if not channels[name].is_alertmanager)
-    return next(read_later, channel if own is not None and not own.is_pager else "")
+    read_later = (name for name in read_later if not channels[name].traits.takes_summary_for_recovery)
+    return next(read_later, channel if own is not None and not own.traits.shows_only_alerts else "")
 
 
 def _order(item: Notification) -> int:
@@ -136,8 +128,8 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
 def _is_known(context: Context, item: Notification, notified: set[str]) -> bool:
     """True if the `notified` channels can stand for the item's. A webhook gets what people still wait for."""
     channels = context.settings.channels
-    if item.channel in channels and channels[item.channel].is_for_people:
-        return any(name not in channels or channels[name].is_for_people for name in notified)
+    if item.channel in channels and channels[item.channel].traits.is_for_people:
+        return any(name not in channels or channels[name].traits.is_for_people for name in notified)
     return bool(notified)
 
 
@@ -146,8 +138,7 @@ def _counts_as_recovery(settings: Settings, item: Notification) -> bool:
 
     It does if the item was only held for its group, or if the channel's format has no summaries.
     """
-    channel = settings.channels.get(item.channel)
-    return bool(item.is_held) or (channel is not None and channel.is_alertmanager)
+    return bool(item.is_held) or settings.traits(item.channel).takes_summary_for_recovery
 
 
 def _is_declined(context: Context, item: Notification) -> bool:
@@ -171,7 +162,7 @@ def _notified_channels(state: State, settings: Settings) -> dict[outbox.About, s
         if item.kind is NoticeKind.MISSED:
             for member in filter(None, map(state.notifications.get, item.members)):
                 found.setdefault(member.about, set()).add(item.channel)
-        elif item.incident and not (item.kind.is_end and settings.is_pager(item.channel)):
+        elif item.incident and not (item.kind.is_end and settings.traits(item.channel).shows_only_alerts):
             found.setdefault(item.about, set()).add(item.channel)
     return found
 

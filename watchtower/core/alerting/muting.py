@@ -355,7 +355,7 @@ def is_exempt(kind: NoticeKind, why: Muted) -> bool:
 
 def stops_when_acknowledged(item: Notification, settings: Settings) -> bool:
     """True for reminders and escalations, unless they feed a dead man's switch."""
-    return item.kind.is_follow_up and not settings.is_switch(item.channel)
+    return item.kind.is_follow_up and not settings.traits(item.channel).must_be_fed
 
 
 # Inhibition

@@ -45,7 +45,7 @@ class _Alert(Struct, frozen=True):
 
 def with_page(context: Context, incident: Incident, channel: str, kind: NoticeKind, notice: Notice) -> Notice:
     """The notice of a new alert, with the key of its page unless the incident's first page applies."""
-    if not context.settings.is_pager_to_all(channel, context.state.gate):
+    if not context.settings.agreed_traits(channel, context.state.gate).has_pages:
         return notice
     items = sorted(notifications_of(context, incident), key=lambda item: item.order)
     mine = (

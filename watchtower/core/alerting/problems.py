@@ -273,8 +273,7 @@ def _begun(context: Context, incident: Incident, status: Status, number: int) ->
 def _may_flap(context: Context, incident: Incident, problem: Problem) -> bool:
     """Withholding the messages that feed a dead man's switch would make it fire."""
     failing = replace(incident, level=problem.level, severity=problem.severity)
-    is_for_switch = any(map(context.settings.is_switch, routing.channels(context, failing)))
-    return not (problem.is_experiment or is_for_switch)
+    return not (problem.is_experiment or routing.feeds_channel(context, failing))
 
 
 def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:

@@ -120,7 +120,7 @@ def early_group_recoveries(queued: list[Notification], settings: Settings) -> li
 
     The two could arrive in the wrong order. Once the alert is claimed, the recovery lists it as firing.
     """
-    names = {name for name, channel in settings.channels.items() if channel.is_alertmanager}
+    names = {name for name, channel in settings.channels.items() if channel.traits.lists_whole_group}
     grouped = [item for item in queued if item.notice.group and item.channel in names]
     alerts = (item for item in grouped if item.notice.level is not Level.UP and outbox.is_waiting(item))
     senders: dict[str, set[str]] = {}

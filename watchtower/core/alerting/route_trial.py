@@ -127,7 +127,7 @@ def routed(
         repeat_s={
             call.channel: groups.reminded_every_s(call, grouping.get(call.channel), settings)
             for call in audience.calls
-            if call.channel in grouping or settings.is_switch(call.channel)
+            if call.channel in grouping or settings.traits(call.channel).must_be_fed
         },
         muted=RoutedMute(muted.why, muted.text, to_datetime(muted.until_wall)) if muted else None,
     )

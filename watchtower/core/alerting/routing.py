@@ -131,8 +131,8 @@ def of_certificate(
     reasons: dict[str, None] = {}
     for named, may_page in _certificate_rules(subject, services, settings, at_wall):
         everybody = resolved(named, settings, swaps, at_wall).calls
-        wanted = [call for call in everybody if not settings.is_switch(call.channel)]
-        wanted = [call for call in wanted if may_page or not settings.is_pager(call.channel)]
+        wanted = [call for call in everybody if not settings.traits(call.channel).shows_nothing]
+        wanted = [call for call in wanted if may_page or not settings.traits(call.channel).wakes_on_call]
         for call in wanted:  # an escalation begins with the first step that is left
             after_s = call.after_s - wanted[0].after_s
             calls.setdefault((after_s, call.channel), replace(call, after_s=after_s, repeat_s=0.0))
@@ -310,6 +310,11 @@ def broken_channels(context: Context) -> tuple[str, ...]:
 def channels(context: Context, incident: Incident) -> tuple[str, ...]:
     """The channels that get the first alert of `incident`."""
     return of(context, incident).at_once
+
+
+def feeds_channel(context: Context, incident: Incident) -> bool:
+    """True if one of the incident's channels raises an alarm when its messages stop."""
+    return any(context.settings.traits(name).must_be_fed for name in channels(context, incident))
 
 
 @per_pass

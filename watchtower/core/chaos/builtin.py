@@ -335,7 +335,7 @@ class _Observations:
 
     def _taken_over(self) -> RunCheck:
         settings, factor = self._snap.settings, slowness(self._snap.settings)
-        mail = {name for name, one in settings.channels.items() if one.schema.startswith("mailto")}
+        mail = {name for name, channel in settings.channels.items() if channel.traits.has_slow_delivery}
         plain_s, mail_s = IN_FLIGHT_S * factor, IN_FLIGHT_MAIL_S * factor
         took = [
             (

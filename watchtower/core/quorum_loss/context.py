@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
-from watchtower.core.alerting.missed import READ_LATER
 from watchtower.core.alerting.problems import cause_of
 from watchtower.core.meanings import PLAIN
 from watchtower.core.model import (
@@ -221,13 +220,13 @@ class StepContext(Struct, frozen=True, kw_only=True):
         if subject == CLUSTER_SUBJECT:
             # The return of the majority is left out only where it would ring, and close no page.
             own = self.settings.channels.get(alert.taken_by)
-            return own is None or own.resolved or own.is_pager or own.schema in READ_LATER
+            return own is None or own.resolved or own.traits.has_pages or own.traits.is_read_later
         return self.wants_recovery(subject, alert.taken_by, alert.channel)
 
     def takes_recoveries(self, channel: str) -> bool:
         """True if the channel may get recoveries in place of another. A pager would show nothing."""
         own = self.settings.channels.get(channel)
-        return own is None or (own.resolved and not own.is_pager)
+        return own is None or (own.resolved and not own.traits.shows_only_alerts)
 
     def incident(self, subject: str) -> Incident:
         """The subject's outage as an Incident, the form that routes and groups expect."""
@@ -258,14 +257,10 @@ class StepContext(Struct, frozen=True, kw_only=True):
     def group(self, subject: str, channel: str) -> str:
         """The key of the subject's group on the channel, or ""."""
         # A receiver of Alertmanager's JSON keeps the group of a route that was deleted.
-        may_have_one = self.settings.grouping_routes or self.is_alertmanager(channel)
+        may_have_one = self.settings.grouping_routes or self.settings.traits(channel).tracks_groups
         if may_have_one and (subject, channel) not in self.keys:
             self.keys[subject, channel] = groups.of(self.context, self.incident(subject), channel)
         return self.keys.get((subject, channel), "")
-
-    def is_alertmanager(self, channel: str) -> bool:
-        """True if the channel takes Alertmanager's JSON, where a message is about one group."""
-        return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
 
     def has_critical(self, subjects: Iterable[str]) -> bool:
         """True if the outage of any of the subjects is critical."""

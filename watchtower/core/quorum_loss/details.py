@@ -44,7 +44,7 @@ def with_details(step: StepContext, message: Outgoing, alerts: Iterable[Unconfir
 def _with_warnings(step: StepContext, message: Outgoing, subjects: Iterable[str]) -> Outgoing:
     """A recovery in Alertmanager's JSON must also say what becomes of the ledger's warnings."""
     state, channel = step.context.state, message.channels[0]
-    if message.content is not Content.RESOLVED or not step.is_alertmanager(channel):
+    if message.content is not Content.RESOLVED or not step.settings.traits(channel).lists_whole_group:
         return message
     latest = (state.incidents.get(state.service(subject).incident) for subject in subjects)
     warnings = tuple(one for one in latest if one and one.course and one.course.warning)

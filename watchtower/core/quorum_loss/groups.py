@@ -62,9 +62,10 @@ class LocalGroups:
 
         The key "" holds the subjects that do not get a message for their own group.
         """
+        tracks_groups = step.settings.traits(channel).tracks_groups
         found: dict[str, list[str]] = {}
         for subject in subjects:
-            key = step.group(subject, channel) or (subject if step.is_alertmanager(channel) else "")
+            key = step.group(subject, channel) or (subject if tracks_groups else "")
             found.setdefault(key, []).append(subject)
         if may_wait and not step.status.has_quorum:
             found = {
@@ -73,7 +74,7 @@ class LocalGroups:
                 if (due := self._flush_if_due(step, (channel, key), some))
             }
         recent = sum(step.boot - boot < SEPARATE_WITHIN_S for boot in self._sent_boot.get(channel, ()))
-        if found and recent + len(found) > SEPARATE_MAX and not step.is_alertmanager(channel):
+        if found and recent + len(found) > SEPARATE_MAX and not tracks_groups:
             return {"": [subject for some in found.values() for subject in some]}
         return found
 
@@ -108,14 +109,14 @@ class LocalGroups:
         context, settings = step.context, step.settings
         self._fed_boot = {pair: boot for pair, boot in self._fed_boot.items() if pair[1] in step.own.down}
         is_mine = step.may_alert_alone(of_posted=True) and step.turns.has_asked_since_loss
-        if not (is_mine and any(map(settings.is_switch, settings.channels))):
+        if not (is_mine and any(channel.traits.must_be_fed for channel in settings.channels.values())):
             return
         for subject in step.unmuted():
             incident = step.incident(subject)
             if is_posted(subject) and not (incident.alert and context.now.wall < incident.alert.expires_wall):
                 continue  # an overdue resend does not prove that Prometheus is alive
             for call in routing.of(context, incident).calls:
-                if settings.is_switch(call.channel) and not call.after_s:
+                if settings.traits(call.channel).must_be_fed and not call.after_s:
                     sent_wall = zero_if_future(step.ledger.sent_wall(subject, call.channel), context.now.wall)
                     route = (
                         None if sent_wall else groups.route_of(step.group(subject, call.channel), settings)

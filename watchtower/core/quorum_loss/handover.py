@@ -108,7 +108,7 @@ class Handover:
             return
         pages: dict[tuple[str, str, bool], list[Notification]] = {}
         for channel, page, items in step.ledger.unended():
-            if settings.is_pager(channel):
+            if settings.traits(channel).has_pages:
                 if page:
                     pages.setdefault((channel, page, False), []).extend(items)
             elif channel in settings.alert_channels and _have_ended(step, items):
@@ -155,11 +155,11 @@ class Handover:
 
     def follow_retractions(self, context: Context) -> LedgerAlerts:
         """Note which inherited alerts the ledger has retracted. Return the alerts that are still its own."""
-        state, channels = context.state, context.settings.channels
-        of_alertmanager = {name for name, channel in channels.items() if channel.is_alertmanager}
+        state = context.state
         for alert in (alert for alert in self._records if alert.replaces and self._turns.majority.is_held):
             self._records.note_retracted(retraction.without_settled_ids(state, alert))
-            is_listed = alert.taken_by in of_alertmanager and retraction.is_listed_again(state, alert)
+            traits = context.settings.traits(alert.taken_by)
+            is_listed = traits.lists_whole_group and retraction.is_listed_again(state, alert)
             may_cross = alert.may_cross or is_listed or retraction.is_opened_again(state, alert)
             if again := retraction.second_recovery(state, replace(alert, may_cross=may_cross)):
                 self._records.inherit(again)
@@ -222,7 +222,7 @@ def _resolved_here(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
 def _left_to_ledger(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
     services = [subject for subject in alert.subjects if subject != CLUSTER_SUBJECT]
     taken_over = [subject for subject in services if step.is_taken_over(subject, alert)]
-    if not step.settings.is_pager(alert.taken_by):
+    if not step.settings.traits(alert.taken_by).has_pages:
         return taken_over
     # An incident that has opened the page again since the first recovery will close it.
     if retraction.is_second_recovery(alert) and step.status.has_quorum and step.ledger.is_page_in_use(alert):

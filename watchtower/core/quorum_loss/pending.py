@@ -125,7 +125,7 @@ def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMe
     That format lists everything that fires in the group, so the new alerts need no second message.
     """
     channel = end.channels[0]
-    if not (end.group and step.is_alertmanager(channel)):
+    if not (end.group and step.settings.traits(channel).lists_whole_group):
         return end
     alerts = (entry for entry in needed if entry.content is Content.DOWN)
     first = (entry for entry in alerts if entry.channel == channel and not entry.step)
@@ -143,7 +143,8 @@ def would_be_missed(step: StepContext, due: DueStep) -> bool:
     route = route_of(step.group(subject, due.channel), step.settings)
     if is_in_group_wait(route, step.incidents.changed_wall(subject), step.context.now.wall):
         return False
-    return not (route or step.is_alertmanager(due.channel)) or step.wants_recovery(subject, due.channel)
+    counts_as_recovery = route or step.settings.traits(due.channel).takes_summary_for_recovery
+    return not counts_as_recovery or step.wants_recovery(subject, due.channel)
 
 
 def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
@@ -155,12 +156,12 @@ def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
     announced = set() if step.turns.is_behind else step.ledger.incidents
     for due in step.incidents.due(step.scope.narrowed(step.own), sent.first_wall, announced) if kinds else ():
         incident = due.incident
-        if is_posted(incident.service) not in kinds or step.settings.is_switch(due.channel):
+        if is_posted(incident.service) not in kinds or step.settings.traits(due.channel).must_be_fed:
             continue
         is_new = incident.number not in announced
         # As in Alertmanager, a group goes only to its receivers, and they get only their groups.
         is_bound = incident.alert and (
-            step.group(incident.service, due.channel) or step.is_alertmanager(step.primary)
+            step.group(incident.service, due.channel) or step.settings.traits(step.primary).tracks_groups
         )
         if is_new and incident.level is Level.DOWN and not is_bound:
             yield DueStep(incident, step.primary, 0)

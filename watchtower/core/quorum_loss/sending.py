@@ -7,7 +7,7 @@ ordinary ones are in the outbox, which cannot be written.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -25,6 +25,7 @@ from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.states import ABANDONED, IN_DOUBT, OPEN, delivery_of, subjects_in
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.channel_kinds import Traits
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
@@ -50,8 +51,8 @@ class Sending:
         self._recoveries = recoveries
         self._unsent = unsent
         self._groups = LocalGroups()
-        self._pagers: frozenset[str] = frozenset()
-        self._alertmanagers: frozenset[str] = frozenset()
+        self._traits: Callable[[str], Traits] = lambda _channel: Traits()
+        """By the settings of the latest step. An outcome is recorded between steps."""
         self._primary_chain: tuple[str, ...] = ()
         self._noticed_boot = -math.inf
         self._limit_boot: dict[tuple[str, bool], float] = {}
@@ -67,8 +68,7 @@ class Sending:
 
     def messages(self, step: StepContext) -> tuple[Outgoing, ...]:
         """The messages to send now. Each is in flight until `record_outcome`."""
-        self._pagers = frozenset(filter(step.settings.is_pager, step.settings.channels))
-        self._alertmanagers = frozenset(filter(step.is_alertmanager, step.settings.channels))
+        self._traits = step.settings.traits
         self._primary_chain = unconfirmed.fallback_chain(step.context, step.primary)
         unresolved = {alert.id for alert in self._records.unresolved}
         self._forwarded = {(id_, subject) for id_, subject in self._forwarded if id_ in unresolved}
@@ -90,7 +90,7 @@ class Sending:
         take every retry, and the alert would reach neither a last resort nor the next sender.
         """
         is_failing = missing.channel == step.primary and missing.channel in self._retries
-        return missing.channel in self._pagers or (is_failing and not missing.is_forwarded)
+        return self._traits(missing.channel).has_pages or (is_failing and not missing.is_forwarded)
 
     def _is_free(self, step: StepContext, channel: str) -> bool:
         _, retry_boot = self._retries.get(channel, (0, step.boot))
@@ -105,7 +105,7 @@ class Sending:
 
     def record_attempt(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `record_outcome`."""
-        self._recoveries.record_attempt(message, self._without_pagers(channel))
+        self._recoveries.record_attempt(message, self._needing_order(channel))
         self._records.record_attempt(message, channel)
 
     def record_outcome(
@@ -113,7 +113,7 @@ class Sending:
     ) -> None:
         """Record which channel accepted the message ("" if none), and which may have received it too."""
         self._recoveries.record_outcome(
-            message, self._without_pagers(taken_by), self._without_pagers(*maybe_delivered), now
+            message, self._needing_order(taken_by), self._needing_order(*maybe_delivered), now
         )
         # The channel that has the alert still needs a recovery that went to another.
         is_forwarded = message.content is Content.RESOLVED and taken_by not in ("", message.channels[0])
@@ -125,12 +125,13 @@ class Sending:
         else:
             self._records.record_failure(message, maybe_delivered)
             self._note_failed(message, maybe_delivered, now.boot)
-        for channel in sorted(self._alertmanagers.intersection((taken_by, *maybe_delivered))):
-            self._records.record_listing(message, channel, now.wall)
+        for channel in sorted({taken_by, *maybe_delivered}):
+            if self._traits(channel).lists_whole_group:
+                self._records.record_listing(message, channel, now.wall)
 
-    def _without_pagers(self, *channels: str) -> list[str]:
+    def _needing_order(self, *channels: str) -> list[str]:
         """The channels on which the order of messages matters. On a pager, each page is independent."""
-        return [name for name in channels if name and name not in self._pagers]
+        return [name for name in channels if name and not self._traits(name).has_pages]
 
     def _note_failed(self, message: Outgoing, maybe_delivered: tuple[str, ...], boot: float) -> None:
         first = message.channels[0]
@@ -233,8 +234,8 @@ class Sending:
                 continue
             message: Outgoing | None
             if self._turns.is_removed:
-                message = _closure(step, alerts[:1] if channel in self._pagers else alerts)
-            elif channel in self._pagers:
+                message = _closure(step, alerts[:1] if self._traits(channel).has_pages else alerts)
+            elif self._traits(channel).has_pages:
                 message = next(filter(None, (_page_recovery(step, alert) for alert in alerts)), None)
             else:
                 message = self._recovery(step, channel, alerts)
@@ -326,11 +327,11 @@ class Sending:
         """Yield the due summaries: one a minute per channel, or per group in Alertmanager's JSON."""
         unsent = self._unsent
         for channel in unsent.channels:
-            if channel not in step.settings.alert_channels or channel in self._pagers:
+            if channel not in step.settings.alert_channels or self._traits(channel).shows_only_alerts:
                 unsent.redirect(channel, summary_channel(step.settings, channel, is_mentioned=False))
         for channel, periods in unsent.summaries(step.boot, ALERTS_EVERY_S):
             subjects = list(periods)
-            if step.is_alertmanager(channel):
+            if self._traits(channel).tracks_groups:
                 ready = pending.for_summary(step, channel, periods, self._records)
                 by_group = self._groups.messages(step, channel, ready, may_wait=False)
                 subjects = next(iter(by_group.values()), [])
@@ -339,7 +340,7 @@ class Sending:
             message = self._unrecorded(step, Content.MISSED, channel, subjects)
             message = replace(
                 message,
-                channels=tuple(self._without_pagers(*message.channels)),
+                channels=tuple(name for name in message.channels if not self._traits(name).shows_only_alerts),
                 periods={subject: periods[subject] for subject in subjects},
                 is_apart=len(subjects) < len(periods),
             )

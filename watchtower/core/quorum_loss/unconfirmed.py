@@ -108,7 +108,7 @@ def primary_channel(context: Context) -> str:
     """The primary channel, which gets every message; "" if there is no channel."""
     settings, swaps = context.settings, context.state.swaps
     named = oncall.channel_of(settings.cluster.without_quorum.notify, settings, swaps, context.now.wall)
-    is_usable = named in settings.alert_channels and not settings.is_switch(named)
+    is_usable = named in settings.alert_channels and not settings.traits(named).shows_nothing
     return named if is_usable else next(iter(read_by_people(settings)), "")
 
 

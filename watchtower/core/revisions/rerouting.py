@@ -85,9 +85,8 @@ def channels_to_notify(
             *(swap.person for swap in _open_swaps(name, settings, swaps, at_wall)),
         )
     }
-    return tuple(name for name in old.alert_channels if name in people and not old.is_switch(name))[
-        :NOTIFIED_MAX
-    ]
+    readers = [name for name in old.alert_channels if name in people and not old.traits(name).shows_nothing]
+    return tuple(readers[:NOTIFIED_MAX])
 
 
 # Who is on call

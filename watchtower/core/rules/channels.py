@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core.schema.channel_kinds import WEBHOOKS
 from watchtower.core.schema.label_matchers import examples
 from watchtower.core.schema.routes import Route
 from watchtower.core.secret import Secret
@@ -20,7 +21,6 @@ from watchtower.core.settings import Channel, Settings
 ALWAYS_FIRING: Final = re.compile(r"\*?(watchdog|dead_?m[ae]n\w*|heartbeat|always_?firing)\*?", re.IGNORECASE)
 _SWITCH_HOSTS: Final = ("hc-ping.com", "nosnch.in", "cronitor.link")
 _ADDRESS: Final = re.compile(r"[^/]*//(?:[^/?#]*@)?([^?#]*)")
-_WEBHOOKS: Final = ("json", "jsons", "form", "forms", "xml", "xmls")
 _PING_REPEAT_MAX_S: Final = 300.0
 
 
@@ -32,7 +32,7 @@ def with_switches(settings: Settings) -> Settings:
     channels = dict(settings.channels)
     for name, channel in settings.alert_channels.items():
         routes = [route for route in settings.routes if name in route.notify]
-        seems_so = channel.schema in _WEBHOOKS and routes and all(map(_is_always_firing, routes))
+        seems_so = channel.schema in WEBHOOKS and routes and all(map(_is_always_firing, routes))
         if channel.dead_mans_switch or (
             channel.dead_mans_switch is None and seems_so and not has_other_use(name, settings)
         ):
@@ -71,11 +71,11 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
     """
     certain, possible = list[str](), list[str]()
     for name, channel in settings.alert_channels.items():
-        if channel.dead_mans_switch or _has_address_of_switch(channel, settings):
+        if channel.traits.shows_nothing or _has_address_of_switch(channel, settings):
             continue
         routes = [route for route in settings.routes if name in route.notify]
         is_switch = all(map(_is_always_firing, routes))
-        may_be_switch = channel.schema in _WEBHOOKS and all(map(_may_ping, routes))
+        may_be_switch = channel.schema in WEBHOOKS and all(map(_may_ping, routes))
         if not routes or not (is_switch or may_be_switch) or has_other_use(name, settings):
             certain.append(name)
         elif not is_switch:
@@ -85,7 +85,7 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
 
 def first_channel(settings: Settings) -> tuple[str, ...]:
     """The default channel, if any. Dead man's switches are skipped, because nobody reads them."""
-    return next(((name,) for name in settings.alert_channels if not settings.is_switch(name)), ())
+    return next(((name,) for name in settings.alert_channels if not settings.traits(name).shows_nothing), ())
 
 
 def misused_switches(settings: Settings) -> Iterator[tuple[str, list[str]]]:

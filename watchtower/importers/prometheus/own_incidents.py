@@ -8,7 +8,8 @@ from watchtower.core.records.chaos import RESTORE_PREFIX
 from watchtower.core.records.prometheus import ALERT_PREFIX
 from watchtower.core.rules.channels import ALWAYS_FIRING
 from watchtower.core.rules.matching import fits
-from watchtower.core.settings import CLUSTER_SUBJECT, PAGERS, PEER_PREFIX
+from watchtower.core.schema.channel_kinds import PAGERS
+from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.importers.prometheus.routes import FlatRoute
 from watchtower.importers.result import Result
 

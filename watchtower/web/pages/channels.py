@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from aiohttp import web
 
 from watchtower.core.model import NoticeKind
-from watchtower.core.settings import PAGERS
+from watchtower.core.schema.channel_kinds import PAGERS
 from watchtower.core.status import Snapshot
 from watchtower.web.api.notifications import (
     NotificationDoc,

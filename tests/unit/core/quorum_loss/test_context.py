@@ -254,7 +254,8 @@ def test_a_subject_has_a_group_only_on_the_channels_of_a_grouping_route() -> Non
     step = Scene(settings=routed("notify: hook, group_by: [severity]")).step()
     assert step.group("web", "hook") == step.group("db", "hook") != step.group("wiki", "hook")
     assert step.group("web", "chat") == Scene().step().group("web", "chat") == ""
-    assert list(map(step.is_alertmanager, ("hook", "chat", "removed"))) == [True, False, False]
+    tracks_groups = [step.settings.traits(name).tracks_groups for name in ("hook", "chat", "removed")]
+    assert tracks_groups == [True, False, False]
 
 
 def test_a_group_is_computed_once_a_step() -> None:
