@@ -308,6 +308,17 @@ class PinnedVotes(Struct, frozen=True, kw_only=True):
     up: tuple[str, ...] = ()
 
 
+class RecordKind(StrEnum):
+    """Why an UnconfirmedAlert was made. The value is the mark in its id, where older releases look for it."""
+
+    ORDINARY = ""
+    """An alert of a peer, or alerts of the ledger whose recovery a peer sends."""
+    SECOND_RECOVERY = "-again-"
+    """A recovery that is sent once more, because the ledger's alert may have arrived after the first."""
+    CLOSED_PAGE = "-joined"
+    """Alerts of the ledger that have not recovered, but had joined a page that a peer has closed."""
+
+
 class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     """A message that may have been delivered without a majority; saved in a file and shared over HTTP.
 
@@ -348,6 +359,15 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     has_posted: bool = False
     is_notice: bool = False
     is_partial: bool = False
+
+    @property
+    def kind(self) -> RecordKind:
+        """Why it was made. A second recovery has the id of its first, with a further mark and a hash."""
+        if RecordKind.SECOND_RECOVERY in self.id:
+            return RecordKind.SECOND_RECOVERY
+        if self.id.endswith(RecordKind.CLOSED_PAGE):
+            return RecordKind.CLOSED_PAGE
+        return RecordKind.ORDINARY
 
     @property
     def thread(self) -> str:

@@ -39,7 +39,7 @@ from watchtower.core.quorum_loss.states import OPEN, subjects_in
 from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
-from watchtower.core.status import Notified, UnconfirmedAlert
+from watchtower.core.status import Notified, RecordKind, UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 REEVALUATE_S: Final = 2.0
@@ -225,7 +225,8 @@ def _left_to_ledger(step: StepContext, alert: UnconfirmedAlert) -> list[str]:
     if not step.settings.traits(alert.taken_by).has_pages:
         return taken_over
     # An incident that has opened the page again since the first recovery will close it.
-    if retraction.is_second_recovery(alert) and step.status.has_quorum and step.ledger.is_page_in_use(alert):
+    is_second = alert.kind is RecordKind.SECOND_RECOVERY
+    if is_second and step.status.has_quorum and step.ledger.is_page_in_use(alert):
         return services
     # A page is closed from here, unless the ledger has continued under its key.
     return services if any(step.ledger.has_page(subject, alert) for subject in taken_over) else []

@@ -82,7 +82,7 @@ class AlertRecords:
     # Sending
 
     def begin(self, message: Outgoing) -> None:
-        """The message is in flight until `accepted` or `failed`."""
+        """The message is in flight until `record_acceptance` or `record_failure`."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
         for alert in message.recorded:
             if message.content is Content.RESOLVED:

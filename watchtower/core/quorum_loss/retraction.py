@@ -26,15 +26,15 @@ from watchtower.core.model import (
     Stage,
     State,
 )
-from watchtower.core.status import UnconfirmedAlert
+from watchtower.core.status import RecordKind, UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 RETRACTED_MAX: Final = 500
 """The limit of ids in one command, so that it fits into an entry."""
 CROSSES_S: Final = 5.0
 """A message that was settled this shortly before a recovery may have arrived after it."""
-_AGAIN: Final = "-again-"
-_JOINED: Final = "-joined"
+KEEPS_ACKS_WALL: Final = 0.0
+"""The time of recovery of an alert that had none. Acknowledgements after that time stay, and so all do."""
 
 
 def replaced(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
@@ -57,12 +57,12 @@ def command(
 def pending(
     state: State, alerts: Iterable[UnconfirmedAlert], stranded: AbstractSet[str] = frozenset()
 ) -> dict[str, float]:
-    """The ids to retract now, each with the time of its recovery. 0.0 means none, and keeps acknowledgements.
+    """The ids to retract now, each with the time of its recovery, or KEEPS_ACKS_WALL.
 
     Alerts in flight, and those of `stranded` services, are left for later.
     """
     return {
-        id_: 0.0 if alert.id.endswith(_JOINED) else alert.at_wall
+        id_: KEEPS_ACKS_WALL if alert.kind is RecordKind.CLOSED_PAGE else alert.at_wall
         for alert in alerts
         for id_ in alert.replaces
         if (item := state.notifications.get(id_)) is None
@@ -97,16 +97,11 @@ def second_recovery(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert |
     # Name all subjects, so that one message is enough when the other alerts are delivered later.
     subjects = tuple(dict.fromkeys(item.service for item in items))
     named = hashlib.sha256("\x1f".join(sorted(subjects)).encode()).hexdigest()[:8]
-    id_ = f"{alert.id}{_AGAIN}{named}"
+    id_ = f"{alert.id}{RecordKind.SECOND_RECOVERY}{named}"
     # It is no retry. A program that drops repeats would keep the alert that it corrects.
     return replace(
         alert, id=id_, key=alert.thread, maybe_delivered=(), subjects=subjects, ending=subjects, replaces=()
     )
-
-
-def is_second_recovery(alert: UnconfirmedAlert) -> bool:
-    """True if `second_recovery` made the record."""
-    return _AGAIN in alert.id
 
 
 def waiting(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
@@ -116,7 +111,8 @@ def waiting(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
     """
     known = tuple(alerts)
     pages = {(alert.taken_by, alert.key) for alert in known if alert.replaces and is_shared(alert.key)}
-    return {one.id for one in known if is_second_recovery(one) and (one.taken_by, one.key) in pages}
+    repeats = (alert for alert in known if alert.kind is RecordKind.SECOND_RECOVERY)
+    return {alert.id for alert in repeats if (alert.taken_by, alert.key) in pages}
 
 
 def is_listed_again(state: State, alert: UnconfirmedAlert) -> bool:
@@ -197,7 +193,7 @@ def is_closed_with_page(state: State, items: list[Notification], closed_wall: fl
 
 def of_closed_page(draft: UnconfirmedAlert, page: str, ids: Iterable[str]) -> UnconfirmedAlert:
     """The record that retracts these alerts because their page was closed, and not because they recovered."""
-    alert = replace(draft, id=f"{draft.id}{_JOINED}", taken_by=draft.channel, key=page)
+    alert = replace(draft, id=f"{draft.id}{RecordKind.CLOSED_PAGE}", taken_by=draft.channel, key=page)
     return replace(alert, replaces=tuple(ids), may_cross=True)
 
 

@@ -18,6 +18,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.status import (
+    RecordKind,
     UnconfirmedAlert,
 )
 from watchtower.core.versions import RETRACTIONS_SINCE
@@ -99,8 +100,8 @@ def test_a_second_recovery_names_all_subjects_in_the_same_thread() -> None:
     state, both = ledger(item(), item("o", incident=2, service="db", stage=Stage.PENDING)), ("web", "db")
     again = retraction.second_recovery(state, replace(ENDED, replaces=("n", "o"), maybe_delivered=("chat",)))
     assert again == record(id="m-again-a298439d", key=ENDED.thread, subjects=both, ending=both)
-    assert retraction.is_second_recovery(again)
-    assert not retraction.is_second_recovery(ENDED)
+    assert again.kind is RecordKind.SECOND_RECOVERY
+    assert ENDED.kind is RecordKind.ORDINARY
 
 
 @pytest.mark.parametrize(
@@ -173,3 +174,10 @@ def test_claimed_and_retracted_alerts_are_named_by_service_and_channel(
 def test_a_recovery_crosses_the_earlier_alerts_of_an_open_incident(state: State, *, is_crossed: bool) -> None:
     found = retraction.crossed(state, {("web", "chat"): 100}, {"known"})
     assert found == ({("chat", 100): ["n"]} if is_crossed else {})
+
+
+def test_the_kind_of_a_record_is_in_the_id_that_older_peers_read() -> None:
+    closed = retraction.of_closed_page(ENDED, "digest-1", ["n"])
+    assert (closed.id, closed.kind) == ("m-joined", RecordKind.CLOSED_PAGE)
+    assert retraction.pending(ledger(item()), [closed]) == {"n": 0.0}
+    assert record(id="m-joined-again-1").kind is RecordKind.SECOND_RECOVERY
