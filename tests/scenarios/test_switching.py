@@ -9,12 +9,11 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 from support.core.builders import PEERS, Book, instant, service
-from support.core.checked_passes import agenda_pass
+from support.core.checked_passes import AgendaWithoutRevisits, agenda_pass
 from support.probes.vantage import DOWN, UNKNOWN, UP, Watch, result, watching
 
 from watchtower.core import commands as c
 from watchtower.core import decide
-from watchtower.core.agenda import Agenda
 from watchtower.core.model import COMMAND_VERSION, Level, Opinion, ResultKind
 from watchtower.core.records.revisions import base_of
 from watchtower.core.rules.switching import LEASE_KEPT_S, SWITCH_S
@@ -45,7 +44,8 @@ class Peers:
         self.settings = self.new = watching(*(service(one, is_pinned=is_pinned) for one in HEALTHY + FAILING))
         self.vantages = {me: Vantage(replace(self.settings, me=me), instant(self.boot)) for me in PEERS}
         self.running = dict.fromkeys(PEERS, 0)
-        self.view, self.observer, self.agenda = View(me="a", started_boot=self.boot), Observer(), Agenda()
+        self.view, self.observer = View(me="a", started_boot=self.boot), Observer()
+        self.agenda = AgendaWithoutRevisits()
         self.reported, self.judged, self.decided = set[str](), set[str](), set[str]()
         self.see(HEALTHY, UP)
         self.see(FAILING, DOWN)

@@ -19,11 +19,10 @@ from scenarios import trace
 from scenarios.dispatcher import MODES, Channel, Dispatcher
 from scenarios.script import Event, Script, Watched
 from support.core.builders import peer_services, service, settings
-from support.core.checked_passes import agenda_pass
+from support.core.checked_passes import AgendaWithoutRevisits, agenda_pass
 
 from watchtower.config.loader import load
 from watchtower.core import commands as c
-from watchtower.core.agenda import Agenda
 from watchtower.core.alerting import restored
 from watchtower.core.commands import Answer, Command, Entry
 from watchtower.core.decide import lease_refusal
@@ -79,7 +78,7 @@ class Process:
         self.settings = config
         self.dispatcher = dispatcher
         self.view = View(me=name, started_boot=boot)
-        self.observer, self.agenda = Observer(), Agenda()
+        self.observer, self.agenda = Observer(), AgendaWithoutRevisits()
         self.state = State()
         self.reported_boot = 0.0
         self.renewed_boot = 0.0

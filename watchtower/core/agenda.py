@@ -52,8 +52,13 @@ ROUTED_MAX: Final = 1_000
 """The limit per pass and queue for subjects that are routed to find their place, as all after a takeover."""
 INDEXED_MAX: Final = 2_000
 """The limit for incidents outside the pass that are indexed as targets of inhibitions."""
-ALL_EVERY_S: Final = 300.0
-"""All subjects are revisited this often, so that a bug here would delay an alert and not lose it."""
+ALL_EVERY_S_MIN: Final = 5.0
+ALL_EVERY_S_MAX: Final = 300.0
+ALL_EVERY_S_PER_SUBJECT: Final = 0.25
+"""All subjects are revisited this often, so that a bug here would delay an alert and not lose it.
+
+The period grows with the work, which keeps the share of CPU time the same.
+"""
 _OF_SERVICES: Final = ("services", "paused", "paused_services", "unpaused_needs", "parts")
 _OF_THE_TEXT: Final = ("config_hash", "file_hash", "section_hashes", "cautions", "errors", "insertions")
 _RULES: Final = attrgetter(
@@ -66,7 +71,8 @@ class Agenda:
 
     def __init__(self) -> None:
         self._before: Context | None = None
-        self._shared: tuple[object, ...] = ()
+        self._shared: dict[str, object] = {}
+        self._revisited_boot: float | None = None
         self._deadlines = Deadlines()
         self._queues = self._urgent, self._ended, self._changed, self._rest = [
             SubjectQueue() for _ in range(4)
@@ -161,9 +167,10 @@ class Agenda:
             for one in (*others, *causes.dependents_of(settings, *others, *written))
             if one not in written and state.service(one).open
         ]
-        inhibited = self._with_other_source(before, context, [*judged, *written])
+        revisited = self._revisit(context)
+        inhibited = self._with_other_source(before, context, [*judged, *written, *revisited])
         rest += self._inhibited_by_waiting(context, written)
-        shared = (*_shared_inputs(context), self._deadlines.setbacks)
+        shared = _shared_inputs(context, self._deadlines)
         if shared != self._shared:
             self._shared = shared
             rest += [one.service for one in state.incidents.values()]
@@ -171,8 +178,22 @@ class Agenda:
             written |= {item.service: None for item in outbox.unfinished(state) if item.incident}
         for subject in dict.fromkeys((*written, *inhibited, *self._again)):
             self._add(context, subject, self._queue_after_change(context, subject))
-        for subject in filterfalse(written.__contains__, dict.fromkeys(rest)):
+        for subject in filterfalse(written.__contains__, dict.fromkeys((*rest, *revisited))):
             self._add(context, subject, self._rest)
+
+    def _revisit(self, context: Context) -> list[str]:
+        """All subjects that any rule could apply to, if it is time. The others are up and have no rows."""
+        state, statuses = context.state, context.view.held_verdicts
+        every_s = min(max(ALL_EVERY_S_PER_SUBJECT * len(statuses), ALL_EVERY_S_MIN), ALL_EVERY_S_MAX)
+        if self._revisited_boot is None:  # the first pass has all subjects anyway
+            self._revisited_boot = context.now.boot
+        if context.now.boot - self._revisited_boot < every_s:
+            return []
+        self._revisited_boot = context.now.boot
+        subjects = [incident.service for incident in state.incidents.values()]
+        subjects += [item.service for item in outbox.unfinished(state) if item.incident]
+        subjects += [subject for subject in statuses if _needs_transition(context, subject)]
+        return subjects
 
     def _with_other_source(self, before: Context, context: Context, subjects: list[str]) -> list[str]:
         """The open incidents whose inhibition changes because these subjects have changed."""
@@ -309,22 +330,28 @@ def _services(ids: Iterable[str], state: State) -> list[str]:
     return [state.notifications[key].service for key in ids if key in state.notifications]
 
 
-def _shared_inputs(context: Context) -> tuple[object, ...]:
-    """What the rules for a subject read besides the settings, its own rows and those of its causes."""
+def _shared_inputs(context: Context, deadlines: Deadlines) -> dict[str, object]:
+    """What the rules for a subject read besides the settings, its own rows and those of its causes.
+
+    Each entry has an example in tests/unit/core/test_agenda_inputs.py that fails without it.
+    """
     state, settings, view, now = context.state, context.settings, context.view, context.now
-    return (
-        state.gate,
-        (state.silences, muting.active_now(state, settings, now.wall)),
-        [schedules.is_active(route.active, now.wall) for route in settings.routes if route.active],
-        state.swaps,
-        [oncall.channel_of(name, settings, state.swaps, now.wall) for name in settings.rotations],
-        [oncall.channel_of(name, settings, (), now.wall) for name in settings.rotations],
-        [is_full(context, name) for name in settings.channels],
-        muting.undeliverable_causes(context),
-        [now.boot - boot <= quorum.FRESH_S for boot in view.reported_boot.values()],
-        (quorum.is_resuming(view, now), muting.is_starting(context)),
-        now.boot // ALL_EVERY_S,
-    )
+    rotations = settings.rotations
+    return {
+        "gate": state.gate,
+        "silences": state.silences,
+        "active silences": muting.active_now(state, settings, now.wall),
+        "hours": [schedules.is_active(route.active, now.wall) for route in settings.routes if route.active],
+        "swaps": state.swaps,
+        "on call": [oncall.channel_of(name, settings, state.swaps, now.wall) for name in rotations],
+        "on call without swaps": [oncall.channel_of(name, settings, (), now.wall) for name in rotations],
+        "full channels": [is_full(context, name) for name in settings.channels],
+        "undeliverable causes": muting.undeliverable_causes(context),
+        "fresh reports": [now.boot - boot <= quorum.FRESH_S for boot in view.reported_boot.values()],
+        "resuming": quorum.is_resuming(view, now),
+        "starting": muting.is_starting(context),
+        "clock set back": deadlines.setbacks,
+    }
 
 
 def _subjects_of(command: Command, state: State) -> list[str]:

@@ -251,11 +251,6 @@ class Walk:
                 book.claim(item, item.sender, policy_rev=book.state.policy_rev)
 
 
-@pytest.fixture(autouse=True)
-def _without_safety_net(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agenda, "ALL_EVERY_S", 1e9)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("first", [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in (4, 8, 12))])
 def test_each_pass_equals_the_full_one(first: int) -> None:

@@ -60,7 +60,14 @@ class CheckedObserver(Observer):
         return found
 
 
-class CheckedAgenda(Agenda):
+class AgendaWithoutRevisits(Agenda):
+    """An agenda without its safety net, which would hide a forgotten input from a test."""
+
+    def _revisit(self, context: Context) -> list[str]:
+        return []
+
+
+class CheckedAgenda(AgendaWithoutRevisits):
     """An agenda that is compared with a full pass whenever it has no backlog."""
 
     def __init__(self, on_difference: Callable[[str], None] = _fail) -> None:
