@@ -14,9 +14,17 @@ from support.core.builders import Book
 from watchtower.breaker import Position
 from watchtower.core import phrases
 from watchtower.core.formatting import with_more
-from watchtower.core.meanings import CloseCause, Meaning, StatusCause, StepKind, SummaryCause
+from watchtower.core.meanings import (
+    CloseCause,
+    Meaning,
+    PeerTrouble,
+    StatusCause,
+    StepKind,
+    SummaryCause,
+    VoteMeaning,
+)
 from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
-from watchtower.core.phrases import PeerTrouble, SocketTrouble
+from watchtower.core.phrases import SocketTrouble
 from watchtower.core.verdicts import quorum
 from watchtower.outbound import failures, names
 from watchtower.probes import lookups
@@ -88,15 +96,24 @@ WRITTEN = {
     "NO_LEDGER": NO_LEDGER,
 }
 MEANINGS = {
-    "without_refusal": {"this message was refused: HTTP 400": "HTTP 400", "HTTP 400": "HTTP 400"},
     "peer_trouble": {
         "": None,
         "the disk is slow: a sync takes 0.4 s": PeerTrouble.STORAGE,
         "its volume holds another peer's data: data/b, and had none of its own": PeerTrouble.STORAGE,
+        "its own network may be down: it cannot reach any address of cluster.reference": PeerTrouble.UPLINK,
+        "its resolver is failing for every name": PeerTrouble.UPLINK,
         "its wall clock was stepped": PeerTrouble.PROBING,
     },
+    "vote_meaning": {
+        "HTTP 503": VoteMeaning(),
+        "DNS answer: 192.0.2.1": VoteMeaning(dns_answer="192.0.2.1"),
+        "failed back: primary answers": VoteMeaning(has_failed_back=True),
+        "not responding; its last vote was up": VoteMeaning(is_last=True),
+        "HTTP 503 (its last vote; the peer is not responding)": VoteMeaning(
+            is_last=True, last_failure="HTTP 503"
+        ),
+    },
     "allows_trial": {"half-open: connection refused": True, "open: connection refused": False},
-    "dns_answer": {"DNS answer: 192.0.2.1": "192.0.2.1", "HTTP 200": None},
     "step_kind": {
         "acknowledged by jane": StepKind.ACKNOWLEDGED,
         "acknowledgement withdrawn by jane": StepKind.WITHDRAWN,
@@ -112,8 +129,6 @@ MEANINGS = {
         "not told: caused by db (#1)": "caused by db (#1)",
         "3 of 3 peers see it down": "3 of 3 peers see it down",
     },
-    "is_partial": {"not delivered to jane@example.com: SMTP 550: no such user": True, "accepted": False},
-    "is_mail_id": {"<0123abcd@prod.watchtower.invalid>": True, "1712345678.000100": False},
     "mute_reason": {
         "in maintenance until 14:00 UTC": "maintenance",
         "silenced by jane until 14:00 UTC: caused by a deploy": "silenced",
@@ -161,13 +176,6 @@ MEANINGS = {
             mute_reason="suppressed",
         ),
     },
-    "is_last_vote": {
-        "HTTP 503 (its last vote; the peer is not responding)": True,
-        "not responding; its last vote was up": True,
-        "HTTP 503": False,
-    },
-    "without_last_vote": {"HTTP 503 (its last vote; the peer is not responding)": "HTTP 503"},
-    "has_failed_back": {"failed back: primary answers": True, "primary answers": False},
     "lists_unused_revision": {
         "2 of 3 peers do not run revision 1, so the services that it adds are not monitored": True,
         "does not run revision 1: its status and its log say why": False,
@@ -213,11 +221,6 @@ MEANINGS = {
     "is_plainly_up": {"3 of 3 peers see it up": True, "reports and answers": True, "pinged 3 s ago": False},
     "is_disk_full": {"no space left on device": True, "disk quota exceeded": True, "read-only": False},
     "blames_own_resolver": {"its resolver is failing for every name": True, "its clock is off": False},
-    "may_be_lost_uplink": {
-        "its own network may be down: it cannot reach any address of cluster.reference (a:1)": True,
-        "its resolver is failing for every name": True,
-        "its wall clock was stepped": False,
-    },
     "is_resolver_failure": {"the resolver fails or does not answer": True, "timeout": False},
     "is_certificate_failure": {"the certificate is not trusted": True, "TLS failed": False},
     "is_tls_failure": {"the certificate is not trusted": True, "TLS failed": True, "timeout": False},
@@ -255,7 +258,7 @@ def test_every_reader_is_pinned():
     ("detail", "expected"),
     [
         ("HTTP 500", set()),
-        ("this message was refused: HTTP 400: too long", {"is_refused"}),
+        ("this message was refused: HTTP 400: too long", {"is_refused", "refusal"}),
         ("this message was deferred: SMTP 451: try later", {"is_deferred"}),
         ("its time to send had run out", {"is_too_late"}),
         ("its time to send had run out: connecting took 6 s", set()),
@@ -264,10 +267,15 @@ def test_every_reader_is_pinned():
         ("sent, then HTTP 502", {"is_bad_gateway"}),
         ("sent, then HTTP 504", set()),
         ("watchtower itself failed (KeyError)", {"is_own_fault"}),
+        ("not delivered to jane@example.com: SMTP 550: no such user", {"is_partial"}),
     ],
 )
 def test_the_cause_of_an_attempt(detail, expected):
     assert {name for name, holds in asdict(phrases.attempt_cause(detail)).items() if holds} == expected
+
+
+def test_what_the_channel_said_in_a_refusal():
+    assert phrases.attempt_cause("this message was refused: HTTP 400").refusal == "HTTP 400"
 
 
 def test_an_alert_that_an_unconfirmed_one_stood_for_stays_delivered_and_gets_its_recovery():

@@ -30,7 +30,6 @@ from watchtower.core.model import (
     Severity,
     Stage,
     State,
-    distrusts_probes,
 )
 from watchtower.core.rules.placement import voters as placed_voters
 from watchtower.core.rules.switching import is_switching
@@ -193,9 +192,7 @@ class Replay:
         command = applied.entry.command
         self._check_session(before, applied)
         self._check_runs(applied)
-        self._unfit_at |= {
-            peer: applied.at for peer, row in before.peers.items() if distrusts_probes(row.unhealthy_reason)
-        }
+        self._unfit_at |= {peer: applied.at for peer, row in before.peers.items() if row.distrusts_probes}
         for one in members(command):
             self._transition(before, one, applied)
         if isinstance(command, c.Claim):
@@ -384,9 +381,7 @@ def votes_on(
     service, now = command.service, Instant(wall=command.at_wall, boot=0.0)
     skewed = {one.peer for one in evidence if "its clock is off" in one.text}
     rows = (state.row(name) for name in voters if name not in skewed | just_unfit)
-    has_fit = any(
-        row.boot_id and not (row.leaving_until_wall or distrusts_probes(row.unhealthy_reason)) for row in rows
-    )
+    has_fit = any(row.boot_id and not (row.leaving_until_wall or row.distrusts_probes) for row in rows)
     counts = dict.fromkeys(Opinion, 0)
     for name in voters:
         row = state.row(name)

@@ -23,7 +23,9 @@ from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, Duration, confirm, yes_option
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text
 from watchtower.cli.status import exclusion_text
+from watchtower.core import phrases
 from watchtower.core.formatting import clean
+from watchtower.core.meanings import PeerTrouble
 from watchtower.core.model import trouble_text
 from watchtower.core.records.revisions import in_force
 from watchtower.core.settings import Settings
@@ -82,7 +84,9 @@ def _member_row(peer: dict[str, Any], facts: dict[str, Any], *, has_quorum: bool
     offset = peer["clock_offset_s"]
     why = exclusion_text(peer["reason"], peer) if has_quorum else "no majority"
     eligible = Cell("counted", "good") if peer["eligible"] else Cell(f"not counted: {why}", "bad")
-    unhealthy = f" ({trouble_text(peer['doubt'])})" if peer["doubt"] else ""
+    distrusts_probes = phrases.peer_trouble(peer["doubt"]) is not PeerTrouble.STORAGE
+    trouble = trouble_text(peer["doubt"], distrusts_probes=distrusts_probes)
+    unhealthy = f" ({trouble})" if peer["doubt"] else ""
     witness = " (witness)" if facts.get("witness") else ""
     return [
         str(peer["name"]) + (" (queried)" if peer["is_me"] else ""),

@@ -136,10 +136,10 @@ def _row(item: dict[str, Any]) -> Row:
 def _response(item: dict[str, Any]) -> str:
     """The provider's response to a notification, or why there is none."""
     last = item["attempts"][-1] if item["attempts"] else {"detail": "", "outcome": ""}
-    if item["stage"] == "delivered":
-        return delivery_text(item["receipt"], last["detail"])
-    reason = item["dropped"] or item["waits"] or ("part of a digest" if item["digest"] else "")
     cause = phrases.attempt_cause(last["detail"])
+    if item["stage"] == "delivered":
+        return delivery_text(item["receipt"], last["detail"], is_partial=cause.is_partial)
+    reason = item["dropped"] or item["waits"] or ("part of a digest" if item["digest"] else "")
     is_said = last["outcome"] == item["stage"] or cause.is_refused or cause.is_deferred
     outcome = "" if is_said else str(last["outcome"]).replace("_", " ")
     attempt = f"{outcome} {last['detail']}".strip()
@@ -300,7 +300,7 @@ def _test_result(test: dict[str, Any], item: dict[str, Any] | None) -> dict[str,
     if item is None:
         return {**test, "outcome": "no answer", "seconds": None, "answer": "not known"}
     outcome = _OUTCOMES.get(item["stage"], "no answer yet")
-    if phrases.is_partial(_response(item)):
+    if phrases.attempt_cause(_response(item)).is_partial:
         outcome = "partial"
     seconds = _elapsed_s(item["created_at"], item["settled_at"])
     return {**test, "outcome": outcome, "seconds": seconds, "answer": _response(item)}

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from msgspec import UNSET, Struct, UnsetType, field
 
-from watchtower.core.meanings import Meaning
+from watchtower.core.meanings import AttemptCause, Meaning, PeerTrouble
 from watchtower.core.model import (
     COMMAND_VERSION,
     Acknowledgement,
@@ -100,6 +100,8 @@ class Report(Struct, frozen=True, kw_only=True, tag="report"):
     checkpoint: Checkpoint | None = None
     paths: dict[str, str] = {}
     revision: int | UnsetType = UNSET
+    trouble: PeerTrouble | UnsetType = UNSET
+    trials: tuple[str, ...] | UnsetType = UNSET
 
 
 class Activate(Struct, frozen=True, kw_only=True, tag="activate"):
@@ -387,6 +389,7 @@ class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
     retry_after_s: float = 0.0
     is_permanent: bool = False
     took_s: float | UnsetType = UNSET
+    cause: AttemptCause | UnsetType = UNSET
 
 
 # Pings, silences, acknowledgements and tests

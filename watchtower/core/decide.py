@@ -29,7 +29,7 @@ from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
 from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
 from watchtower.core.ledger import peers, prometheus
-from watchtower.core.model import Instant, Level, State, distrusts_probes
+from watchtower.core.model import Instant, Level, State
 from watchtower.core.placement import replacements
 from watchtower.core.records.prometheus import ALERT_PREFIX
 from watchtower.core.records.revisions import is_behind
@@ -307,7 +307,7 @@ def lease_refusal(
         and quorum.ineligible(state, name, view, now) is None
         and not _has_missed_lease(context, name)
     }
-    if unhealthy_reason and any(not distrusts_probes(row.unhealthy_reason) for row in others.values()):
+    if unhealthy_reason and any(not row.distrusts_probes for row in others.values()):
         return "it is unhealthy"
     witnesses = settings.cluster.witness_names
     if view.me not in witnesses:
@@ -315,7 +315,7 @@ def lease_refusal(
     if now.boot - view.started_boot < quorum.FRESH_S:
         return "it is a witness that has just started, and another peer may be available"
     could = any(
-        name not in witnesses and (unhealthy_reason or not distrusts_probes(row.unhealthy_reason))
+        name not in witnesses and (unhealthy_reason or not row.distrusts_probes)
         for name, row in others.items()
     )
     return "it is a witness" if could else ""

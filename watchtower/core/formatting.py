@@ -16,7 +16,6 @@ from typing import Final
 from urllib.parse import unquote
 from zoneinfo import ZoneInfo
 
-from watchtower.core import phrases
 from watchtower.core.model import EVIDENCE_TEXT_MAX
 
 _BLANK_GLYPHS: Final = "\u034f\u115f\u1160\u2800\u3164\ufe0e\ufe0f\uffa0"
@@ -133,10 +132,15 @@ def vote_text(opinion: str, text: str, *, is_suspect: bool) -> str:
     return f"{line} (probing again)" if is_suspect else line
 
 
-def delivery_text(receipt: str, detail: str) -> str:
+def is_mail_id(receipt: str) -> bool:
+    """True if a receipt is the Message-ID of a mail, which people would take for an address."""
+    return receipt.startswith("<") and receipt.endswith(".invalid>")
+
+
+def delivery_text(receipt: str, detail: str, *, is_partial: bool) -> str:
     """What is shown of a delivered notification: the channel's receipt or answer."""
-    if phrases.is_mail_id(receipt):
-        return detail if phrases.is_partial(detail) else "accepted by the mail server"
+    if is_mail_id(receipt):
+        return detail if is_partial else "accepted by the mail server"
     return receipt or detail
 
 

@@ -1,8 +1,8 @@
-"""What the reason of a status, an incident, a notice or a line of a timeline means, as a value.
+"""What a stored text means, as a value beside it: a reason, an attempt's detail, a peer's trouble, a vote.
 
-The code that words a reason also gives its meaning, and decisions read only that. Whoever replaces a reason
-must replace its meaning too. Records from before MEANINGS_SINCE have none, so core/phrases.py reads their
-text. A new member or field here needs a command version.
+The code that words a text also gives its meaning, and decisions read only that. Whoever replaces a text must
+replace its meaning too. Records from before MEANINGS_SINCE have none, so core/phrases.py reads their text. A
+new member or field here needs a command version.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from watchtower.core.versions import MEANINGS_SINCE
+
+# Reasons: of a status, an incident, a notice or a line of a timeline
 
 
 class StepKind(StrEnum):
@@ -126,3 +128,63 @@ class Meaning(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
 PLAIN: Final = Meaning()
 """The meaning of a reason on which nothing depends."""
 VOTE_COUNT: Final = Meaning(status=StatusCause.VOTES)
+
+
+# Attempts, peers and votes
+
+
+class AttemptCause(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """Why an attempt ended as it did. Each field holds only for the outcome that it names."""
+
+    is_refused: bool = False
+    """Rejected for good, and only this message: the channel may accept others."""
+    refusal: str = ""
+    """What the channel said when it refused the message."""
+    is_deferred: bool = False
+    """Rejected for now, and only this message."""
+    is_too_late: bool = False
+    """Not sent, because the cluster was too slow. It does not count against the channel."""
+    is_unanswered: bool = False
+    """Ambiguous, because no answer came in time. Only the path from that peer may be at fault."""
+    is_bad_gateway: bool = False
+    """Ambiguous, because a gateway could not reach the channel. The message has probably not arrived."""
+    is_only_copy: bool = False
+    """Ambiguous, but nobody sees a repeat: the channel was searched first, merges repeats, or is a switch."""
+    is_own_fault: bool = False
+    """Not sent or ambiguous, because of an internal error."""
+    is_partial: bool = False
+    """Accepted, but a mail has not reached all of its recipients. Nothing but displays depends on it."""
+
+
+class PeerTrouble(StrEnum):
+    """Why a peer reports that it is unhealthy."""
+
+    STORAGE = "storage"
+    """Its disk is slow or holds another peer's data. Its probes are reliable."""
+    UPLINK = "uplink"
+    """Its network or its resolver fails. A lost uplink breaks both."""
+    PROBING = "probing"
+    """Anything else through which its probes may fail, such as a late event loop."""
+
+
+class VoteMeaning(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """What the text of a vote or of evidence says beyond a probe's result. Most store None instead."""
+
+    dns_answer: str = ""
+    """The answer that an up vote reports, so that the peers can compare theirs."""
+    has_failed_back: bool = False
+    """The primary of a DNS name has just begun to serve it again."""
+    is_last: bool = False
+    """The peer has stopped responding since it voted."""
+    last_failure: str = ""
+    """The text of that last vote, if it was a failure."""
+
+
+ORDINARY_VOTE: Final = VoteMeaning()
+
+
+def meaning_to_store(meaning: VoteMeaning, gate: int) -> VoteMeaning | UnsetType | None:
+    """The meaning as evidence stores it under the command version `gate`."""
+    if gate < MEANINGS_SINCE:
+        return UNSET
+    return None if meaning == ORDINARY_VOTE else meaning

@@ -19,7 +19,16 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.meanings import PLAIN, CloseCause, Meaning, StepKind
+from watchtower.core.meanings import (
+    ORDINARY_VOTE,
+    PLAIN,
+    AttemptCause,
+    CloseCause,
+    Meaning,
+    PeerTrouble,
+    StepKind,
+    VoteMeaning,
+)
 from watchtower.core.records.audit import SentAudit
 from watchtower.core.records.certificates import ExpiringCertificate, Validity
 from watchtower.core.records.chaos import Run
@@ -124,6 +133,7 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     CONDITION and OK. `without_lookup`: the result if a slow or unanswered lookup is not held against the
     service; None if that changes nothing. `conditions` identifies the `warn` conditions that have failed.
     `certificates`: by server, those of its chain that matter; `is_verified` if all were accepted.
+    `has_failed_back`: as in VoteMeaning.
     """
 
     service: str
@@ -139,6 +149,7 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     conditions: tuple[str, ...] = ()
     certificates: dict[str, tuple[Validity, ...]] = {}
     is_verified: bool = False
+    has_failed_back: bool | UnsetType = UNSET
 
     @property
     def latency_ms(self) -> float:
@@ -169,6 +180,21 @@ class Vote(Struct, frozen=True, kw_only=True, gc=False):
     conditions: tuple[str, ...] | UnsetType = UNSET
     failed_probes: tuple[int, int] | UnsetType = UNSET
     keeps_failing: bool | UnsetType = UNSET
+    stored_meaning: VoteMeaning | UnsetType | None = field(default=UNSET, name="meaning")
+
+    @property
+    def may_have_meaning(self) -> bool:
+        """True for an up vote or a warning's finding. Other votes need not store that they are ordinary."""
+        if self.opinion is Opinion.UP:
+            return bool(self.text)
+        return bool(self.finding) and self.opinion is Opinion.DEGRADED
+
+    @property
+    def meaning(self) -> VoteMeaning:
+        """What its text says beyond a probe's result."""
+        if self.stored_meaning is UNSET and self.may_have_meaning:
+            return phrases.vote_meaning(self.text)
+        return self.stored_meaning or ORDINARY_VOTE
 
 
 class Awaited(StrEnum):
@@ -455,6 +481,14 @@ class Evidence(Struct, frozen=True, kw_only=True, gc=False):
     suspect: bool = False
     finding: str | UnsetType = UNSET
     failed_probes: tuple[int, int] | UnsetType = UNSET
+    stored_meaning: VoteMeaning | UnsetType | None = field(default=UNSET, name="meaning")
+
+    @property
+    def meaning(self) -> VoteMeaning:
+        """What its text says beyond a probe's result."""
+        if self.stored_meaning is UNSET and self.text:
+            return phrases.vote_meaning(self.text)
+        return self.stored_meaning or ORDINARY_VOTE
 
 
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
@@ -780,11 +814,12 @@ class Attempt(Struct, frozen=True, kw_only=True):
     detail: str
     at_wall: float
     took_s: float | UnsetType = UNSET
+    stored_cause: AttemptCause | UnsetType = field(default=UNSET, name="cause")
 
     @property
-    def cause(self) -> phrases.AttemptCause:
+    def cause(self) -> AttemptCause:
         """Why it ended as it did."""
-        return phrases.attempt_cause(self.detail)
+        return self.stored_cause or phrases.attempt_cause(self.detail)
 
 
 class Notice(Struct, frozen=True, kw_only=True, gc=False):
@@ -1103,14 +1138,9 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     hash: str
 
 
-def distrusts_probes(reason: str) -> bool:
-    """Whether a peer that reports this `unhealthy_reason` leaves failed probes uncounted."""
-    return phrases.peer_trouble(reason) is phrases.PeerTrouble.PROBING
-
-
-def trouble_text(reason: str) -> str:
+def trouble_text(reason: str, *, distrusts_probes: bool) -> str:
     """A peer's `unhealthy_reason`, formatted for display."""
-    return f"unhealthy: {reason}" if distrusts_probes(reason) else reason
+    return f"unhealthy: {reason}" if distrusts_probes else reason
 
 
 class PeerRow(Struct, frozen=True, kw_only=True):
@@ -1137,6 +1167,27 @@ class PeerRow(Struct, frozen=True, kw_only=True):
     paths: dict[str, str] = {}
     revision: int | UnsetType = UNSET
     """The revision that it runs, if any."""
+    stored_trouble: PeerTrouble | UnsetType = field(default=UNSET, name="trouble")
+    trials: tuple[str, ...] | UnsetType = UNSET
+    """Those of the `paths` whose circuit breaker is half-open. It is set only if there are `paths`."""
+
+    @property
+    def trouble(self) -> PeerTrouble | None:
+        """The kind of its `unhealthy_reason`; None if it is healthy."""
+        if not self.unhealthy_reason:
+            return None
+        return self.stored_trouble or phrases.peer_trouble(self.unhealthy_reason)
+
+    @property
+    def distrusts_probes(self) -> bool:
+        """True if it leaves failed probes uncounted."""
+        return bool(self.unhealthy_reason) and self.trouble is not PeerTrouble.STORAGE
+
+    def allows_trial(self, channel: str) -> bool:
+        """True if its circuit breaker for the channel is not closed, but lets one attempt through."""
+        if self.trials is UNSET:
+            return channel in self.paths and phrases.allows_trial(self.paths[channel])
+        return channel in self.trials
 
     def vote(self, service: str) -> Vote:
         """This peer's vote on `service`. The unknown vote of an unhealthy peer carries the reason."""
@@ -1144,7 +1195,7 @@ class PeerRow(Struct, frozen=True, kw_only=True):
             return vote
         text = (
             f"unhealthy: {self.unhealthy_reason}"
-            if distrusts_probes(self.unhealthy_reason) and self.default is Opinion.UNKNOWN
+            if self.distrusts_probes and self.default is Opinion.UNKNOWN
             else ""
         )
         return Vote(opinion=self.default, text=text[:EVIDENCE_TEXT_MAX])

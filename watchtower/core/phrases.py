@@ -15,15 +15,16 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import Final
 
-from msgspec import Struct
-
 from watchtower.core.meanings import (
+    AttemptCause,
     CloseCause,
     Meaning,
+    PeerTrouble,
     StatusCause,
     StepKind,
     SummaryCause,
     UnknownServices,
+    VoteMeaning,
 )
 
 # The detail of an attempt to send
@@ -39,51 +40,20 @@ _BAD_GATEWAY: Final = "HTTP 502"
 _ATTEMPT_PHRASES: Final = re.compile(f"{NOT_DELIVERED_TO}|{TOO_LATE}|{UNANSWERED}|{OWN_FAULT}|{_BAD_GATEWAY}")
 
 
-class AttemptCause(Struct, frozen=True, kw_only=True):
-    """Why an attempt ended as it did.
-
-    The detail of a rejected attempt quotes the channel, which may use any of these words. So each field says
-    for which outcome it holds.
-    """
-
-    is_refused: bool
-    """Rejected for good, and only this message: the channel may accept others."""
-    is_deferred: bool
-    """Rejected for now, and only this message."""
-    is_too_late: bool
-    """Not sent, because the cluster was too slow. It does not count against the channel."""
-    is_unanswered: bool
-    """Ambiguous, because no answer came in time. Only the path from that peer may be at fault."""
-    is_bad_gateway: bool
-    """Ambiguous, because a gateway could not reach the channel. The message has probably not arrived."""
-    is_only_copy: bool
-    """Ambiguous, but nobody sees a repeat: the channel was searched first, merges repeats, or is a switch."""
-    is_own_fault: bool
-    """Not sent or ambiguous, because of an internal error."""
-
-
 @lru_cache(maxsize=1_024)  # every pass over the outbox asks about the same few details
 def attempt_cause(detail: str) -> AttemptCause:
-    """The cause in the detail of an attempt."""
+    """The cause in the detail of an attempt. A rejection quotes the channel, which may use any words."""
     return AttemptCause(
         is_refused=detail.startswith(REFUSED),
+        refusal=detail.removeprefix(REFUSED) if detail.startswith(REFUSED) else "",
         is_deferred=detail.startswith(DEFERRED),
         is_too_late=detail == TOO_LATE,
         is_unanswered=UNANSWERED in detail,
         is_bad_gateway=_BAD_GATEWAY in detail,
         is_only_copy=detail.endswith(UNSEEN),
         is_own_fault=OWN_FAULT in detail,
+        is_partial=detail.startswith(NOT_DELIVERED_TO),
     )
-
-
-def is_partial(detail: str) -> bool:
-    """True if an accepted mail has not reached all of its recipients. Nothing but displays depends on it."""
-    return detail.startswith(NOT_DELIVERED_TO)
-
-
-def is_mail_id(receipt: str) -> bool:
-    """True if a receipt is the Message-ID of a mail, which people would take for an address."""
-    return receipt.startswith("<") and receipt.endswith(".invalid>")
 
 
 def is_within_phrase(detail: str, start: int, end: int) -> bool:
@@ -91,11 +61,6 @@ def is_within_phrase(detail: str, start: int, end: int) -> bool:
     return any(
         phrase.start() <= start and end <= phrase.end() for phrase in _ATTEMPT_PHRASES.finditer(detail)
     )
-
-
-def without_refusal(detail: str) -> str:
-    """What the channel said, without the phrase that marks a refusal."""
-    return detail.removeprefix(REFUSED)
 
 
 # What a peer reports about itself
@@ -107,15 +72,9 @@ NETWORK_DOWN: Final = "its own network may be down"
 HALF_OPEN: Final = "half-open"
 ANSWER_PREFIX: Final = "DNS answer: "
 """It begins an up vote whose text is reported so that the peers' DNS answers can be compared."""
-
-
-class PeerTrouble(Enum):
-    """Why a peer reports that it is unhealthy."""
-
-    STORAGE = auto()
-    """Its disk is slow or holds another peer's data. Its probes are reliable."""
-    PROBING = auto()
-    """Anything else, such as its network or its resolver. Its probes may fail through its own fault."""
+LAST_VOTE: Final = " (its last vote; the peer is not responding)"
+NOT_RESPONDING: Final = "not responding; its last vote was "
+FAILED_BACK: Final = "failed back: "
 
 
 def peer_trouble(unhealthy_reason: str) -> PeerTrouble | None:
@@ -124,6 +83,8 @@ def peer_trouble(unhealthy_reason: str) -> PeerTrouble | None:
         return None
     if unhealthy_reason.startswith((FOREIGN_DATA, SLOW_DISK)):
         return PeerTrouble.STORAGE
+    if unhealthy_reason.startswith((NETWORK_DOWN, "its resolver ")):
+        return PeerTrouble.UPLINK
     return PeerTrouble.PROBING
 
 
@@ -132,9 +93,15 @@ def allows_trial(breaker_status: str) -> bool:
     return breaker_status.startswith(HALF_OPEN)
 
 
-def dns_answer(vote_text: str) -> str | None:
-    """The DNS answer that an up vote reports, if any."""
-    return vote_text.removeprefix(ANSWER_PREFIX) if vote_text.startswith(ANSWER_PREFIX) else None
+def vote_meaning(text: str) -> VoteMeaning:
+    """The meaning in the text of a vote or of evidence."""
+    is_last_failure = text.endswith(LAST_VOTE)
+    return VoteMeaning(
+        dns_answer=text.removeprefix(ANSWER_PREFIX) if text.startswith(ANSWER_PREFIX) else "",
+        has_failed_back=text.startswith(FAILED_BACK),
+        is_last=is_last_failure or text.startswith(NOT_RESPONDING),
+        last_failure=text.removesuffix(LAST_VOTE) if is_last_failure else "",
+    )
 
 
 # The timeline of an incident
@@ -222,9 +189,6 @@ UNCONFIRMED: Final = "; unconfirmed without "
 DIVERGED: Final = "the state of peers "
 OVERDUE: Final = "experiment overdue"
 LAST_REPORTED: Final = "; it last reported: "
-LAST_VOTE: Final = " (its last vote; the peer is not responding)"
-NOT_RESPONDING: Final = "not responding; its last vote was "
-FAILED_BACK: Final = "failed back: "
 _VOTE_COUNT: Final = re.compile(r"\d+ of \d+ peers see it [\w ,]+")
 
 
@@ -241,21 +205,6 @@ def status_cause(reason: str) -> StatusCause | None:
     if reason.partition(": ")[0].endswith(IS_UNHEALTHY):
         return StatusCause.ONLY_PEER_UNHEALTHY
     return StatusCause.VOTES if _VOTE_COUNT.fullmatch(reason) else None
-
-
-def is_last_vote(evidence_text: str) -> bool:
-    """True for the evidence of a peer that has stopped responding."""
-    return evidence_text.startswith(NOT_RESPONDING) or evidence_text.endswith(LAST_VOTE)
-
-
-def without_last_vote(evidence_text: str) -> str:
-    """What a peer saw, without the note that it has stopped responding since."""
-    return evidence_text.removesuffix(LAST_VOTE)
-
-
-def has_failed_back(evidence_text: str) -> bool:
-    """True for the evidence of a DNS name that its primary serves again."""
-    return evidence_text.startswith(FAILED_BACK)
 
 
 # The incident of the cluster about unknown services, as verdicts/unknown.py writes it:
@@ -466,11 +415,6 @@ def is_plainly_up(reason: str) -> bool:
 def is_disk_full(disk_error: str) -> bool:
     """True if a write has failed for lack of space."""
     return "no space" in disk_error or "quota" in disk_error
-
-
-def may_be_lost_uplink(unhealthy_reason: str) -> bool:
-    """True if a peer is unhealthy because of its network or its resolver. A lost uplink breaks both."""
-    return unhealthy_reason.startswith((NETWORK_DOWN, "its resolver "))
 
 
 def blames_own_resolver(unhealthy_reason: str) -> bool:

@@ -12,7 +12,6 @@ from typing import Final
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, Replace
 from watchtower.core.ledger import peers
-from watchtower.core.model import distrusts_probes
 from watchtower.core.verdicts import quorum
 from watchtower.core.versions import PLACEMENT_SINCE
 from watchtower.core.view import REPORT_EVERY_S, is_clock_off
@@ -66,7 +65,7 @@ def _is_unfit(context: Context, peer: str) -> bool:
     """True if the peer runs, but may be unable to confirm a failure."""
     view, now = context.view, context.now
     return (
-        distrusts_probes(context.state.row(peer).unhealthy_reason)
+        context.state.row(peer).distrusts_probes
         or is_clock_off(peer, view)
         or now.boot - view.differs_boot.get(peer, now.boot) > OTHER_CONFIG_S
     )

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.changes import changed
-from watchtower.core.model import Incident, Instant, Level, PeerRow, State, Verdict, distrusts_probes
+from watchtower.core.model import Incident, Instant, Level, PeerRow, State, Verdict
 from watchtower.core.records.revisions import RevisionStage, is_behind, pending
 
 CLOCK_SAMPLES: Final = 3
@@ -258,7 +258,7 @@ def _steady_since(view: View, state: State, now: Instant) -> dict[str, float]:
 
 
 def _is_steady(view: View, peer: str, row: PeerRow, now: Instant) -> bool:
-    if not row.boot_id or row.leaving_until_wall or distrusts_probes(row.unhealthy_reason):
+    if not row.boot_id or row.leaving_until_wall or row.distrusts_probes:
         return False
     if peer in view.differs_boot or is_clock_off(peer, view):
         return False

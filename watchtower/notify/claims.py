@@ -48,6 +48,7 @@ from watchtower.core.alerting.delivery import (
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
 from watchtower.core.ledger.outbox import is_waiting
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
     Arrival,
     ChannelRow,
@@ -60,7 +61,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.view import STILL_S
-from watchtower.notify.recorder import DETAIL_MAX, Ending
+from watchtower.notify.recorder import DETAIL_MAX, TOO_LATE, Ending
 
 CONNECT_TIMEOUT_S: Final = 4.0
 BEGIN_S: Final = 5.0
@@ -398,8 +399,7 @@ class Claims:
                     hold_s=HOLD_S,
                     is_takeover=False,
                 )
-                ending = Ending(outcome=Outcome.NOT_SENT, detail=phrases.TOO_LATE)
-                settles.append(_start_settling(held, ending, now))
+                settles.append(_start_settling(held, TOO_LATE, now))
                 held.is_proposing = True
                 self._held[item.id] = held
         return settles
@@ -505,9 +505,9 @@ def _ending_without_request(  # noqa: PLR0911 - the first rule that applies deci
     if not is_configured:
         return Ending(outcome=Outcome.DEAD, detail="the channel is not configured")
     if now.boot > held.send_until_boot:
-        return Ending(outcome=Outcome.NOT_SENT, detail=phrases.TOO_LATE, is_fenced=True)
+        return TOO_LATE
     if is_in_the_way(state, item):  # the channel refuses its content, and a newer alert waits behind it
-        return Ending(outcome=Outcome.DEAD, detail=item.attempts[-1].detail)
+        return Ending(outcome=Outcome.DEAD, detail=item.attempts[-1].detail, cause=item.attempts[-1].cause)
     return None
 
 
@@ -549,6 +549,7 @@ def _start_settling(held: Held, ending: Ending, now: Instant) -> Settle:
         retry_after_s=ending.retry_after_s,
         is_permanent=ending.is_permanent,
         took_s=round(max(now.boot - held.t0_boot, now.wall - held.first_wall), 3),
+        cause=ending.cause,
     )
     return held.settle
 
@@ -557,20 +558,28 @@ def _start_settling(held: Held, ending: Ending, now: Instant) -> Settle:
 
 
 def _settlement(order: Sending, ending: Ending) -> Ending:
-    """The result as the ledger is to store it. Later decisions read its phrases (core/phrases.py)."""
+    """The result as the ledger is to store it. Later decisions read its cause, older peers its detail."""
     is_only_copy = order.item.arrival is Arrival.MAYBE and not order.may_repeat
     # Nobody reads the copies at a dead man's switch, and a long pause after them would set it off.
     if (is_only_copy or order.channel.traits.shows_nothing) and ending.outcome is Outcome.AMBIGUOUS:
         kept = ending.detail[: DETAIL_MAX - len(phrases.UNSEEN)]
-        ending = replace(ending, detail=f"{kept}{phrases.UNSEEN}")
+        cause = replace(ending.cause, is_only_copy=True)
+        ending = replace(ending, detail=f"{kept}{phrases.UNSEEN}", cause=cause)
 
     will_be_split = order.can_split and ending.is_about_content
     outcome = outcome_of(order.item, ending, is_last=order.is_last and not will_be_split)
 
     if ending.is_about_content and ending.outcome is Outcome.REJECTED:
+        if ending.is_permanent:
+            mark = phrases.REFUSED
+            cause = AttemptCause(is_refused=True, refusal=ending.detail[: DETAIL_MAX - len(mark)])
+        else:
+            mark = phrases.DEFERRED
+            cause = AttemptCause(is_deferred=True)
         # The ledger holds a permanent error and a Retry-After against the whole channel.
-        mark = phrases.REFUSED if ending.is_permanent else phrases.DEFERRED
-        ending = replace(ending, detail=f"{mark}{ending.detail}", is_permanent=False, retry_after_s=0.0)
+        ending = replace(
+            ending, detail=f"{mark}{ending.detail}", cause=cause, is_permanent=False, retry_after_s=0.0
+        )
     return replace(ending, outcome=outcome)
 
 
@@ -579,7 +588,7 @@ def outcome_of(item: Notification, ending: Ending, *, is_last: bool) -> Outcome:
     has_failed = ending.outcome is not Outcome.ACCEPTED and not ending.is_fenced
     if item.kind is NoticeKind.TEST and has_failed:
         return Outcome.DEAD  # the failure is the result of the test
-    if is_copy(ending.outcome, ending.detail) and is_last_copy(item):
+    if is_copy(ending.outcome, ending.cause) and is_last_copy(item):
         return Outcome.DEAD  # several copies have probably arrived
     # After a permanent rejection the item waits for the channel to be fixed, unless only the message can be
     # at fault (`is_last`), or it is the notice of a rate limit, which is useless later.

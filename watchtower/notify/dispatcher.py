@@ -23,7 +23,7 @@ from typing import Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.breaker import Breaker, Breakers, Call, Event, Purpose
+from watchtower.breaker import Breaker, Breakers, Call, Event, Position, Purpose
 from watchtower.clock import wait_event
 from watchtower.core import phrases
 from watchtower.core.commands import Answer, Claim, Settle
@@ -47,9 +47,9 @@ from watchtower.notify.amendment_queue import AmendmentQueue, Job, amended_chann
 from watchtower.notify.channels import Redactor, build, is_unconfirmed, redacting, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Found, Search, Sending, Trace, hold_s
 from watchtower.notify.facts import is_large, opened
-from watchtower.notify.failures import Fenced, is_internal, own_fault
+from watchtower.notify.failures import Fenced, cause_of, own_fault
 from watchtower.notify.message import NOTICE, Message, Tone, direct
-from watchtower.notify.recorder import DETAIL_MAX, Ending, Recorder
+from watchtower.notify.recorder import DETAIL_MAX, TOO_LATE, Ending, Recorder
 from watchtower.notify.render import render
 from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.transport import SEARCH_BODY_MAX, Render, Transport
@@ -121,6 +121,10 @@ class Dispatcher:
     def blocked(self) -> dict[str, str]:
         """Channels blocked by this peer's breakers, with the reasons, for its report."""
         return self.paths.report(self._clock.now())
+
+    def trials(self, now: Instant) -> tuple[str, ...]:
+        """Those of the `blocked` channels whose breaker lets one attempt through."""
+        return self.paths.trials(now)
 
     def on_state(self, state: State, session: int) -> None:
         """Store a newly applied state and this process's session in it, which is 0 before it joins."""
@@ -285,7 +289,7 @@ class Dispatcher:
             return _message(order, state, settings, now_wall, notified)
 
     def _log(self, order: Sending, outcome: Outcome, ending: Ending) -> None:
-        is_whole = outcome is Outcome.ACCEPTED and not phrases.is_partial(ending.detail)
+        is_whole = outcome is Outcome.ACCEPTED and not ending.cause.is_partial
         level = logging.INFO if is_whole else logging.WARNING
         log.log(
             level,
@@ -313,13 +317,13 @@ class Dispatcher:
             future = self._transport.post(channel, message, recorder)
             ending = await self._await_or_abandon(budget_s, future, recorder)
         except Fenced:  # a large message has waited too long to be rendered
-            return Ending(outcome=Outcome.NOT_SENT, detail=phrases.TOO_LATE, is_fenced=True)
+            return TOO_LATE
         except Exception as error:  # the root of the attempt
             log.exception("internal error while sending to channel %s", channel.name)
             abandoned = recorder.abandon()
             if abandoned.outcome is Outcome.ACCEPTED:
                 return abandoned
-            return replace(abandoned, detail=own_fault(error), is_own_fault=is_internal(error))
+            return replace(abandoned, detail=own_fault(error), cause=cause_of(error))
         finally:
             self.paths.end(trip, ending, self._clock.now())
         return ending
@@ -431,7 +435,7 @@ class Dispatcher:
         """Send a notice outside the ledger to test a channel. Returns "" if accepted, else the reason."""
         notice = self._notice(title, lines)
         ending = await self._send_unclaimed(channel, lambda: notice)
-        if phrases.is_partial(ending.detail):
+        if ending.cause.is_partial:
             return ending.detail
         return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
 
@@ -441,7 +445,7 @@ class Dispatcher:
         text = f"This is a test of channel {channel.name}. Nothing is wrong, and nothing needs to be done."
         message = replace(self._notice("Test message", (text,)), root=f"test-{self._new_id()}")
         ending = await self._send_unsaved(channel, message)
-        test = ChannelTest(ending.outcome, ending.detail, channel.schema)
+        test = ChannelTest(ending.outcome, ending.detail, channel.schema, is_partial=ending.cause.is_partial)
         if ending.outcome is Outcome.ACCEPTED and is_unconfirmed(plugin):
             return replace(test, outcome=Outcome.AMBIGUOUS, detail="this kind of channel confirms nothing")
         if ending.outcome not in (Outcome.ACCEPTED, Outcome.AMBIGUOUS) or not pagers.opens_pages(plugin):
@@ -497,7 +501,9 @@ class Dispatcher:
             ending = await self._await_or_abandon(search_s + hold_s(channel), future, recorder)
         except Exception as error:  # the root of the attempt
             log.exception("internal error while amending a message in channel %s", channel.name)
-            ending = replace(recorder.abandon(), detail=own_fault(error), is_permanent=True)
+            ending = replace(
+                recorder.abandon(), detail=own_fault(error), cause=cause_of(error), is_permanent=True
+            )
         self._amendments.end_attempt(job, ending, self._clock.now())
         self._report_amendment(job, ending)
         if amendment.page:  # the next one of a burst need not wait
@@ -577,7 +583,7 @@ class Paths:
         """Count the result. None and an internal error say nothing about the path."""
         if trip.call is None:
             return
-        if ending is None or ending.is_fenced or ending.is_own_fault:
+        if ending is None or ending.is_fenced or ending.cause.is_own_fault:
             trip.breaker.cancel(trip.call, now.boot)
         elif is_failure(ending):
             trip.breaker.fail(trip.call, now.boot, ending.detail)
@@ -589,12 +595,17 @@ class Paths:
         self.breakers.get(Purpose.CHANNEL, channel, now.boot).fell_back(now.boot)
 
     def report(self, now: Instant) -> dict[str, str]:
-        """Channels whose breaker is not closed, as `position: reason`. core/phrases.py reads the position.
+        """Channels whose breaker is not closed, as `position: reason`. Older peers read the position.
 
         The text does not change with time, so it is replicated only once.
         """
         exceptions = self.breakers.not_closed(Purpose.CHANNEL, now.boot)
         return {name: f"{breaker.position.value}: {breaker.why}" for name, breaker in exceptions}
+
+    def trials(self, now: Instant) -> tuple[str, ...]:
+        """Channels whose breaker is half-open."""
+        exceptions = self.breakers.not_closed(Purpose.CHANNEL, now.boot)
+        return tuple(name for name, breaker in exceptions if breaker.position is Position.HALF_OPEN)
 
     def reset(self, channel: str, now: Instant) -> None:
         """Forget the failures that an experiment has caused, which would delay real alerts."""
@@ -627,7 +638,7 @@ def _has_broken_last_attempt(item: Notification) -> bool:
         return False
     last = item.attempts[-1]
     is_our_text = last.outcome in (Outcome.NOT_SENT, Outcome.AMBIGUOUS)
-    return is_our_text and phrases.attempt_cause(last.detail).is_own_fault
+    return is_our_text and last.cause.is_own_fault
 
 
 def is_failure(ending: Ending) -> bool:

@@ -12,19 +12,20 @@ import requests
 import urllib3.exceptions
 
 from watchtower.core import phrases
+from watchtower.core.meanings import AttemptCause
 from watchtower.errors import DeliveryError
 from watchtower.outbound.failures import NO_ANSWER, causes, is_timeout, network_phrase, proxy_phrase
 
 _TUNNEL_STATUS: Final = re.compile(r"Tunnel connection failed: ([0-9]{3})")
 """http.client reports the proxy's answer to CONNECT only in this text."""
-_PHRASES: Final[tuple[tuple[type[BaseException], str], ...]] = (
-    (urllib3.exceptions.NewConnectionError, "no connection"),
-    (urllib3.exceptions.ConnectTimeoutError, "no connection in time"),
-    (urllib3.exceptions.ReadTimeoutError, NO_ANSWER),
-    (urllib3.exceptions.ProtocolError, "the connection broke off"),
-    (TimeoutError, NO_ANSWER),
-    (smtplib.SMTPServerDisconnected, "the server hung up"),
-)
+_PHRASES: Final[dict[type[BaseException], str]] = {
+    urllib3.exceptions.NewConnectionError: "no connection",
+    urllib3.exceptions.ConnectTimeoutError: "no connection in time",
+    urllib3.exceptions.ReadTimeoutError: NO_ANSWER,
+    urllib3.exceptions.ProtocolError: "the connection broke off",
+    TimeoutError: NO_ANSWER,
+    smtplib.SMTPServerDisconnected: "the server hung up",
+}
 """Phrases for errors that outbound/failures.py does not describe, or describes only as a timeout."""
 
 
@@ -40,16 +41,23 @@ def phrase(error: BaseException) -> str:
     """The cause of `error` as a fixed phrase."""
     if isinstance(error, ProxyFailedError):
         return str(error)
-    chain = list(causes(error))
-    if any(isinstance(cause, Fenced) for cause in chain):
+    if any(isinstance(cause, Fenced) for cause in causes(error)):
         return "the claim expired"
-    network_text = network_phrase(error)
-    if network_text and not is_timeout(error):
-        return network_text
-    for kind, text in _PHRASES:
-        if any(isinstance(cause, kind) for cause in chain):
-            return text
-    return "an unexpected error"
+    kind = _kind(error)
+    return _PHRASES[kind] if kind else network_phrase(error) or "an unexpected error"
+
+
+def is_unanswered(error: BaseException) -> bool:
+    """True if time ran out while waiting for an answer, and not for a connection."""
+    return _kind(error) in (urllib3.exceptions.ReadTimeoutError, TimeoutError)
+
+
+def _kind(error: BaseException) -> type[BaseException] | None:
+    """The first key of _PHRASES that has led to `error`, unless outbound/failures.py knows more."""
+    if network_phrase(error) and not is_timeout(error):
+        return None
+    chain = list(causes(error))
+    return next((kind for kind in _PHRASES if any(isinstance(cause, kind) for cause in chain)), None)
 
 
 def phrase_through_proxy(proxy: str, error: BaseException) -> str:
@@ -69,6 +77,13 @@ def own_fault(error: BaseException) -> str:
     if is_internal(error):
         return f"{phrases.OWN_FAULT} ({type(error).__name__})"
     return str(error) if isinstance(error, DeliveryError) else phrase(error)
+
+
+def cause_of(error: BaseException) -> AttemptCause:
+    """What `own_fault` says, as a value."""
+    if is_internal(error):
+        return AttemptCause(is_own_fault=True)
+    return AttemptCause(is_unanswered=isinstance(error, OSError) and is_unanswered(error))
 
 
 def is_internal(error: BaseException) -> bool:

@@ -36,7 +36,6 @@ from watchtower.notify.failures import (
     Fenced,
     ProxyFailedError,
     is_raised_in,
-    phrase,
     phrase_through_proxy,
 )
 from watchtower.notify.recorder import DETAIL_MAX, Exchange, Recorder, Rehearsal
@@ -110,7 +109,7 @@ def _send(
         if exchange.proxy and not has_connected and not isinstance(error, CaFileError):
             exchange.error = phrase_through_proxy(exchange.proxy, error)
             raise ProxyFailedError(exchange.error) from None
-        exchange.error = phrase(error)
+        exchange.note_error(error)
         raise
     return response
 

@@ -626,7 +626,7 @@ def _has_failed_back(context: _Context) -> bool:
     last_finding = next(findings, finding_of(incident.evidence))
     if last_finding in route53.ON_SECONDARY:
         return True
-    has_peer_seen_it = any(phrases.has_failed_back(vote.text) for vote in context.notice.evidence)
+    has_peer_seen_it = any(vote.meaning.has_failed_back for vote in context.notice.evidence)
     return has_peer_seen_it and last_finding != route53.Finding.STANDBY_DOWN
 
 

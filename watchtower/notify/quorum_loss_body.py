@@ -169,7 +169,7 @@ def _recovery(alert: Notice, incident: Incident, outgoing: Outgoing, settings: S
     service = settings.services.get(incident.service)
     if leaves_warning(incident):
         peer = outgoing.seen_by.get(incident.service, settings.me)
-        seen = Evidence(peer=peer, opinion=Opinion.DEGRADED, text=end.reason)
+        seen = Evidence(peer=peer, opinion=Opinion.DEGRADED, text=end.reason, stored_meaning=None)
         return replace(notice, level=Level.DEGRADED, evidence=(seen,))
     if service is None or outgoing.is_confirmed:
         return notice

@@ -78,7 +78,9 @@ def _recent_part(incident: Incident, service: Service, state: State, at_wall: fl
         if vote.opinion is Opinion.DOWN and DOWN_FOR_SOME in recent:
             evidence.append(vote)
         elif vote.opinion is Opinion.DEGRADED and recent != {DOWN_FOR_SOME}:
-            evidence.append(replace(vote, text=_text_of(recent, vote.text, starts.keys(), service)))
+            # The text of a last vote is cut and has a note, so its parts do not match the conditions.
+            text = vote.text if vote.meaning.is_last else _text_of(recent, vote.text, starts.keys(), service)
+            evidence.append(replace(vote, text=text))
     return replace(whole, began_wall=max(starts[name] for name in recent), evidence=tuple(evidence))
 
 

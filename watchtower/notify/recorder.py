@@ -30,9 +30,10 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.formatting import clean
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Outcome
 from watchtower.notify import providers
-from watchtower.notify.failures import Fenced, is_internal, is_raised_in, own_fault, phrase
+from watchtower.notify.failures import Fenced, cause_of, is_raised_in, is_unanswered, own_fault, phrase
 from watchtower.notify.shortening import cut
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import at_last_known
@@ -41,7 +42,8 @@ from watchtower.outbound.names import SLOW as SLOW_RESOLVER
 BODY_MAX: Final = 65_536
 BODY_SHOWN: Final = 120
 _TEMPORARY_STATUS: Final = (408, 425, 429)
-_AMBIGUOUS_STATUS: Final = (502, 504, 520, 524)
+_BAD_GATEWAY: Final = 502
+_AMBIGUOUS_STATUS: Final = (_BAD_GATEWAY, 504, 520, 524)
 """Gateway errors: the upstream server may have accepted the message."""
 _WAIT: Final = 429
 _PROXY_LOGIN: Final = 407
@@ -60,17 +62,22 @@ class Ending(Struct, frozen=True, kw_only=True):
 
     `is_permanent` means that a retry would be rejected too, as with a wrong token or an unknown mailbox.
     `is_about_content` means that the rejection concerns only this message, whose plain form may be accepted.
-    `is_fenced` means that the fence stopped the attempt, and `is_own_fault` that an internal error did.
+    `is_fenced` means that the fence stopped the attempt. `cause` is the meaning of `detail`.
     """
 
     outcome: Outcome
     detail: str
+    cause: AttemptCause = AttemptCause()
     is_permanent: bool = False
     is_fenced: bool = False
-    is_own_fault: bool = False
     is_about_content: bool = False
     retry_after_s: float = 0.0
     receipt: str = ""
+
+
+TOO_LATE: Final = Ending(
+    outcome=Outcome.NOT_SENT, detail=phrases.TOO_LATE, cause=AttemptCause(is_too_late=True), is_fenced=True
+)
 
 
 def with_remedy(why: str, remedy: str, beside: str = "") -> str:
@@ -120,8 +127,8 @@ class Exchange(Struct):
     """The rejection that an unseen exchange has received."""
     error: str = ""
     """Why it broke off, before or after the status."""
-    is_own_fault: bool = False
-    """That `error` is an internal one."""
+    cause: AttemptCause = AttemptCause()
+    """The meaning of that `error`."""
 
     @property
     def is_good(self) -> bool:
@@ -141,6 +148,11 @@ class Exchange(Struct):
     def has_connected_late(self) -> bool:
         """True if connecting has used up much of the time before the fence."""
         return self.connect_s > _LATE_S
+
+    def note_error(self, error: BaseException, text: str = "") -> None:
+        """Record the network error with which it broke off. `text` replaces the usual phrase."""
+        self.error = text or phrase(error)
+        self.cause = AttemptCause(is_unanswered=is_unanswered(error))
 
 
 class Recorder:
@@ -234,7 +246,7 @@ class Recorder:
             self.begin()
         if not self.last.error:
             self.last.error = own_fault(error)
-            self.last.is_own_fault = is_internal(error)
+            self.last.cause = cause_of(error)
 
     def note_logged_error(self, error: BaseException) -> None:
         """Record an exception that a plugin only logs: the only evidence from a non-HTTP plugin."""
@@ -250,7 +262,7 @@ class Recorder:
         # If an earlier try may have sent the message, a failed retry does not change that.
         has_left_earlier = unseen.has_left and bool(unseen.error)
         unseen.has_left = has_left_earlier or not is_raised_in(error, _EARLY)
-        unseen.error = phrase(error)
+        unseen.note_error(error)
 
     def _mail_rejection(self, error: smtplib.SMTPResponseException) -> Ending:
         """4yz is temporary, 5yz permanent (RFC 5321 section 4.2.1), including a failed login (535)."""
@@ -292,7 +304,10 @@ class Recorder:
 
         # Nothing answered, so the address may be dead or outdated.
         self.dialler.note_no_response()
-        return replace(ending, detail=at_last_known(ending.detail, self.dialler.trouble))
+        if not self.dialler.trouble:
+            return ending
+        cause = replace(ending.cause, is_too_late=False)  # the resolver may have used up the time
+        return replace(ending, detail=at_last_known(ending.detail, self.dialler.trouble), cause=cause)
 
     def _proven_acceptance(self, proof: Proof, receipt: str) -> Ending | None:
         """The result of a plugin's success, or None if the responses do not give the proof that it needs."""
@@ -345,7 +360,8 @@ class Recorder:
 
         self.dialler.note_no_response()
         if has_message_left:
-            return Ending(outcome=Outcome.AMBIGUOUS, detail=f"{phrases.UNANSWERED} within the time budget")
+            detail = f"{phrases.UNANSWERED} within the time budget"
+            return Ending(outcome=Outcome.AMBIGUOUS, detail=detail, cause=AttemptCause(is_unanswered=True))
         if last.has_left:
             detail = f"{_UNPREPARED}: no answer within the time budget"
         elif sock is not None and not has_preparation:  # only SMTP talks to its server before the fence
@@ -378,11 +394,14 @@ class Rehearsal(Recorder):
 
 
 def _ambiguous(lost: Exchange) -> Ending:
+    cause = lost.cause
     if lost.is_unseen:
         detail = f"may have been delivered: {lost.error or 'the plugin gives no reason'}"
     else:
         detail = f"sent, then {_loss(lost)}"
-    return Ending(outcome=Outcome.AMBIGUOUS, detail=detail, is_own_fault=lost.is_own_fault)
+        if not lost.error:
+            cause = AttemptCause(is_unanswered=not lost.status, is_bad_gateway=lost.status == _BAD_GATEWAY)
+    return Ending(outcome=Outcome.AMBIGUOUS, detail=detail, cause=cause)
 
 
 def _error_response(failed: Exchange) -> Ending:
@@ -400,15 +419,15 @@ def _error_response(failed: Exchange) -> Ending:
 
 def _not_sent(failed: Exchange) -> Ending:
     if failed.is_fenced:
-        detail = phrases.TOO_LATE
-        if failed.has_connected_late:
-            detail += f": connecting{_through(failed)} took {failed.connect_s:.0f} s"
+        if not failed.has_connected_late:
+            return TOO_LATE
+        detail = f"{phrases.TOO_LATE}: connecting{_through(failed)} took {failed.connect_s:.0f} s"
         return Ending(outcome=Outcome.NOT_SENT, detail=detail, is_fenced=True)
     if failed.is_lost:  # a login or lookup, since a lost message is ambiguous
         detail = f"{_UNPREPARED}: {_loss(failed)}"
     else:
         detail = failed.error or "the plugin sent nothing"
-    return Ending(outcome=Outcome.NOT_SENT, detail=detail, is_own_fault=failed.is_own_fault)
+    return Ending(outcome=Outcome.NOT_SENT, detail=detail, cause=failed.cause)
 
 
 def _loss(lost: Exchange) -> str:

@@ -203,7 +203,7 @@ def attempt(channel: Channel, message: Message, recorder: Recorder) -> Ending:
     first = _attempt(channel, apply_template(message, channel), recorder)
     is_content_refused = first.is_about_content and first.is_permanent
     # A plugin that catches its own error returns without a request.
-    has_broken = first.is_own_fault or not recorder.exchanges
+    has_broken = first.cause.is_own_fault or not recorder.exchanges
     is_unwritten = has_broken and first.outcome is Outcome.NOT_SENT
     if not (is_content_refused or is_unwritten):
         return first

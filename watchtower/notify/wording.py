@@ -237,7 +237,7 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
     """The error that most of the failing peers saw. The first one wins a tie."""
     finding = finding_of(evidence)
     failing = (item for item in evidence if item.opinion in _FAILING and (item.finding or "") == finding)
-    texts = [phrases.without_last_vote(item.text) for item in failing]
+    texts = [item.meaning.last_failure if item.meaning.is_last else item.text for item in failing]
     if len(set(texts)) == 1:  # This is the fast path for nearly all rows of a large digest.
         return clean(texts[0], LINE_MAX)
     texts = [clean(text, LINE_MAX) for text in texts]
@@ -404,7 +404,7 @@ def links_of_alert(alert: Alert) -> tuple[Link, ...]:
 
 def unresponsive_peers(evidence: tuple[Evidence, ...], settings: Settings) -> set[str]:
     """The other peers that had stopped responding when the evidence was taken."""
-    return {vote.peer for vote in evidence if phrases.is_last_vote(vote.text)} - {settings.me}
+    return {vote.peer for vote in evidence if vote.meaning.is_last} - {settings.me}
 
 
 def links(

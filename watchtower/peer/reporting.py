@@ -8,6 +8,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower import __version__
@@ -167,7 +168,8 @@ class Reporter:
         report = self._vantage.report(state, now, self._boot_id, self._dispatcher.blocked(), revision)
         if report is None:
             return self._certificates.report(state, settings, now)
-        return replace(report, checkpoint=self._cluster.checkpoint)
+        trials = self._dispatcher.trials(now) if report.paths else UNSET
+        return replace(report, checkpoint=self._cluster.checkpoint, trials=trials)
 
     def _joining(self, now: Instant) -> Join:
         return Join(

@@ -230,20 +230,21 @@ class Health:
         """Why this peer is unhealthy, or ""."""
         return next(iter(self.troubles(now).values()), "")
 
-    def lasting_reason(self, now: Instant) -> str:
-        """Why this peer is unhealthy, once that has lasted REPORT_AFTER_S; otherwise "".
+    def lasting_trouble(self, now: Instant) -> tuple[Cause, str] | None:
+        """Why this peer is unhealthy, once that has lasted REPORT_AFTER_S.
 
         A shortage of descriptors is reported at once.
         """
-        reasons = self.troubles(now).values()
-        if not reasons:
+        troubles = self.troubles(now).items()
+        if not troubles:
             self._since_boot = 0.0
         elif not self._since_boot:
             self._since_boot = now.boot
         if Cause.PROCESS in self._reference_bad:
-            return self.reason(now)  # the peer accepts no connections either, and the alert should say why
+            # The peer accepts no connections either, and the alert should say why.
+            return next(iter(troubles))
         due_boot = self._since_boot + REPORT_AFTER_S
-        return next((one for one in reasons if self._seen_boot(one, now) >= due_boot), "")
+        return next(((cause, why) for cause, why in troubles if self._seen_boot(why, now) >= due_boot), None)
 
     def _seen_boot(self, reason: str, now: Instant) -> float:
         """When this trouble was last present. A lag is remembered for longer than it lasts."""

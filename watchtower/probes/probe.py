@@ -106,6 +106,8 @@ class Observation(Struct, frozen=True, kw_only=True):
     failure."""
     source: str = ""
     """What precedes the reason of an unmet condition: which message it is about, or a program's error."""
+    has_failed_back: bool = False
+    """The primary of a DNS name has just begun to serve it again."""
 
 
 class ProbeRun:

@@ -14,6 +14,7 @@ from concurrent.futures import Future
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
@@ -266,6 +267,7 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
         conditions=reason.conditions or ((OF_THE_PROBE,) if reason.opinion is Opinion.DEGRADED else ()),
         certificates=run.certificates,
         is_verified=run.is_verified,
+        has_failed_back=observed.has_failed_back or UNSET,
     )
 
 

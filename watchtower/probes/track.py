@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from watchtower.core import phrases
+from watchtower.core.meanings import VoteMeaning
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result, ResultKind, Vote
 from watchtower.core.probing.health import notified_finding
 from watchtower.core.rules.reachability import may_be_unreachable
@@ -28,6 +29,7 @@ KEEPS_FAILING_FROM: Final = 3
 """With this many separate failures among them, a service keeps failing, even if none is confirmed."""
 _TIMING_ERROR_S: Final = 0.1
 """The start of a probe is computed from its duration, which another process has measured."""
+_FAILED_BACK: Final = VoteMeaning(has_failed_back=True)
 
 
 class _Streak:
@@ -278,10 +280,11 @@ class Track:
             if self._is_at_login:  # the kind tells the alerter that the probe itself works
                 kind = ResultKind.STATUS
             return Vote(opinion=Opinion.UNKNOWN, kind=kind, text=self._inconclusive)
+        shows_result = self.opinion is Opinion.DEGRADED or not self._unanswered
         return Vote(
             opinion=self.opinion,
             kind=seen.kind,
-            text=seen.text if self.opinion is Opinion.DEGRADED else self._unanswered or seen.text,
+            text=seen.text if shows_result else self._unanswered,
             latency_ms=round(seen.latency_ms, 1),
             since_wall=self._bad.began_wall if is_worse else self._settled_wall,
             suspect=is_worse or is_better or bool(self._unanswered),
@@ -289,6 +292,7 @@ class Track:
             conditions=(self._evidence and self._evidence.conditions) or msgspec.UNSET,
             failed_probes=self._failed_probes(),
             keeps_failing=self._keeps_failing() or msgspec.UNSET,
+            stored_meaning=_FAILED_BACK if shows_result and seen.has_failed_back else msgspec.UNSET,
         )
 
     def _keeps_failing(self) -> bool:
@@ -307,11 +311,15 @@ class Track:
     def steady_answer(self) -> Vote | None:
         """An explicit up vote with the DNS answer that the latest probes have all seen, if there is one."""
         answer = self._last.facts.get("steady_answer") if self._last else None
-        return replace(self.latest_good(), text=f"{phrases.ANSWER_PREFIX}{answer}") if answer else None
+        if not answer:
+            return None
+        meaning = VoteMeaning(dns_answer=str(answer))
+        return replace(self.latest_good(), text=f"{phrases.ANSWER_PREFIX}{answer}", stored_meaning=meaning)
 
     def latest_good(self) -> Vote:
         """An explicit up vote with the latest result as evidence."""
         seen = self._last
         text, latency_ms = (seen.text, round(seen.latency_ms, 1)) if seen else ("", 0.0)
         vote = Vote(opinion=Opinion.UP, text=text, latency_ms=latency_ms, since_wall=self._settled_wall)
-        return replace(vote, failed_probes=self._failed_probes())
+        meaning = _FAILED_BACK if seen and seen.has_failed_back else msgspec.UNSET
+        return replace(vote, failed_probes=self._failed_probes(), stored_meaning=meaning)

@@ -13,7 +13,6 @@ from typing import Final
 
 import msgspec
 
-from watchtower.core import phrases
 from watchtower.core.model import EVIDENCE_TEXT_MAX, MuteReason, Opinion, State, Vote
 from watchtower.probes.others import sees_trouble
 from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
@@ -76,7 +75,7 @@ def _significant_fields(vote: Vote | None) -> tuple[object, ...] | None:
     """The part of a vote whose change is worth an entry in the log. Latency and text are not."""
     if vote is None:
         return None
-    answer = "" if phrases.dns_answer(vote.text) is None else vote.text
+    answer = vote.meaning.dns_answer
     pattern = bool(vote.failed_probes), vote.keeps_failing
     return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, pattern
 

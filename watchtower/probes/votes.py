@@ -29,6 +29,7 @@ from watchtower.core.alerting.problems import interval_s
 from watchtower.core.changes import changed
 from watchtower.core.commands import Report
 from watchtower.core.ledger.peers import may_keep_votes
+from watchtower.core.meanings import PeerTrouble
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
     Basis,
@@ -44,7 +45,7 @@ from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
-from watchtower.core.versions import FINDINGS_SINCE, PROBLEMS_SINCE
+from watchtower.core.versions import FINDINGS_SINCE, MEANINGS_SINCE, PROBLEMS_SINCE
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.health import NO_NETWORK, Cause, Health, Reach
@@ -56,6 +57,8 @@ from watchtower.probes.unreported import VOTES_MAX, Unreported, votes_that_fit
 
 _UNKNOWN_ALONE: Final = (Cause.NETWORK, Cause.REFERENCE_NAMES, Cause.DISSENT)
 """Without a majority the other peers are not a usable reference, so Proof assesses the network instead."""
+
+_OF_UPLINK: Final = NO_NETWORK | {Cause.RESOLVER}
 
 _UNCHECKED: Final = "not reachable, but this peer has yet to check its own network"
 
@@ -378,6 +381,7 @@ class Vantage:
         required = self._required(default, is_full=is_full, is_reloaded=is_reloaded)
         changes = self._take_changes(now, required)
 
+        reason, trouble = self._reported_trouble(now)
         report = Report(
             seq=row.report_seq,
             full=is_full,
@@ -385,7 +389,8 @@ class Vantage:
             at_wall=now.wall,
             default=default,
             votes=changes,
-            unhealthy_reason=self._reported_reason(now),
+            unhealthy_reason=reason[:REASON_MAX],
+            trouble=trouble,
             members_gen=state.members_gen,
             paths=dict(blocked),
             # Only a ledger with revisions has a command version that knows the field.
@@ -421,9 +426,13 @@ class Vantage:
             return self._exceptions if default is Opinion.UP else ()
         return self._redefined if is_reloaded else ()
 
-    def _reported_reason(self, now: Instant) -> str:
-        """What our row should say about this peer's health; "" if it is healthy."""
-        return (self._health.lasting_reason(now) or self.foreign_data or self.slow_disk)[:REASON_MAX]
+    def _reported_trouble(self, now: Instant) -> tuple[str, PeerTrouble | msgspec.UnsetType]:
+        """What our row should say about this peer's health, as a text and as a value."""
+        if lasting := self._health.lasting_trouble(now):
+            cause, reason = lasting
+            return reason, PeerTrouble.UPLINK if cause in _OF_UPLINK else PeerTrouble.PROBING
+        reason = self.foreign_data or self.slow_disk
+        return reason, PeerTrouble.STORAGE if reason else msgspec.UNSET
 
     def _is_due(self, now: Instant) -> bool:
         """Whether to report even without a change: as a sign of life, or to go on comparing at once."""
@@ -617,7 +626,11 @@ class Vantage:
         return self._listable(vote or self._vote(track, now))
 
     def _listable(self, vote: Vote) -> Vote:
-        """The vote without the fields that some peers cannot read."""
+        """The vote as the row stores it: without the fields that some peers cannot read."""
+        if self._gate < MEANINGS_SINCE:
+            vote = replace(vote, stored_meaning=msgspec.UNSET)
+        elif vote.stored_meaning is msgspec.UNSET and vote.may_have_meaning:
+            vote = replace(vote, stored_meaning=None)
         if self._gate < PROBLEMS_SINCE:
             vote = replace(
                 vote, conditions=msgspec.UNSET, failed_probes=msgspec.UNSET, keeps_failing=msgspec.UNSET
@@ -630,7 +643,9 @@ class Vantage:
         if track.voided:
             return _unknown(vote, f"unhealthy: {track.voided}")
         if track.is_awaited and not vote.suspect and vote.opinion is not Opinion.UNKNOWN:
-            vote = replace(vote, suspect=True, text="" if vote.opinion is Opinion.UP else vote.text)
+            if vote.opinion is Opinion.UP:
+                vote = replace(vote, text="", stored_meaning=msgspec.UNSET)
+            vote = replace(vote, suspect=True)
         is_failure = vote.opinion in (Opinion.DOWN, Opinion.DEGRADED)
         if not (is_failure or vote.suspect):
             return vote
@@ -677,8 +692,8 @@ def _changes_row(report: Report, row: PeerRow) -> bool:
 
 
 def _unknown(vote: Vote, why: str) -> Vote:
-    text = why[:EVIDENCE_TEXT_MAX]
-    return replace(vote, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=text, suspect=False)
+    vote = replace(vote, text=why[:EVIDENCE_TEXT_MAX], stored_meaning=msgspec.UNSET)
+    return replace(vote, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, suspect=False)
 
 
 def _is_unready_peer(service: Service, result: Result) -> bool:

@@ -76,6 +76,7 @@ def test_a_further_mail_that_fails_leaves_the_first_accepted():
         ending = send(sink.port, to=",".join(THREE))
     assert ending.outcome is Outcome.ACCEPTED
     assert ending.detail.startswith("not delivered to cy@x.test: ")
+    assert ending.cause.is_partial
     assert [one.path for one in sink.received] == ["ann@x.test,bob@x.test"]
 
 

@@ -18,6 +18,7 @@ from support.web.world import NOW, World, http_service, serving, settings, world
 
 from watchtower.config.conditions import parse_condition
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
     Acknowledgement,
     Attempt,
@@ -324,6 +325,23 @@ def test_a_delivered_mail_shows_its_message_id_only_under_that_name() -> None:
     listed = _page(made, "/notifications").words
     assert ("accepted by the mail server" in listed, receipt in listed) == (True, False)
     assert f"Message-ID{receipt}" in "".join(_page(made, f"/notifications/{key}").words.split())
+
+
+@pytest.mark.parametrize("is_partial", [True, False])
+def test_a_mail_that_missed_a_recipient_is_shown_as_partial(*, is_partial: bool) -> None:
+    made, cause = world(), AttemptCause(is_partial=is_partial)
+    made.open("shop", 17)
+    attempt = Attempt(
+        number=1,
+        peer="b",
+        outcome=Outcome.ACCEPTED,
+        detail="jane is unknown",
+        at_wall=NOW,
+        stored_cause=cause,
+    )
+    made.notify(17, Stage.DELIVERED, "mail", receipt="<1f@prod.watchtower.invalid>", attempts=(attempt,))
+    words = _page(made, "/notifications").words
+    assert ("partial" in words, "jane is unknown" in words) == (is_partial, is_partial)
 
 
 def test_a_resolved_incident_of_several_levels_says_that_it_shows_the_worst() -> None:

@@ -10,6 +10,7 @@ from itertools import count
 from support.core.builders import Book, instant, service, settings
 
 from watchtower.core.commands import Answer, Claim, Settle
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Notification, Outcome
 from watchtower.core.settings import Settings
 from watchtower.notify.claims import Claims, Found, Orders, Sending, Trace
@@ -17,7 +18,9 @@ from watchtower.notify.recorder import Ending
 
 ACCEPTED = Ending(outcome=Outcome.ACCEPTED, detail="HTTP 200", receipt="C1/1.2")
 NOT_SENT = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")
-LOST = Ending(outcome=Outcome.AMBIGUOUS, detail="sent, then no answer in time")
+LOST = Ending(
+    outcome=Outcome.AMBIGUOUS, detail="sent, then no answer in time", cause=AttemptCause(is_unanswered=True)
+)
 BUSY = Ending(outcome=Outcome.REJECTED, detail="HTTP 429", retry_after_s=30.0)
 WRONG = Ending(outcome=Outcome.REJECTED, detail="HTTP 404", is_permanent=True)
 SILENT = Found(trace=Trace.UNKNOWN, detail="no answer in time")

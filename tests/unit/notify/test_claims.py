@@ -11,6 +11,7 @@ from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import ABSENT, ACCEPTED, BUSY, LOST, NOT_SENT, PRESENT, WRONG, Bench
 
 from watchtower.core.commands import Answer, Assign, Claim, Settle
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Arrival, ChannelRow, NoticeKind, Outcome, Stage
 from watchtower.core.phrases import TOO_LATE
 from watchtower.core.quorum_loss import retraction
@@ -232,7 +233,9 @@ def test_what_nothing_confirms_is_not_repeated_for_ever(detail: str) -> None:
 
 def test_what_a_gateway_could_not_hand_on_is_sent_until_it_is_taken() -> None:
     """A chat server returns HTTP 502 while it restarts, which must not lose the recovery."""
-    unreached = Ending(outcome=Outcome.AMBIGUOUS, detail="sent, then HTTP 502")
+    unreached = Ending(
+        outcome=Outcome.AMBIGUOUS, detail="sent, then HTTP 502", cause=AttemptCause(is_bad_gateway=True)
+    )
     assert min(copies_sent(unreached)) > 50
 
 

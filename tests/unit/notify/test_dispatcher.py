@@ -22,7 +22,7 @@ from watchtower.core.settings import BreakerSettings, Channel
 from watchtower.core.status import Content
 from watchtower.notify.claims import BEGIN_S, BUDGET_S, HOLD_S, Found, Trace
 from watchtower.notify.dispatcher import Dispatcher
-from watchtower.notify.failures import Fenced, own_fault
+from watchtower.notify.failures import Fenced, cause_of, own_fault
 from watchtower.notify.message import Message
 from watchtower.notify.plain_form import SUMMARY
 from watchtower.notify.recorder import Ending, Recorder
@@ -419,7 +419,9 @@ def test_a_plugin_that_breaks_opens_no_breaker_and_gets_the_plain_form_next() ->
     async def scenario() -> None:
         async with working() as table:
             broken = Ending(
-                outcome=Outcome.AMBIGUOUS, detail=f"sent, then {own_fault(KeyError())}", is_own_fault=True
+                outcome=Outcome.AMBIGUOUS,
+                detail=f"sent, then {own_fault(KeyError())}",
+                cause=cause_of(KeyError()),
             )
             table.hands.posts[0][2].set_result(broken)
             await table.later(0.0)

@@ -58,7 +58,9 @@ def test_a_breaker_is_reported_until_a_send_succeeds() -> None:
     paths.end(paths.begin("mail", at(0)), ACCEPTED, at(0))
     assert paths.report(at(29.9)) == {"chat": "open: connection refused"}
     assert paths.shut(at(29.9)) == {"chat"}
+    assert paths.trials(at(29.9)) == ()
     assert paths.report(at(500)) == {"chat": "half-open: connection refused"}
+    assert paths.trials(at(500)) == ("chat",)
     assert paths.shut(at(500)) == frozenset()
     trial = paths.begin("chat", at(500))
     assert paths.shut(at(501)) == {"chat"}

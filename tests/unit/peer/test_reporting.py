@@ -57,7 +57,11 @@ class FakeDispatcher:
 
     def blocked(self) -> dict[str, str]:
         """Why."""
-        return {"chat": "open: connection refused"}
+        return {"chat": "half-open: connection refused"}
+
+    def trials(self, now: Instant) -> tuple[str, ...]:
+        """It may be tried once."""
+        return ("chat",)
 
 
 def reporter_on(log: Log, boot_id: str) -> Reporter:
@@ -104,7 +108,7 @@ def test_a_report_carries_the_channels_that_cannot_be_reached() -> None:
     """So that another peer is asked to send."""
     report = next_of(Book().state)
     assert isinstance(report, c.Report)
-    assert report.paths == {"chat": "open: connection refused"}
+    assert (report.paths, report.trials) == ({"chat": "half-open: connection refused"}, ("chat",))
 
 
 def test_who_is_no_member_says_nothing() -> None:

@@ -160,11 +160,11 @@ def test_loop_lag_makes_a_peer_unhealthy_for_a_while(lag_s: float, is_late: bool
 def test_one_lag_spike_is_not_reported() -> None:
     """Being remembered for ten seconds does not count as lasting; continued lag does."""
     health = Health(instant(100.0))
-    reported = dict[float, str]()
+    reported = {}
     lags = {100.0: 3.0, 104.0: 0.0, 109.0: 0.0, 110.5: 0.0, 111.0: 3.0, 114.0: 2.0, 117.0: 2.0}
     for boot, lag_s in lags.items():
         health.note_loop_lag(lag_s, instant(boot))
-        reported[boot] = health.lasting_reason(instant(boot))
+        reported[boot] = health.lasting_trouble(instant(boot))
     assert [boot for boot, reason in reported.items() if reason] == [117.0]
 
 
@@ -178,9 +178,10 @@ def test_a_short_lag_of_a_worker_is_not_reported(
     """Recurring lag is reported, and a short lag does not hide a lasting problem."""
     health = Health(instant(100.0))
     health.trouble, health.dissent = Trouble(reason="late", is_late=True, ended_boot=100.0), dissent
-    assert not health.lasting_reason(instant(100.0))
+    assert not health.lasting_trouble(instant(100.0))
     health.trouble = Trouble(reason="late", is_late=True, ended_boot=ended_boot)
-    assert (health.reason(instant(111.0)), health.lasting_reason(instant(111.0))) == ("late", reported)
+    _, lasting = health.lasting_trouble(instant(111.0)) or (None, "")
+    assert (health.reason(instant(111.0)), lasting) == ("late", reported)
 
 
 @pytest.mark.parametrize(("step_s", "is_stepped"), [(4.0, False), (6.0, True), (-6.0, True)])

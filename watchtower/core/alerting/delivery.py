@@ -34,6 +34,7 @@ from watchtower.core.alerting import queue
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part, lanes
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -101,6 +102,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     """Everything that affects an attempt on one channel at one moment.
 
     `turns`: the possible senders in order; `closed`: those that cannot reach the channel, with the reason.
+    `on_trial`: those of them whose circuit breaker lets one attempt through.
     `gate`: delays every message. `repair`: after a permanent error, delays all but tests, which show whether
     it is fixed. `ceiling`: a hard hourly limit; delays all but the notice about it. `slowed`: why messages
     are spaced out, or ""; `latest_wall`: the end of the latest attempt. `stuck`: lanes with failures;
@@ -114,6 +116,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     name: str
     turns: tuple[str, ...]
     closed: dict[str, str] = {}
+    on_trial: frozenset[str] = frozenset()
     gate: Delay = Delay(0.0, "")
     repair: Delay = Delay(0.0, "")
     ceiling: Delay = Delay(0.0, "")
@@ -191,7 +194,7 @@ def _possible_senders(channel: ChannelState) -> list[str]:
     able = [peer for peer in channel.turns if peer not in channel.closed]
     if able:
         return able
-    on_trial = [peer for peer in channel.turns if phrases.allows_trial(channel.closed[peer])]
+    on_trial = [peer for peer in channel.turns if peer in channel.on_trial]
     return on_trial or list(channel.turns)
 
 
@@ -344,15 +347,12 @@ def is_in_the_way(state: State, item: Notification) -> bool:
 
 def copies(item: Notification) -> int:
     """How many of the latest consecutive attempts may each have delivered a copy."""
-    return len(_latest_attempts(item, lambda attempt: is_copy(attempt.outcome, attempt.detail)))
+    return len(_latest_attempts(item, lambda attempt: is_copy(attempt.outcome, attempt.cause)))
 
 
-def is_copy(outcome: Outcome, detail: str) -> bool:
+def is_copy(outcome: Outcome, cause: AttemptCause) -> bool:
     """True if an attempt with this outcome may have delivered another copy."""
-    if outcome is not Outcome.AMBIGUOUS:
-        return False
-    cause = phrases.attempt_cause(detail)
-    return not (cause.is_bad_gateway or cause.is_only_copy)
+    return outcome is Outcome.AMBIGUOUS and not (cause.is_bad_gateway or cause.is_only_copy)
 
 
 def is_last_copy(item: Notification) -> bool:
@@ -374,7 +374,8 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Delay, n
         return ""
     if _is_unacceptable(item) or item.digest in channel.dead:
         did = "confirmed no copy of it" if copies(item) else "rejected it"
-        return _reason_text(f"{channel.name} {did}", phrases.without_refusal(_last_error(item)))
+        cause = item.attempts[-1].cause if item.attempts else AttemptCause()
+        return _reason_text(f"{channel.name} {did}", cause.refusal if cause.is_refused else _last_error(item))
     is_gated = latest.at_wall > now_wall
     if channel.trouble and is_gated:
         return _reason_text(f"{channel.name} cannot work as configured", channel.trouble)
@@ -431,6 +432,7 @@ def channel_state(
     turns: tuple[str, ...],
     closed: dict[str, str],
     now_wall: float,
+    on_trial: frozenset[str] = frozenset(),
 ) -> ChannelState:
     """The state of one channel without its fallback; `channel` is None if it is not configured."""
     rate = channel.rate if channel else Rate()
@@ -441,7 +443,7 @@ def channel_state(
         Delay(row.retry_at_wall, "the channel asked to wait"),
         Delay(_token_wall(row.recent, rate), f"at most one message every {rate.every_s:g} s"),
     ]
-    if turns and all(peer in closed and not phrases.allows_trial(closed[peer]) for peer in turns):
+    if turns and all(peer in closed and peer not in on_trial for peer in turns):
         why = f"the circuit breakers of all peers are {closed[turns[0]]}"
         gates.append(Delay(now_wall + BLOCKED_RECHECK_S, why))
     repair = _repair_gate(row, has_fallback=channel is not None and bool(channel.fallback))
@@ -454,6 +456,7 @@ def channel_state(
         name=name,
         turns=turns,
         closed=closed,
+        on_trial=on_trial,
         gate=max(gates, key=lambda gate: gate.at_wall),
         repair=repair,
         ceiling=Delay(next_hour_wall, used_up) if used_up and rate.is_hard else Delay(0.0, ""),
@@ -498,7 +501,10 @@ def channel_states(
         row = state.channels.get(name, ChannelRow())
         closed = _unable_peers(state, channel, name, turns, now_wall)
         fallback = settings.channels.get(fallbacks.get(name, ""))
-        alone = channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall)
+        on_trial = frozenset(peer for peer in closed if state.row(peer).allows_trial(name))
+        alone = channel_state(
+            channel, name, row, turns=turns, closed=closed, on_trial=on_trial, now_wall=now_wall
+        )
         by_name[name] = replace(
             alone,
             urgent=urgent_messages(state, name) if alone.slowed else frozenset(),

@@ -30,7 +30,7 @@ from watchtower.core.alerting.context import (
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.meanings import CloseCause, Meaning
+from watchtower.core.meanings import CloseCause, Meaning, PeerTrouble
 from watchtower.core.model import (
     DRILL_PREFIX,
     Course,
@@ -321,8 +321,10 @@ def may_share_lost_uplink(context: Context, subject: str, held: HeldVerdict) -> 
     state, now_boot = context.state, context.now.boot
     if state.gate < TOGETHER_SINCE or held.level is not Level.DEGRADED or not subject.startswith(PEER_PREFIX):
         return False
-    reason = state.row(subject.removeprefix(PEER_PREFIX)).unhealthy_reason
-    if not phrases.may_be_lost_uplink(reason) or held.verdict.reason != trouble_text(reason):
+    row = state.row(subject.removeprefix(PEER_PREFIX))
+    if row.trouble is not PeerTrouble.UPLINK:
+        return False
+    if held.verdict.reason != trouble_text(row.unhealthy_reason, distrusts_probes=row.distrusts_probes):
         return False
     if evaluate.are_most_unhealthy(state, context.settings) or now_boot - held.since_boot < UPLINK_LOST_S:
         return True

@@ -44,6 +44,7 @@ from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.versions import (
     ATTEMPT_DURATIONS_SINCE,
     MARKED_IDS_SINCE,
+    MEANINGS_SINCE,
     RESERVED_PLACES_SINCE,
     STORMS_SINCE,
     TOGETHER_SINCE,
@@ -261,6 +262,7 @@ def _recorded(state: State, item: Notification, entry: Entry, command: c.Settle)
         detail=command.detail[:200],
         at_wall=command.at_wall,
         took_s=command.took_s if state.gate >= ATTEMPT_DURATIONS_SINCE else UNSET,
+        stored_cause=command.cause if state.gate >= MEANINGS_SINCE else UNSET,
     )
     is_failure = command.outcome not in (Outcome.ACCEPTED, Outcome.SUPERSEDED)
     return replace(

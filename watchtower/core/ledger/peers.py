@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
@@ -31,6 +32,7 @@ from watchtower.core.versions import (
     CHAOS_HASHES_SINCE,
     KEPT_VOTES_SINCE,
     LATE_PINGS_SINCE,
+    MEANINGS_SINCE,
     MISDATED_PINGS_SINCE,
     PLACEMENT_SINCE,
 )
@@ -128,7 +130,7 @@ def gone(state: State, command: c.Gone) -> Applied:
         return state, refuse(f"{command.peer} has session {row.session} by now")
     void = replace(
         row, session=_next_session(state, row), boot_id="", report_seq=0, config_hash="", unhealthy_reason="",
-        default=Opinion.UNKNOWN, votes={}, checkpoint=None, paths={},
+        default=Opinion.UNKNOWN, votes={}, checkpoint=None, paths={}, stored_trouble=UNSET, trials=UNSET,
     )  # fmt: skip
     return _with_row(state, command.peer, void), DONE
 
@@ -163,6 +165,7 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
             merged.pop(name, None)
         else:
             merged[name] = vote
+    has_meanings = state.gate >= MEANINGS_SINCE
     reported = replace(
         row,
         report_seq=row.report_seq + 1,
@@ -175,6 +178,8 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
         members_gen=command.members_gen,
         checkpoint=command.checkpoint,
         paths=dict(list(command.paths.items())[:PATHS_MAX]),
+        stored_trouble=command.trouble if has_meanings else UNSET,
+        trials=command.trials if has_meanings else UNSET,
     )
     after = _with_row(state, entry.by, reported, None if command.full else command.votes)
     return _with_watch(after, entry.by, command.at_wall), DONE

@@ -190,6 +190,7 @@ class FailoverJudgement(Struct, frozen=True):
     opinion: Opinion
     finding: str
     text: str
+    has_failed_back: bool = False
 
 
 def advice(finding: str) -> str:
@@ -209,7 +210,7 @@ def with_ipv6(first: FailoverJudgement, ipv6: FailoverJudgement) -> FailoverJudg
     ranks = {Opinion.DEGRADED: 1, Opinion.DOWN: 2}
     if ipv6.finding == Finding.NO_STANDBY or ranks.get(ipv6.opinion, 0) <= ranks.get(first.opinion, 0):
         return first
-    return replace(ipv6, text=f"IPv6: {ipv6.text}")
+    return replace(ipv6, text=f"IPv6: {ipv6.text}", has_failed_back=False)
 
 
 def _remember(seen: Seen, before: Memory | None) -> Memory:
@@ -320,7 +321,7 @@ def _of_pair(seen: Seen, memory: Memory) -> FailoverJudgement | None:
         return _degraded(Finding.FAILING_OVER, text)
     if standby.is_down and primary.opinion is not Opinion.UNKNOWN:
         text = f"primary answers; the standby {standby.address} does not ({standby.reason})"
-        return _degraded(Finding.STANDBY_DOWN, _failed_back(seen, memory) + text)
+        return _with_failback(_degraded(Finding.STANDBY_DOWN, text), seen, memory)
     return None
 
 
@@ -378,14 +379,17 @@ def _of_differing_views(side: SideResult, seen: Seen, memory: Memory) -> Failove
 
 
 def _fine(seen: Seen, memory: Memory) -> FailoverJudgement:
-    text = f"all {len(seen.sides)} sides work: {listed([side.name for side in seen.sides], 5)}"
-    if seen.serving:
-        text = f"{_failed_back(seen, memory)}primary answers; the standby {seen.sides[1].address} works too"
-    return FailoverJudgement(Opinion.UP, Finding.OK, text)
+    if not seen.serving:
+        text = f"all {len(seen.sides)} sides work: {listed([side.name for side in seen.sides], 5)}"
+        return FailoverJudgement(Opinion.UP, Finding.OK, text)
+    text = f"primary answers; the standby {seen.sides[1].address} works too"
+    return _with_failback(FailoverJudgement(Opinion.UP, Finding.OK, text), seen, memory)
 
 
-def _failed_back(seen: Seen, memory: Memory) -> str:
-    return phrases.FAILED_BACK if seen.now_boot - memory.back_boot <= seen.within_s else ""
+def _with_failback(found: FailoverJudgement, seen: Seen, memory: Memory) -> FailoverJudgement:
+    if seen.now_boot - memory.back_boot > seen.within_s:
+        return found
+    return replace(found, text=phrases.FAILED_BACK + found.text, has_failed_back=True)
 
 
 def _has_failed(side: SideResult, seen: Seen, memory: Memory, within_s: float) -> bool:

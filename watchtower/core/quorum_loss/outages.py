@@ -80,6 +80,7 @@ def with_own_vote(incident: Incident, own: OwnVotes, settings: Settings) -> Inci
         text=vote.text,
         latency_ms=vote.latency_ms,
         finding=notified_finding(vote.finding or "") or UNSET,
+        stored_meaning=None,
     )
     reason = f"1 of {len(service.voters)} peers see it down"
     return replace(incident, reason=reason, stored_meaning=VOTE_COUNT, evidence=(seen,))

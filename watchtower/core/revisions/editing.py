@@ -177,6 +177,7 @@ class ChannelTest(Struct, frozen=True):
     detail: str
     schema: str
     page: Literal["", "open", "closed"] = ""
+    is_partial: bool = False
 
 
 class FormKey(Struct, frozen=True, kw_only=True):

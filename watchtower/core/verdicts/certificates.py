@@ -11,6 +11,7 @@ from typing import Final
 
 from watchtower.core.formatting import clean, listed, plural, utc
 from watchtower.core.ledger.certificates import SETTLED_AFTER_S
+from watchtower.core.meanings import ORDINARY_VOTE, meaning_to_store
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
     EVIDENCE_TEXT_MAX,
@@ -77,7 +78,11 @@ def evidence(state: State, subject: str, now_wall: float) -> tuple[Evidence, ...
     text = clean(_reason(state, subject, certificate, now_wall), EVIDENCE_TEXT_MAX)
     stage = finding(state, subject, now_wall)
     peers = sorted({peer for some in certificate.seen_by.values() for peer in some})
-    return tuple(Evidence(peer=peer, opinion=Opinion.DEGRADED, text=text, finding=stage) for peer in peers)
+    meaning = meaning_to_store(ORDINARY_VOTE, state.gate)
+    return tuple(
+        Evidence(peer=peer, opinion=Opinion.DEGRADED, text=text, finding=stage, stored_meaning=meaning)
+        for peer in peers
+    )
 
 
 def date(wall: float) -> str:

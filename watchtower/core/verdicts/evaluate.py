@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import peers
-from watchtower.core.meanings import Meaning, StatusCause
+from watchtower.core.meanings import ORDINARY_VOTE, Meaning, StatusCause, meaning_to_store
 from watchtower.core.model import (
     Evidence,
     Heartbeat,
@@ -33,7 +33,6 @@ from watchtower.core.model import (
     Verdict,
     Vote,
     Watch,
-    distrusts_probes,
     trouble_text,
     zero_if_future,
 )
@@ -195,7 +194,8 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     for peer, (vote, reason) in votes.items():
         if reason:
             text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
-            seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text))
+            meaning = meaning_to_store(ORDINARY_VOTE, state.gate)
+            seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text, stored_meaning=meaning))
         else:
             seen.append(
                 Evidence(
@@ -206,6 +206,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
                     suspect=vote.suspect,
                     finding=notified_finding(vote.finding or "") or UNSET,
                     failed_probes=vote.failed_probes if is_intermittent else UNSET,
+                    stored_meaning=meaning_to_store(vote.meaning, state.gate),
                 )
             )
     return tuple(seen)
@@ -433,8 +434,7 @@ def _with_answers(verdict: Verdict, votes: Mapping[str, Vote]) -> Verdict:
     """Add each peer's DNS answer if they differ. The service stays up, as answers may depend on location."""
     seen_by: dict[str, list[str]] = {}
     for peer, vote in votes.items():
-        answer = phrases.dns_answer(vote.text)
-        if answer is not None:
+        if answer := vote.meaning.dns_answer:
             seen_by.setdefault(answer, []).append(peer)
     if len(seen_by) < 2:
         return verdict
@@ -672,7 +672,7 @@ def _crash_loop_reason(peer: str, view: View, now: Instant) -> str:
 
 def _unhealthy(peer: str, row: PeerRow, view: View) -> str:
     if row.unhealthy_reason:
-        return trouble_text(row.unhealthy_reason)
+        return trouble_text(row.unhealthy_reason, distrusts_probes=row.distrusts_probes)
     if is_clock_off(peer, view):
         return f"its clock is {clock_error_s(peer, view):+.1f} s off"
     return ""
@@ -768,7 +768,7 @@ def are_most_unhealthy(state: State, settings: Settings) -> bool:
 
 def _unhealthy_voters(state: State, settings: Settings) -> list[str]:
     voters = settings.cluster.voter_names
-    return [name for name in voters if distrusts_probes(state.row(name).unhealthy_reason)]
+    return [name for name in voters if state.row(name).distrusts_probes]
 
 
 def _expected_peers(state: State, view: View, now: Instant) -> set[str]:

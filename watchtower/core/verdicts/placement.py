@@ -24,7 +24,6 @@ from watchtower.core.model import (
     State,
     Verdict,
     Vote,
-    distrusts_probes,
 )
 from watchtower.core.rules import placement
 from watchtower.core.rules.switching import is_switching
@@ -49,7 +48,7 @@ def missing_peers(state: State, view: View, now: Instant) -> tuple[str, ...]:
         row = state.row(peer)
         if not row.boot_id:
             return not (is_early and view.links.get(peer, True))
-        is_unfit = distrusts_probes(row.unhealthy_reason) or is_clock_off(peer, view)
+        is_unfit = row.distrusts_probes or is_clock_off(peer, view)
         return is_unfit or bool(row.leaving_until_wall)
 
     return tuple(filter(is_missing, state.members))

@@ -30,7 +30,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.formatting import coarse_duration
-from watchtower.core.meanings import PLAIN, VOTE_COUNT
+from watchtower.core.meanings import PLAIN, VOTE_COUNT, VoteMeaning
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
     Awaited,
@@ -269,9 +269,14 @@ def is_unresponsive(peer: str, view: View) -> bool:
 def as_last_vote(vote: Vote) -> Vote:
     """The vote of an unresponsive peer, for display. A failure that it saw remains evidence."""
     if vote.opinion in (Opinion.DOWN, Opinion.DEGRADED):
-        return replace(vote, text=vote.text[: EVIDENCE_TEXT_MAX - len(phrases.LAST_VOTE)] + phrases.LAST_VOTE)
+        failure = vote.text[: EVIDENCE_TEXT_MAX - len(phrases.LAST_VOTE)]
+        meaning = replace(vote.meaning, is_last=True, last_failure=failure)
+        return replace(vote, text=failure + phrases.LAST_VOTE, stored_meaning=meaning)
     return Vote(
-        opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=phrases.NOT_RESPONDING + vote.opinion
+        opinion=Opinion.UNKNOWN,
+        kind=ResultKind.INCONCLUSIVE,
+        text=phrases.NOT_RESPONDING + vote.opinion,
+        stored_meaning=VoteMeaning(is_last=True),
     )
 
 

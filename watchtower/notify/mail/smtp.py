@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.formatting import listed
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.notify.claims import CONNECT_TIMEOUT_S
@@ -124,7 +125,7 @@ class Session(smtplib.SMTP):
                 self._open()
                 self._hand_over(sender, recipients, compose)
                 while True:  # each round reaches somebody, or is the last
-                    ending = Ending(outcome=Outcome.ACCEPTED, detail=self._acceptance(), receipt=receipt)
+                    ending = self._acceptance(receipt)
                     self._recorder.settled = ending  # however long the rest takes
                     if not (self._deferred and self._send_to_deferred(sender, compose)):
                         break
@@ -259,12 +260,14 @@ class Session(smtplib.SMTP):
     def _remaining(self, recipients: Sequence[Mailbox]) -> list[Mailbox]:
         return [one for one in recipients if one.address not in self._left_out]
 
-    def _acceptance(self) -> str:
-        """The detail of a delivery: who did not get it, and why the first of them did not."""
+    def _acceptance(self, receipt: str) -> Ending:
+        """The result of a delivery: who did not get it, and why the first of them did not."""
         if not self._left_out:
-            return "accepted"
+            return Ending(outcome=Outcome.ACCEPTED, detail="accepted", receipt=receipt)
         why = next(iter(self._left_out.values()))
-        return cut(f"{phrases.NOT_DELIVERED_TO}{listed([*self._left_out], _NAMED_MAX)}: {why}", DETAIL_MAX)
+        detail = cut(f"{phrases.NOT_DELIVERED_TO}{listed([*self._left_out], _NAMED_MAX)}: {why}", DETAIL_MAX)
+        cause = AttemptCause(is_partial=True)
+        return Ending(outcome=Outcome.ACCEPTED, detail=detail, cause=cause, receipt=receipt)
 
     def _name_recipients(self, recipients: Sequence[Mailbox]) -> None:
         """RCPT for each. Raises if the server takes none, with a temporary refusal if there is one."""
@@ -358,11 +361,11 @@ class Session(smtplib.SMTP):
         if isinstance(error, _UnusableError) and error.is_permanent:
             return Ending(outcome=Outcome.REJECTED, detail=str(error), is_permanent=True)
         advice = self._advice(error)
-        self._recorder.last.error = advice or _reason(error)
+        self._recorder.last.note_error(error, advice or _reason(error))
         ending = self._recorder.ending(is_accepted=False)
         is_out_of_time = ending.is_fenced or (is_timeout(error) and not advice)
         if is_out_of_time and took_s > SLOW_S:
-            return replace(ending, detail=SLOW)
+            return replace(ending, detail=SLOW, cause=AttemptCause())
         return ending
 
     def _advice(self, error: OSError) -> str:

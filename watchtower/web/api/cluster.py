@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from datetime import datetime
-from typing import Final
+from typing import ClassVar, Final
 
 import msgspec
 from aiohttp import web
@@ -61,6 +61,13 @@ class PeerDoc(Struct, frozen=True, kw_only=True):
     session: int
     doubt: str
     paths: dict[str, str]
+    distrusts_probes: ClassVar[bool] = False
+
+
+class _DistrustingPeerDoc(PeerDoc, frozen=True, kw_only=True):
+    """A peer that leaves failed probes uncounted. The pages show that; the API has no field for it."""
+
+    distrusts_probes: ClassVar[bool] = True
 
 
 class LeaseDoc(Struct, frozen=True, kw_only=True):
@@ -365,7 +372,8 @@ def _peer_doc(snap: Snapshot, name: str, reason: str) -> PeerDoc:
     peer = snap.settings.cluster.peer(name)
     row = snap.state.row(name)
     is_me = name == snap.settings.me
-    return PeerDoc(
+    kind = _DistrustingPeerDoc if row.distrusts_probes else PeerDoc
+    return kind(
         name=name,
         is_me=is_me,
         zone=peer.zone,

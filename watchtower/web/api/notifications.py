@@ -11,13 +11,12 @@ import secrets
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, ClassVar, Final
 
 from aiohttp import web
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import digest_waits, groups
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
@@ -87,6 +86,13 @@ class AttemptDoc(Struct, frozen=True, kw_only=True):
     outcome: Outcome
     detail: str
     at: datetime | None
+    is_partial: ClassVar[bool] = False
+
+
+class _PartialAttemptDoc(AttemptDoc, frozen=True, kw_only=True):
+    """A mail that has not reached all of its recipients. The pages show that; the API has no field for it."""
+
+    is_partial: ClassVar[bool] = True
 
 
 class NotificationDoc(Struct, frozen=True, kw_only=True):
@@ -538,7 +544,8 @@ def _wait_reason(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str
 
 
 def _attempt_doc(attempt: Attempt) -> AttemptDoc:
-    return AttemptDoc(
+    kind = _PartialAttemptDoc if attempt.cause.is_partial else AttemptDoc
+    return kind(
         number=attempt.number,
         peer=attempt.peer,
         outcome=attempt.outcome,
@@ -555,13 +562,11 @@ def channel_docs(snap: Snapshot) -> list[ChannelDoc]:
     delivered = (
         one for one in snap.state.notifications.values() if one.stage is Stage.DELIVERED and one.attempts
     )
-    details = {
-        one.channel: one.attempts[-1].detail for one in sorted(delivered, key=lambda one: one.settled_wall)
-    }
-    return [_channel_doc(snap, one, details.get(one.name, "")) for one in snap.settings.channels.values()]
+    latest = {one.channel: one.attempts[-1] for one in sorted(delivered, key=lambda one: one.settled_wall)}
+    return [_channel_doc(snap, one, latest.get(one.name)) for one in snap.settings.channels.values()]
 
 
-def _channel_doc(snap: Snapshot, channel: Channel, last_detail: str) -> ChannelDoc:
+def _channel_doc(snap: Snapshot, channel: Channel, latest: Attempt | None) -> ChannelDoc:
     state, now_wall = snap.state, snap.now.wall
     row = state.channels.get(channel.name, ChannelRow())
     waiting = [item for item in state.queued() if item.channel == channel.name]
@@ -586,7 +591,7 @@ def _channel_doc(snap: Snapshot, channel: Channel, last_detail: str) -> ChannelD
         paths={
             name: peer.paths[channel.name] for name, peer in state.peers.items() if channel.name in peer.paths
         },
-        last_refusal=last_detail if phrases.is_partial(last_detail) else "",
+        last_refusal=latest.detail if latest and latest.cause.is_partial else "",
     )
 
 

@@ -103,7 +103,7 @@ class PeerCard(Struct, frozen=True, kw_only=True):
     def trouble(self) -> str:
         """The problem that the peer reports, unless the reason for its status already includes it."""
         is_said = self.service and self.peer.doubt in self.service.reason
-        return "" if is_said else trouble_text(self.peer.doubt)
+        return "" if is_said else trouble_text(self.peer.doubt, distrusts_probes=self.peer.distrusts_probes)
 
     @property
     def is_troubled(self) -> bool:

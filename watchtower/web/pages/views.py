@@ -25,6 +25,7 @@ from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
     delivery_text,
     duration,
+    is_mail_id,
     kind_text,
     lifetime,
     listed,
@@ -368,8 +369,7 @@ class Templates:
             stage_word=stage_word,
             kind_text=kind_text,
             delivery_text=delivery_text,
-            is_partial=phrases.is_partial,
-            is_mail_id=phrases.is_mail_id,
+            is_mail_id=is_mail_id,
             service_path=self._service_path,
             cause=urgency.symptom,
             is_disputed=urgency.is_disputed,

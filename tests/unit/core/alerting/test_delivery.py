@@ -249,12 +249,12 @@ def test_a_test_goes_to_a_misconfigured_channel_at_once() -> None:
 def test_breakers_name_another_peer() -> None:
     """Peers with an open breaker are skipped, and a half-open breaker is preferred to an open one."""
     cut = "open: timed out"
-    for closed, peer in (
-        ({"a": cut}, "b"),
-        ({"a": cut, "b": "half-open: timed out", "c": cut}, "b"),
-        (dict.fromkeys(PEERS, cut), "a"),
+    for closed, on_trial, peer in (
+        ({"a": cut}, "", "b"),
+        ({"a": cut, "b": "half-open: timed out", "c": cut}, "b", "b"),
+        (dict.fromkeys(PEERS, cut), "", "a"),
     ):
-        assert next_attempt(waiting(), chat(closed=closed), NOW).peer == peer
+        assert next_attempt(waiting(), chat(closed=closed, on_trial=frozenset(on_trial)), NOW).peer == peer
     reason = "the circuit breakers of all peers are open: timed out"
     assert when(waiting(), chat(closed=dict.fromkeys(PEERS, cut))) == (1.0, reason)
 

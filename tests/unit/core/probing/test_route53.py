@@ -55,6 +55,7 @@ def test_a_pair(script: str, opinion: str, text: str) -> None:
     found = last_of(script)
     assert found.opinion == opinion
     assert text in found.text
+    assert found.has_failed_back is found.text.startswith("failed back: ")
 
 
 def test_a_dead_active_side_must_stay_out_of_the_answers() -> None:

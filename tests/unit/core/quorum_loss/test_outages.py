@@ -87,6 +87,8 @@ def test_the_state_has_history_ongoing_and_ended_outages_and_no_stale_votes() ->
 )
 def test_the_evidence_is_one_vote(seen_by: dict[str, str], peer: str, finding: Any, shown: Any) -> None:
     own = OwnVotes(down={"web": replace(down(), latency_ms=7, finding=finding)}, seen_by=seen_by)
-    vote = Evidence(peer=peer, opinion=Opinion.DOWN, text="refused", latency_ms=7, finding=shown)
+    vote = Evidence(
+        peer=peer, opinion=Opinion.DOWN, text="refused", latency_ms=7, finding=shown, stored_meaning=None
+    )
     wanted = incident(reason="1 of 3 peers see it down", evidence=(vote,))
     assert with_own_vote(incident(), own, config()) == wanted

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,6 +11,7 @@ from support.web.fleet import break_redis, fail, fleet
 from support.web.world import World, http_service, settings, world
 
 from watchtower.core.formatting import duration
+from watchtower.core.meanings import PeerTrouble
 from watchtower.core.model import Level, Opinion
 from watchtower.core.schema.parts import Need
 from watchtower.core.status import Stall
@@ -148,6 +150,18 @@ def test_every_incident_has_one_place() -> None:
     assert not view.has_peer_trouble
     assert [card.peer.name for card in view.peers if card.is_troubled] == ["c"]
     assert [one.number for one in view.drills] == [4]
+
+
+@pytest.mark.parametrize(
+    ("trouble", "shown"), [(PeerTrouble.STORAGE, "any words"), (PeerTrouble.UPLINK, "unhealthy: any words")]
+)
+def test_a_peer_is_called_unhealthy_by_its_stored_trouble(trouble: PeerTrouble, shown: str) -> None:
+    made = world()
+    row = replace(made.snap.state.row("c"), unhealthy_reason="any words", stored_trouble=trouble)
+    made.turn(state=replace(made.snap.state, peers={**made.snap.state.peers, "c": row}))
+    healthy, _, troubled = _view(made).peers
+    assert (healthy.trouble, troubled.trouble) == ("", shown)
+    assert msgspec.to_builtins(troubled.peer).keys() == msgspec.to_builtins(healthy.peer).keys()
 
 
 def test_drift_an_unhealthy_peer_and_a_refused_reload_are_noticed() -> None:

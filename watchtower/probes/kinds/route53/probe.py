@@ -563,7 +563,7 @@ def _observation(outcome: _Outcome, ipv6: _Outcome | None = None) -> Observation
     sides = (*outcome.sides, *(ipv6.sides if ipv6 else ()))
     conditions = _failing_conditions(sides) if found.finding == Finding.SIDE_DEGRADED else ()
     result = Failure(found.opinion, kind, found.text, conditions=conditions)
-    return Observation(text=found.text, kept=kept, failure=result)
+    return Observation(text=found.text, kept=kept, failure=result, has_failed_back=found.has_failed_back)
 
 
 def _failing_conditions(sides: Sequence[SideResult]) -> tuple[str, ...]:
