@@ -9,16 +9,18 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import astuple, replace
 
 from watchtower.config import document, folding, services
-from watchtower.config.document import as_content, content_to_hash, fingerprint, parse
+from watchtower.config.document import Table, as_content, content_to_hash, fingerprint, parse
 from watchtower.config.folding import FoldingParser
-from watchtower.config.loader import Loader
+from watchtower.config.loader import Loader, Parser
 from watchtower.config.placeholders import mask, unmask
+from watchtower.config.rewriting import scalars
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import changes
 from watchtower.revisions.host_file import HostFile
-from watchtower.revisions.service_edits import service_entry, unmasked, with_services
+from watchtower.revisions.service_edits import service_entry, with_services
 
 SECRET = "8f3a1c5e7b9d2f4a6c8e0b1d3f5a7c9e"
 CLUSTER = f"cluster: {{name: c, secret: {SECRET}, peers: {{a: {{raft: 'h:1', http: 'http://h:2'}}}}}}\n"
@@ -100,7 +102,7 @@ def test_a_load_gives_the_same_settings_hashes_warnings_and_errors(now, steps):
         local_keys = "\nallow: {files: .}\ninclude: more.yaml\n"
         path.write_text(written(now) + local_keys)
         path.with_name("more.yaml").write_text("services:\n  included: tcp://db:1\n  more: tcp://db:1\n")
-        used = Loader(path, peer=None, environ=environ, parser=FoldingParser())
+        used = Loader(path, peer=None, environ=environ, parser=Parser())
         path.with_name("word").write_text("one")
         assert used.load()[0].services["last"]
         for (key, value), is_revision, is_in_force in steps:
@@ -124,7 +126,7 @@ def test_a_tree_has_the_same_content_and_problems(now, steps):
     parser = FoldingParser()
     for key, value in steps:
         now[key] = value
-        (found, problems), (wanted, expected) = parser.folded(written(now)), parse(written(now))
+        (found, problems), (wanted, expected) = parser.folded(written(now), unfolded=()), parse(written(now))
         assert (repr(found and as_content(found)), problems) == (
             repr(wanted and as_content(wanted)),
             expected,
@@ -132,21 +134,60 @@ def test_a_tree_has_the_same_content_and_problems(now, steps):
         if found and wanted:
             plain = json.dumps([as_content(wanted), ""], sort_keys=True, separators=(",", ":"))
             assert fingerprint(content_to_hash(found)) == hashlib.sha256(plain.encode()).hexdigest()[:16]
+            for text in (None, "${", "hunter2", "Café ☕", "one\n", ""):
+                assert values(found, text, containing=[text]) == values(wanted, text)
+            assert values(found, "") == values(wanted, "")
+
+
+def values(tree, text, **options):
+    """The values that contain `text`, or for None the empty ones."""
+    found = [(path, scalar.written) for path, scalar in scalars(tree, **options)]
+    if text is None:
+        return [path for path, value in found if value is None]
+    return [(path, value) for path, value in found if text in (value or "")]
+
+
+@pytest.mark.slow
+@settings(max_examples=100, derandomize=True, deadline=None)
+@given(START, st.lists(STEP, min_size=4, max_size=8), st.sampled_from((0, 1)))
+def test_outside_the_loader_a_tree_has_all_positions(now, steps, file):
+    parser = Parser()
+    for key, value in steps:
+        now[key] = value
+        found, problems = parser.parse(written(now), file)
+        wanted, expected = parse(written(now), file)
+        assert problems == expected
+        assert repr(found and as_content(found)) == repr(wanted and as_content(wanted))
+        assert fields(found) == fields(wanted)
+
+
+def fields(tree):
+    """All that a reader can see of a tree, without the classes of its tables."""
+    if not isinstance(tree, Table):
+        return tree
+    return [(name, entry.key, fields(entry.value)) for name, entry in tree.entries.items()], astuple(tree)[1:]
+
+
+def test_a_copy_of_the_services_has_the_content_of_its_own_entries():
+    tree, _ = Parser().parse("services:\n  a: x\n  z: x\n")
+    section = tree.entries["services"].value
+    assert as_content(replace(section, entries={"z": section.entries["z"]})) == {"z": "x"}
 
 
 @pytest.mark.slow
 @settings(max_examples=60, derandomize=True, deadline=None)
 @given(START, st.sampled_from((*NAMES, "last", "new")), st.sampled_from(EDITS), st.sampled_from(NAMES))
 def test_an_edit_gives_the_same_text_and_shows_the_same(now, name, keys, copied):
-    parser, old = FoldingParser(), written(now)
-    assert service_entry(parser.abridged(old, {name}).text, name, "") == service_entry(old, name, "")
-    assert outcome(unmasked, mask(old), old, parser) == outcome(unmask, mask(old), old)
+    parser, old = Parser(), written(now)
+    assert service_entry(parser.excerpt(old, {name}), name, "") == service_entry(old, name, "")
+    assert outcome(parser.unmask, mask(old), old) == outcome(unmask, mask(old), old)
+    assert mask(old, parser.parse) == mask(old)
     for edit in (keys, service_entry(old, copied, "").keys):
-        found = outcome(lambda edit: unmasked(with_services(old, {name: edit}, parser), old, parser), edit)
+        found = outcome(lambda edit: parser.unmask(with_services(old, {name: edit}, parser), old), edit)
         wanted = outcome(lambda edit: unmask(with_services(old, {name: edit}), old), edit)
         # An edit of an alias masks all that it reads, which puts a secret block text in quotes.
         assert found == wanted or ("|+" in found and "*" in now[name] and not changes(found, wanted))
-        assert outcome(changes, old, found, parser.folded) == outcome(changes, old, found)
+        assert outcome(changes, old, found, parser.parse) == outcome(changes, old, found)
 
 
 def test_a_value_stays_hidden_that_only_other_services_use_as_a_secret(tmp_path):
@@ -155,9 +196,7 @@ def test_a_value_stays_hidden_that_only_other_services_use_as_a_secret(tmp_path)
     (path := tmp_path / "w.yaml").write_text(f"defaults: {{interval: &word hunter2}}\nservices:\n{entries}")
     file = HostFile(path=path, peer=None, environ={})
     assert "defaults.interval" in (report := outcome(file.load, None))
-    assert "hunter2" not in report + str(
-        service_entry(file.parser.abridged(file.text(), {"s1"}).text, "s1", "")
-    )
+    assert "hunter2" not in report + str(service_entry(file.parser.excerpt(file.text(), {"s1"}), "s1", ""))
 
 
 def test_a_whole_tree_comes_back_from_its_parts(monkeypatch):
@@ -203,7 +242,7 @@ def test_an_added_service_is_the_only_one_that_is_built_and_few_are_parsed(tmp_p
         patch.object(services, "build_service", wraps=services.build_service) as built,
     ):
         new = with_services(old, {"new": {"url": "tcp://db:3"}}, file.parser)
-        assert [one.path for one in changes(old, new, file.parser.folded)] == ["services.new"]
+        assert [one.path for one in changes(old, new, file.parser.parse)] == ["services.new"]
         after = file.load(new)
     assert (built.call_count, parsed_keys.call_count < 100) == (1, True)
     assert after.services["last"] is before.services["last"]

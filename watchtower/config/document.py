@@ -11,7 +11,7 @@ import hmac
 import json
 import re
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, cast
@@ -115,31 +115,38 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     value: Tree
 
 
-class Folded(Struct, frozen=True, gc=False):
-    """A service that is known from an earlier text: its `content` as written, and that `encoded` for hashes.
-
-    Its Table has entries only for the keys with `${}`. Many trees share the content, so never modify it.
-    """
-
-    content: dict[str, Any]
-    encoded: str
-
-
 class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
     """A mapping. Invalid entries are kept in `refused` and `refused_keys`, so that they can be masked."""
 
-    entries: dict[str, Entry]
+    entries: Mapping[str, Entry]
     span: Span
     flow: bool = False
     refused: tuple[Tree, ...] = ()
     refused_keys: tuple[Span, ...] = ()
-    folded: Folded | None = None
-    """Only `FoldingParser.folded` sets it."""
+
+    def content(self, *, expanded: bool = False, empty: str | None = None) -> dict[str, Any]:
+        """See `as_content`."""
+        return {
+            name: as_content(entry.value, expanded=expanded, empty=empty)
+            for name, entry in self.entries.items()
+        }
+
+    def encoded(self) -> str:
+        """The `canonical` form of the content as written."""
+        return canonical(self.content())
+
+    def entries_with(self, _texts: Collection[str | None], /) -> Mapping[str, Entry]:
+        """At least the entries with a value that contains one of the texts. None finds empty values."""
+        return self.entries
+
+    def with_expanded(self, entries: dict[str, Entry]) -> Table:
+        """A copy in which these entries have their `${}` expanded."""
+        return replace(self, entries={**self.entries, **entries})
 
 
 Tree = Scalar | Sequence | Table
 Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
-"""The function `parse`, or a method of a TreeCache or a FoldingParser."""
+"""The function `parse`, or a method of a TreeCache or of the loader's Parser."""
 _PACKED_BYTES_MAX: Final = 20 * 2**20
 _PACKED_AT_ONCE: Final = 1_000
 _PACKED_TEXT_MIN: Final = 1_000
@@ -216,7 +223,7 @@ def _unpacked(parts: list[bytes]) -> Table:
     tree = msgpack.decode(isal_zlib.decompress(parts[0]), type=Table)
     for part in parts[1:]:
         key, entries = msgpack.decode(isal_zlib.decompress(part), type=tuple[str, dict[str, Entry]])
-        cast("Table", tree.entries[key].value).entries.update(entries)
+        cast("Any", tree.entries[key].value).entries.update(entries)
     return tree
 
 
@@ -300,15 +307,12 @@ def section_hashes(
 
 
 def as_content(tree: Tree, *, expanded: bool = False, empty: str | None = None) -> Any:
-    """The tree as dicts, lists, text and `empty`. The text is as written, unless `expanded`."""
+    """The tree as dicts, lists, text and `empty`. The text is as written, unless `expanded`.
+
+    Trees may share the content of a service, so never modify that.
+    """
     if isinstance(tree, Table):
-        if tree.folded and not (expanded and tree.entries):
-            return tree.folded.content
-        content = {
-            name: as_content(entry.value, expanded=expanded, empty=empty)
-            for name, entry in tree.entries.items()
-        }
-        return tree.folded.content | content if tree.folded else content
+        return tree.content(expanded=expanded, empty=empty)
     if isinstance(tree, Sequence):
         return [as_content(item, expanded=expanded, empty=empty) for item in tree.items]
     text = tree.text if expanded else tree.written
@@ -335,8 +339,7 @@ def content_to_hash(tree: Table) -> dict[str, Any]:
     """The content for `fingerprint` and `section_hashes`, with the services encoded once for all hashes."""
 
     def encoded(service: Tree) -> str:
-        folded = service.folded if isinstance(service, Table) else None
-        return folded.encoded if folded else canonical(as_content(service))
+        return service.encoded() if isinstance(service, Table) else canonical(as_content(service))
 
     def section(key: str, value: Tree) -> Any:
         if key != "services" or not isinstance(value, Table):

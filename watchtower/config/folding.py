@@ -13,7 +13,9 @@ from __future__ import annotations
 import hashlib
 import re
 import threading
-from collections.abc import Collection, Iterator
+from collections import UserDict
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import cached_property
 from itertools import groupby
 from secrets import token_hex
 from typing import Any, Final
@@ -25,7 +27,6 @@ from msgspec.structs import replace
 from watchtower.config import document
 from watchtower.config.document import (
     Entry,
-    Folded,
     Problem,
     Scalar,
     Sequence,
@@ -51,10 +52,75 @@ _ANCHOR: Final = re.compile(r"&(?<![\w}].)\S")
 _ALIAS: Final = re.compile(r"\*(?<![\w}].)[^\s,\[\]{}]+")
 """Both also match within some values and comments, which only costs time."""
 _STAND_IN: Final = f"folded-{token_hex(8)}-"
-"""How the name of an entry begins that stands for a run of pieces. No text can have it."""
+"""How the name of an entry begins that stands for a run of pieces. Only abridged texts have it."""
 _STAND_IN_LINE: Final = re.compile(rf"(?m)^ +{_STAND_IN}(\d+): x$")
 
 _Parsed = tuple[Tree | None, list[Problem]]
+
+
+class _Entries(Mapping[str, Entry]):
+    """Builds entries from `content` on demand, without positions. Only those with `${}` are kept."""
+
+    __slots__ = ("content", "to_expand")
+
+    def __init__(self, content: dict[str, Any], to_expand: dict[str, Entry]) -> None:
+        self.content = content
+        self.to_expand = to_expand
+
+    def __getitem__(self, key: str) -> Entry:
+        return self.to_expand.get(key) or Entry(_NOWHERE, _without_position(self.content[key]))
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.content)
+
+    def __len__(self) -> int:
+        return len(self.content)
+
+
+class _Service(Table, frozen=True, kw_only=True):
+    """A folded service, which many trees share. It has no empty value."""
+
+    entries: _Entries
+    json: str
+
+    def content(self, *, expanded: bool = False, empty: str | None = None) -> dict[str, Any]:
+        if not (expanded and self.entries.to_expand):
+            return self.entries.content
+        inserted = Table(self.entries.to_expand, _NOWHERE)
+        return self.entries.content | inserted.content(expanded=True, empty=empty)
+
+    def encoded(self) -> str:
+        return self.json
+
+    def entries_with(self, texts: Collection[str | None], /) -> Mapping[str, Entry]:
+        for text in texts:
+            if text not in (None, "${") and canonical(text)[1:-1] in self.json:
+                return self.entries
+        return self.entries.to_expand  # they have every `${`, and a variable may hold any text
+
+    def with_expanded(self, entries: dict[str, Entry]) -> Table:
+        return replace(self, entries=_Entries(self.entries.content, self.entries.to_expand | entries))
+
+
+class _Unfolded(UserDict[str, Entry]):
+    """The `folded` services with their positions, for which the whole text is parsed on demand."""
+
+    def __init__(self, folded: Table, parse: Callable[[], Any]) -> None:
+        self.folded = folded
+        self._parse = parse
+
+    @cached_property
+    def data(self) -> Any:  # type: ignore[override]  # nothing assigns to it
+        return self._parse()[0].entries["services"].value.entries
+
+
+class _Section(Table, frozen=True):
+    """The section `services`, whose content needs no positions."""
+
+    def content(self, *, expanded: bool = False, empty: str | None = None) -> dict[str, Any]:
+        # A copy of this table may have been given other entries.
+        table = self.entries.folded if isinstance(self.entries, _Unfolded) else super()
+        return table.content(expanded=expanded, empty=empty)
 
 
 class _Piece(Struct, frozen=True, weakref=True):
@@ -99,11 +165,10 @@ class _Layout(Struct, frozen=True):
 
 
 class Abridged(Struct, frozen=True):
-    """A `text` in which one short entry stands for each run of services, which makes `fewer` services."""
+    """A `text` in which one short entry stands for each run of services."""
 
     text: str
     runs: list[str] = []
-    fewer: int = 0
 
     def restored(self, edited: str) -> str:
         """An edit of `text` with the services that were left out."""
@@ -122,18 +187,23 @@ class FoldingParser:
         """The files after the first, by number. Every revision needs them, so no draft may displace them."""
         self._lock = threading.Lock()
 
-    def folded(self, text: str, file: int = 0, *, unfolded: Collection[str] = ()) -> _Parsed:
-        """Like `parse`, but services may be Folded and lack positions, except for the `unfolded` ones."""
+    def folded(self, text: str, file: int = 0, *, unfolded: Collection[str] | None = None) -> _Parsed:
+        """Like `whole`, but only the `unfolded` services are sure to have positions.
+
+        By default all have them, and whoever reads an entry of `services` waits for the whole text.
+        """
         layout = self._layout(text, file)
         if not isinstance(layout, _Layout):
             return layout or self.whole(text, file)
-        kept = layout.always_kept.union(unfolded, layout.with_files if file else ())
+        kept = layout.always_kept.union(unfolded or (), layout.with_files if file else ())
         texts = _in_place(layout.frame, layout.texts, [name in kept for name in layout.names])
         tree: Any = self.whole(layout.frame.around(texts), file)[0]
         section = tree.entries["services"]
-        entries = layout.entries | {name: one for name, one in section.value.entries.items() if name in kept}
-        section = replace(section, value=replace(section.value, entries=entries))
-        return replace(tree, entries=tree.entries | {"services": section}), []
+        parsed = {name: entry for name, entry in section.value.entries.items() if name in kept}
+        services = Table(layout.entries | parsed, section.value.span)
+        if unfolded is None:
+            services = _Section(_Unfolded(services, lambda: self.whole(text, file)), services.span)
+        return replace(tree, entries=tree.entries | {"services": Entry(section.key, services)}), []
 
     def abridged(self, text: str, services: Collection[str] = (), *, with_aliases: bool = False) -> Abridged:
         """As much of `text` as it takes to mask, edit or add these `services`.
@@ -154,7 +224,7 @@ class FoldingParser:
         ):
             texts += run if is_kept else [_stand_in(layout.frame, len(runs))]
             runs += [] if is_kept else ["\n".join(run)]
-        return Abridged(layout.frame.around(texts), runs, len(layout.texts) - len(texts))
+        return Abridged(layout.frame.around(texts), runs)
 
     def _layout(self, text: str, file: int) -> _Layout | _Parsed | None:
         """For a text that cannot be folded, None, or its tree if it has been parsed to find that out."""
@@ -243,7 +313,7 @@ class FoldingParser:
 def _split(text: str) -> tuple[_Frame, list[str]] | None:
     """The frame, and what look like pieces, without their last line breaks."""
     header = _HEADER.search("\n" + text)
-    if header is None or has_odd_characters(text):
+    if header is None or has_odd_characters(text) or _STAND_IN in text:
         return None
     start, indent = header.end() - 1, header[1]
     if "\n%" in "\n" + text[:start]:  # a directive changes the meaning of all that follows
@@ -331,14 +401,14 @@ def _content(tree: Tree, shared: dict[Any, Any]) -> Any:
 def _folded(content: Any, encoded: str) -> Tree:
     if not isinstance(content, dict):
         return _without_position(content)
-    to_expand = [key for key, one in content.items() if "${" in str(one)] if "${" in encoded else ()
-    entries = {key: Entry(_NOWHERE, _without_position(content[key])) for key in to_expand}
-    return Table(entries, _NOWHERE, folded=Folded(content, encoded))
+    keys = [key for key, value in content.items() if "${" in str(value)] if "${" in encoded else ()
+    to_expand = {key: Entry(_NOWHERE, _without_position(content[key])) for key in keys}
+    return _Service(entries=_Entries(content, to_expand), span=_NOWHERE, json=encoded)
 
 
 def _without_position(content: Any) -> Tree:
     if isinstance(content, dict):
-        return Table({key: Entry(_NOWHERE, _without_position(one)) for key, one in content.items()}, _NOWHERE)
+        return Table(_Entries(content, {}), _NOWHERE)
     if isinstance(content, list):
         return Sequence(tuple(map(_without_position, content)), _NOWHERE)
     return Scalar(content, content, _NOWHERE)

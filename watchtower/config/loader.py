@@ -7,7 +7,8 @@ any is refused as a whole, so a reload never applies in part.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
@@ -34,11 +35,12 @@ from watchtower.config.document import (
 )
 from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import InvalidConfig, mask_url, mask_value
+from watchtower.config.placeholders import PLACEHOLDER, placeholders_in, unmask
 from watchtower.config.placement import affects_placement, unknown_names
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
 from watchtower.config.services import ServiceBuilder, ServiceReader, ServiceType, build_service, digest
-from watchtower.config.sources import Expansion, Faults, Source, Sources, is_local
+from watchtower.config.sources import Expansion, Faults, Source, Sources, is_local, normalized
 from watchtower.config.statuspage import read_logo
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
@@ -79,6 +81,40 @@ def load(
     return loader.load(revision, is_in_force=is_in_force)[0]
 
 
+class Parser:
+    """Parses and edits texts, quickly if a recent one had most of their services. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._folding = FoldingParser()
+
+    def parse(self, text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
+        """Like the function `parse`."""
+        return self._folding.folded(text, file)
+
+    def excerpt(self, text: str, services: Collection[str] = ()) -> str:
+        """A shorter text in which to read or mask these `services`, or any other section."""
+        return self._folding.abridged(text, services).text
+
+    def edit(
+        self, text: str, change: Callable[[str], str], services: Collection[str] = (), *, sections: bool
+    ) -> str:
+        """Like `change(text)`, if that concerns only these `services`, and with `sections` the other ones."""
+        part = self._folding.abridged(text, services, with_aliases=sections)
+        return part.restored(change(part.text))
+
+    def unmask(self, text: str, original: str) -> str:
+        """Like the function `unmask`."""
+        if not PLACEHOLDER.search(text):
+            return text
+        # A placeholder is usually where its secret was, so the other services are read last.
+        with suppress(InvalidConfig):
+            part = self._folding.abridged(normalized(text))  # it keeps every service with a placeholder
+            paths = [path for path, _ in placeholders_in(part.text, self.parse)]
+            services = {str(path[1]) for path in paths if path[0] == "services" and path[1:]}
+            return part.restored(unmask(part.text, self.excerpt(normalized(original), services), self.parse))
+        return unmask(text, original, self.parse)
+
+
 class _Valid(Struct, frozen=True):
     """The result that depends only on the texts and the values of their `${}`, which are its `inputs`."""
 
@@ -112,7 +148,7 @@ class Loader:
         peer: str | None,
         environ: Mapping[str, str],
         is_peer: bool = True,
-        parser: FoldingParser | None = None,
+        parser: Parser | None = None,
         invalid_services_max: int = INVALID_SERVICES_MAX,
         inspect: Callable[[Settings], Iterable[Fault]] = lambda _: (),
     ) -> None:
@@ -123,7 +159,7 @@ class Loader:
         self._peer = peer or (environ.get(PEER_VARIABLE) if is_peer else None)
         self._environ = environ
         self._is_peer = is_peer
-        self._parser = parser
+        self._parser = parser._folding if parser else None  # noqa: SLF001 - private to this module
         self._unfolded: frozenset[str] = frozenset()
         """The services that had a warning or an error last time, and are likely to have it again."""
         self._builder = ServiceBuilder()
@@ -152,6 +188,13 @@ class Loader:
         valid, sources = self._unchanged(revision, running) or self._read(revision, running, is_excused)
         files = tuple(replace(one, tree=None) for one in sources.files)
         return _with_logos(valid.settings, sources, self._path.parent), files
+
+    def files(self) -> list[Source]:
+        """The local file and its includes, without trees. Any thread may call this. Raises ConfigError."""
+        sources = self._sources(None, frozenset())
+        if sources.problems:
+            raise InvalidConfig(sources.files, sources.problems)
+        return [replace(file, tree=None) for file in sources.files]
 
     def _unchanged(
         self, revision: str | None, running: Mapping[str, str] | None

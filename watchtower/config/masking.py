@@ -118,20 +118,16 @@ def parsed(text: str, parse: Parse = parse) -> Table:
 def _import_kinds(tree: Table) -> None:
     """All keys of a kind from another package count as secret until it is imported."""
     section = tree.entries.get("services")
-    entries = section.value.entries.values() if section and isinstance(section.value, Table) else ()
-    for keys, scheme in dict.fromkeys(_selection(entry.value) for entry in entries):
+    services = section.value.content() if section and isinstance(section.value, Table) else {}
+    for keys, scheme in dict.fromkeys(map(_selection, services.values())):
         import_kind(keys, scheme)
 
 
-def _selection(service: Tree) -> tuple[tuple[str, ...], str]:
+def _selection(service: object) -> tuple[tuple[str, ...], str]:
     """What selects the kind of a service: its keys, or the scheme of its URL."""
-    if not isinstance(service, Table):
-        return (), (service.written or "").partition(":")[0] if isinstance(service, Scalar) else ""
-    keys = service.folded.content if service.folded else service.entries
-    if "url" not in keys:
-        return tuple(keys), ""
-    url = keys["url"]
-    return ((), str(url).partition(":")[0]) if service.folded else _selection(url.value)
+    if not isinstance(service, dict):
+        return (), service.partition(":")[0] if isinstance(service, str) else ""
+    return _selection(service["url"]) if "url" in service else (tuple(service), "")
 
 
 def secret_ranges(path: KeyPath, value: str, *, as_before: bool = False) -> list[tuple[int, int]]:

@@ -13,12 +13,13 @@ from msgspec.structs import replace
 
 from watchtower.config.allow import ALLOW
 from watchtower.config.chaos import CHAOS, PERIOD
-from watchtower.config.document import Scalar, Sequence, Table, Tree, as_content
+from watchtower.config.document import Table
 from watchtower.config.matchers import Match, matchers_of
 from watchtower.config.mentions import MENTION, SLACK_ID, direct_recipient
 from watchtower.config.oncall import ROTATIONS
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
 from watchtower.config.providers import always_rings, plugin_scheme
+from watchtower.config.rewriting import scalars
 from watchtower.config.services import DEFAULTS, ServiceBuilder, ServiceType, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
 from watchtower.config.urls import as_provider, as_webhook, parse_channel_url, with_credentials
@@ -35,7 +36,6 @@ from watchtower.core.keys import (
     InvalidValue,
     JsonSchema,
     Key,
-    KeyPath,
     ListOf,
     MapOf,
     Section,
@@ -442,27 +442,21 @@ def json_schema() -> JsonSchema:
 
 
 def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
-    """The sections as dicts, lists and text. Sections that may be empty are left out if they are."""
-    return {
-        key: _content(entry.value, (key,), faults)
-        for key, entry in tree.entries.items()
-        if not (key in MAY_BE_EMPTY and isinstance(entry.value, Scalar) and entry.value.text is None)
-    }
+    """The sections as dicts, lists and text. Sections that may be empty are left out if they are.
 
-
-def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
-    """The tree as dicts, lists and text. A key without a value is an error, usually in the indentation."""
-    if isinstance(tree, Table):
-        if tree.folded:
-            return as_content(tree, expanded=True)
-        return {key: _content(entry.value, (*path, key), faults) for key, entry in tree.entries.items()}
-    if isinstance(tree, Sequence):
-        return [_content(item, (*path, index), faults) for index, item in enumerate(tree.items)]
-    if tree.text is None:
-        fix = "add a value or remove the line; nested keys must be indented further"
-        faults.at(path, InvalidValue("there is no value here", fix), at_key=True)
-        faults.drop(path)
-    return tree.text or ""
+    Any other key without a value is an error, usually in the indentation.
+    """
+    content = tree.content(expanded=True, empty="")
+    for path, scalar in scalars(tree, containing=[None]):
+        if scalar.text is not None:
+            continue
+        if len(path) == 1 and path[0] in MAY_BE_EMPTY:
+            del content[str(path[0])]
+        else:
+            fix = "add a value or remove the line; nested keys must be indented further"
+            faults.at(path, InvalidValue("there is no value here", fix), at_key=True)
+            faults.drop(path)
+    return content
 
 
 def build_settings(

@@ -106,7 +106,7 @@ class ServiceReader:
     def __init__(self) -> None:
         self._valid: dict[bytes, ValidService] = {}
         self._digests: dict[str, tuple[object, bytes]] = {}
-        """The last content of each service, with its digest. That of a folded one stays the same object."""
+        """The last content of each service, with its digest. The same object needs no new digest."""
 
     def read(
         self, content: dict[str, Any], *, invalid_max: float = inf, remember: bool = True

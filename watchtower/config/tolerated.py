@@ -6,14 +6,13 @@ without its secrets. Monitoring nothing, or what an old file says, would be wors
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.document import Problem, Table, as_keys, canonical, find
-from watchtower.config.placeholders import PLACEHOLDER
+from watchtower.config.document import Problem, Table, as_keys
+from watchtower.config.placeholders import PLACEHOLDER, PLACEHOLDER_START
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
 from watchtower.config.schema import FILE, file_content
@@ -53,7 +52,7 @@ def check_placeholders(
     if not any(PLACEHOLDER.search(file.text) for file in sources.files):
         return []
     needed = []
-    for path, scalar in scalars(tree):
+    for path, scalar in scalars(tree, containing=[PLACEHOLDER_START]):
         if not PLACEHOLDER.search(scalar.written or ""):
             continue
         fix = "write the secret itself, or ${VAR}"
@@ -141,13 +140,7 @@ def without_placeholders(http: HttpSettings) -> HttpSettings:
 
 def uses_of_secrets(tree: Table, expansion: Expansion, secrets: Collection[str]) -> Iterator[KeyPath]:
     """The paths at which a revision uses a cluster secret, through any variable, file or alias."""
-    services = find(tree, ("services",))
-    escaped = re.compile("|".join(re.escape(canonical(secret)[1:-1]) for secret in secrets))
-    for name, entry in services.entries.items() if secrets and isinstance(services, Table) else ():
-        node = entry.value
-        if isinstance(node, Table) and node.folded and escaped.search(node.folded.encoded):
-            yield "services", name  # the loader unfolds it, and asks again
-    texts = ((path, scalar.text or "") for path, scalar in scalars(tree))
+    texts = ((path, scalar.text or "") for path, scalar in scalars(tree, containing=secrets))
     for path, text in (*expansion.values, *texts) if secrets else ():
         for secret in secrets:
             if secret in text and not is_local(path):

@@ -78,7 +78,6 @@ from watchtower.revisions.service_edits import (
     dependents,
     edited,
     service_entry,
-    unmasked,
     with_entries,
     with_services,
     with_windows,
@@ -120,12 +119,12 @@ class ConfigEditor:
         self._proposer = proposer
         self._send_test = send_test
         self._parser = texts.parser
-        self._parse, self._folded = texts.parser.whole, texts.parser.folded
+        self._parse = texts.parser.parse
         # A change is planned and then proposed, with the same texts.
         self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
-        self._unmask = lru_cache(maxsize=1)(partial(unmasked, parser=self._parser))
+        self._unmask = lru_cache(maxsize=1)(self._parser.unmask)
         self._with_synced = lru_cache(maxsize=1)(partial(sync.with_synced, parser=self._parser))
-        self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._folded))
+        self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._parse))
 
     async def text(self, revision: Revision | None = None) -> str:
         """The text of a revision; by default the current one."""
@@ -148,7 +147,7 @@ class ConfigEditor:
             warnings.append(
                 f"The text to compare it with is no longer kept. The history says: {revision.summary}"
             )
-        found = await to_thread(changes, old, new, self._folded, is_whole=True)
+        found = await to_thread(changes, old, new, self._parse, is_whole=True)
         return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
     async def compare(self, given: str, since: int) -> FileComparison:
@@ -187,7 +186,7 @@ class ConfigEditor:
         is_file = file is not None
         history = revisions if is_file and changed else ()
         overwritten, unmarked = await overwrites(
-            history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._folded
+            history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._parse
         )
         dropped = await self._dropped(change, old, new, is_file=is_file)
         overwritten = _with_dropped(overwritten, dropped)
@@ -205,7 +204,7 @@ class ConfigEditor:
 
         is_needed = any((change.release, lines, runs_files, _is_needed_by_a_peer(answers, old, new)))
         if not is_needed:
-            is_needed = not await to_thread(is_same, old, new, self._folded, with_comments=pulled != base)
+            is_needed = not await to_thread(is_same, old, new, self._parse, with_comments=pulled != base)
         plan = Plan(
             base=base,
             changes=lines,
@@ -256,7 +255,7 @@ class ConfigEditor:
 
     async def dependents(self, name: str, after: ServiceDraft | None = None) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
-        return await to_thread(dependents, after.text if after else await self._text(), name, self._folded)
+        return await to_thread(dependents, after.text if after else await self._text(), name, self._parse)
 
     async def with_service(
         self, name: str, keys: ServiceKeys | None, after: ServiceDraft | None = None
@@ -342,7 +341,7 @@ class ConfigEditor:
         """The synced services that a change removes unseen. Whoever edits the text in force has seen them."""
         if change.text is not None and not is_file:
             return {}
-        return await to_thread(sync.dropped, old, new, self._folded)
+        return await to_thread(sync.dropped, old, new, self._parse)
 
     async def _draft(self, old: str, text: str) -> ServiceDraft:
         try:
@@ -354,17 +353,17 @@ class ConfigEditor:
 
     async def _entry(self, text: str, name: str, section: str = SERVICES) -> ServiceEntry | None:
         secret = editor_secret(self._snapshot().settings)
-        part = await to_thread(self._parser.abridged, text, {name})
-        return await to_thread(service_entry, part.text, name, secret, self._parse, section)
+        excerpt = await to_thread(self._parser.excerpt, text, {name})
+        return await to_thread(service_entry, excerpt, name, secret, self._parse, section)
 
     async def _other_sections(self) -> str:
         """The current text with as few of its services as possible."""
-        return (await to_thread(self._parser.abridged, await self._text())).text
+        return await to_thread(self._parser.excerpt, await self._text())
 
     async def _edited(self, edit: Callable[[Content], Content]) -> str:
         """The current text after an edit that leaves the services alone."""
-        part = await to_thread(self._parser.abridged, await self._text(), with_aliases=True)
-        return part.restored(await to_thread(edited, part.text, edit, self._parse))
+        change = partial(edited, edit=edit, parse=self._parse)
+        return await to_thread(self._parser.edit, await self._text(), change, sections=True)
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""

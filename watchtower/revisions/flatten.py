@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse
+from watchtower.config.document import Parse, Problem, Table, Tree, as_content, canonical, parse
 from watchtower.config.masking import InvalidConfig, parsed, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
 from watchtower.config.sources import INCLUDE, SHARED, Source, Sources, file_text, is_in_user_info, is_local
@@ -144,11 +144,11 @@ def rebased(file: Source, folder: Path) -> str:
     """The text of `file`, with each relative `${file:}` starting from `folder`."""
     if file.folder == folder or file.tree is None:
         return file.text
-    if not any(RELATIVE_FILE.search(scalar.written or "") for _, scalar in scalars(file.tree)):
+    if not RELATIVE_FILE.search(canonical(as_content(file.tree))):
         return file.text
     prefix = folder_prefix(file.folder, folder)
     rewriter = Rewriter(file.text)
-    for _, scalar in scalars(parsed(file.text)):  # its own tree may be folded
+    for _, scalar in scalars(file.tree):
         value, count = RELATIVE_FILE.subn(lambda match: match[0] + prefix, scalar.written or "")
         if count:
             rewriter.set(scalar, value)

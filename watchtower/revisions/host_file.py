@@ -21,8 +21,7 @@ from msgspec.structs import replace
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.config.access import load_rules
-from watchtower.config.folding import FoldingParser
-from watchtower.config.loader import Loader
+from watchtower.config.loader import Loader, Parser
 from watchtower.config.sources import Source
 from watchtower.config.tolerated import has_placeholders
 from watchtower.core.formatting import clean
@@ -33,7 +32,7 @@ from watchtower.core.settings import HistorySettings, Settings
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.notify import channels
 from watchtower.probes.permissions import check_permissions
-from watchtower.revisions.flatten import flatten_files, read_files, with_pulled_secrets
+from watchtower.revisions.flatten import flatten_files, with_pulled_secrets
 
 log = logging.getLogger("watchtower.host_file")
 
@@ -82,7 +81,7 @@ class HostFile:
         will_probe: bool = True,
     ) -> None:
         self.path = path
-        self.parser = FoldingParser()
+        self.parser = Parser()
         self._environ = environ
         self._keep_history = keep_history
         self._listen = listen
@@ -154,11 +153,7 @@ class HostFile:
 
     def text(self) -> str:
         """The local file with its includes."""
-        try:
-            files = read_files(self.path, self._environ, self.parser.folded)
-        except ConfigError:  # its report needs the positions of all services
-            files = read_files(self.path, self._environ, self.parser.whole)
-        return self._flattened(_texts(files))
+        return self._flattened(_texts(self._loader.files()))
 
     def text_as_loaded(self, settings: Settings | None = None) -> str:
         """The local file as it was when it gave `settings`, or was last loaded; else as it is now."""
@@ -166,7 +161,7 @@ class HostFile:
         return self.text() if files is None else self._flattened(files)
 
     def _flatten(self, files: tuple[Source, ...]) -> str:
-        parse = self.parser.folded
+        parse = self.parser.parse
         return flatten_files(
             [replace(one, tree=parse(one.text, at)[0]) for at, one in enumerate(files)], parse
         )

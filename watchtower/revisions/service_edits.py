@@ -11,10 +11,9 @@ import json
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from difflib import SequenceMatcher
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import pairwise
 from typing import Any, Final
 
@@ -22,12 +21,10 @@ from yaml import events
 
 from watchtower.config import syntax
 from watchtower.config.document import Parse, Sequence, Table, Tree, as_content, as_keys, parse
-from watchtower.config.folding import Abridged, FoldingParser
-from watchtower.config.masking import InvalidConfig
-from watchtower.config.placeholders import PLACEHOLDER, mask, masked_values, placeholders_in, unmask
+from watchtower.config.loader import Parser
+from watchtower.config.placeholders import mask, masked_values
 from watchtower.config.references import dependents_by_name
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
-from watchtower.config.sources import normalized
 from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.keys import KeyPath
 from watchtower.core.revisions.editing import MAINTENANCE, SERVICES, ServiceEntry, ServiceKeys
@@ -108,33 +105,21 @@ def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
     return dependents_by_name(as_content(_tree(text, parse), empty="")).get(name, [])
 
 
-def with_services(text: str, edits: Edits, parser: FoldingParser | None = None) -> str:
+def with_services(text: str, edits: Edits, parser: Parser | None = None) -> str:
     """A valid `text` with services added, changed or removed. Raises ConfigError."""
-    has_titles = any(keys and "title" in keys for keys in edits.values())
-    part = parser.abridged(text, edits, with_aliases=has_titles) if parser else Abridged(text)
+    read = parser.parse if parser else parse
+    tree, _ = read(text, 0)
+    present = tree.content().get(SERVICES) if isinstance(tree, Table) else None
+    removed = {name for name, keys in edits.items() if keys is None}
+    if len({*(present or ()), *edits} - removed) > SERVICES_MAX:
+        raise ConfigError(f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first")
 
     def edit(content: Content) -> Content:
-        content = with_entries(with_new_titles(content, edits), SERVICES, edits)
-        if len(content[SERVICES]) + part.fewer > SERVICES_MAX:
-            raise ConfigError(
-                f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first"
-            )
-        return content
+        return with_entries(with_new_titles(content, edits), SERVICES, edits)
 
-    return part.restored(edited(part.text, edit, parser.whole if parser else parse))
-
-
-def unmasked(text: str, original: str, parser: FoldingParser) -> str:
-    """Like `unmask`. A placeholder is usually where its secret was, so the other services are read last."""
-    if not PLACEHOLDER.search(text):
-        return text
-    with suppress(InvalidConfig):
-        part = parser.abridged(normalized(text))  # it keeps every service with a placeholder
-        paths = [path for path, _ in placeholders_in(part.text, parser.whole)]
-        services = {str(path[1]) for path in paths if path[0] == SERVICES and path[1:]}
-        known = parser.abridged(normalized(original), services)
-        return part.restored(unmask(part.text, known.text, parser.whole))
-    return unmask(text, original, parser.whole)
+    change = partial(edited, edit=edit, parse=read)
+    has_titles = any(keys and "title" in keys for keys in edits.values())  # status pages follow them
+    return parser.edit(text, change, edits, sections=has_titles) if parser else change(text)
 
 
 def with_entries(content: Content, section: str, edits: Edits) -> Content:

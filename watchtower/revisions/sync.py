@@ -11,7 +11,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from watchtower.config.document import Parse, as_content, as_list
-from watchtower.config.folding import FoldingParser
+from watchtower.config.loader import Parser
 from watchtower.config.masking import parsed
 from watchtower.config.references import dependents_by_name
 from watchtower.core.formatting import shown_key
@@ -28,22 +28,20 @@ from watchtower.revisions.discovered import (
     paths_above,
     read_entry,
 )
-from watchtower.revisions.service_edits import NULL, Content, unmasked, with_services
+from watchtower.revisions.service_edits import NULL, Content, with_services
 from watchtower.revisions.synced_entry import conflict, is_taken_over, new_entry, source_of, update
 
 _T = TypeVar("_T")
 _Alternatives = Mapping[str, Mapping[str, str]]
 
 
-def synced(
-    text: str, request: SyncRequest, parser: FoldingParser, refusal: str = ""
-) -> tuple[str, SyncReport]:
+def synced(text: str, request: SyncRequest, parser: Parser, refusal: str = "") -> tuple[str, SyncReport]:
     """A valid `text` in which the source has the services of `request`. Raises ConfigError.
 
     It updates the services that the source owns, prunes those that it no longer has, and adds the new ones.
     With the `refusal` of an earlier result, services are only added, and the other edits are skipped.
     """
-    content = _content(text, parser.folded)
+    content = _content(text, parser.parse)
     services = _services(content)
     owned = {name: entry for name, entry in services.items() if source_of(entry) == request.source}
     found, alternatives = _under_synced_names(_read(request), request.alternatives, owned)
@@ -81,10 +79,10 @@ def synced(
     return new, SyncReport(unchanged, tuple(gone), monitored_by, skipped)
 
 
-def with_synced(new: str, old: str, parser: FoldingParser) -> str:
+def with_synced(new: str, old: str, parser: Parser) -> str:
     """`new` with the synced services of `old` that it lacks. Raises ConfigError."""
-    lacking = _lacking(old, new, parser.folded)
-    return unmasked(with_services(new, lacking, parser), new, parser) if lacking else new
+    lacking = _lacking(old, new, parser.parse)
+    return parser.unmask(with_services(new, lacking, parser), new) if lacking else new
 
 
 def dropped(old: str, new: str, parse: Parse) -> dict[str, str]:

@@ -118,7 +118,7 @@ class RevisionTexts:
             with suppress(ConfigError):  # the restore says that the text is missing
                 masked = (
                     await asyncio.to_thread(
-                        mask_for_backup, await self.text(revision), revision.id, self.parser.whole
+                        mask_for_backup, await self.text(revision), revision.id, self.parser.parse
                     )
                     if revision
                     else ""
@@ -159,7 +159,7 @@ class RevisionTexts:
                     current = replace(current, local_hash=self._store.keep(loaded))
                 local = self._file.text()
                 edits = self._overridden_edits(current, text, local)
-                if edits and previous and not changes(previous.decode(), local, self.parser.folded):
+                if edits and previous and not changes(previous.decode(), local, self.parser.parse):
                     edits = ()  # the file was pulled just before this revision
                 if not edits:
                     current = replace(current, local_hash=self._store.keep(local.encode()))
@@ -173,9 +173,9 @@ class RevisionTexts:
         before = self._store.read(current.local_hash)
         if before is None or before == local.encode():
             return ()
-        edited = {change.path for change in changes(before.decode(), local, self.parser.folded)}
+        edited = {change.path for change in changes(before.decode(), local, self.parser.parse)}
         return tuple(
-            change.path for change in changes(text, local, self.parser.folded) if change.path in edited
+            change.path for change in changes(text, local, self.parser.parse) if change.path in edited
         )
 
     def _unwritable(self, error: OSError) -> ConfigError:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from watchtower.config.document import as_content
-from watchtower.config.folding import FoldingParser
+from watchtower.config.loader import Parser
 from watchtower.config.masking import parsed
 from watchtower.revisions.service_edits import with_services
 
@@ -31,7 +31,7 @@ def _pages(text: str) -> dict:
 
 @pytest.mark.parametrize(("name", "rows"), [("shop", ["New", "blog"]), ("blog", ["Shop", "New"])])
 def test_a_row_and_its_heading_follow(name: str, rows: list[str]) -> None:
-    text = with_services(FILE, {name: {"title": "New"}}, FoldingParser())
+    text = with_services(FILE, {name: {"title": "New"}}, Parser())
     pages = _pages(text)
     assert list(pages["one"]["services"].values()) == pages["one"]["headings"]["Main"] == rows
     assert pages["own"] == _pages(FILE)["own"]

@@ -16,8 +16,7 @@ import pytest
 from watchtower import installed
 from watchtower.cli import revisions_pull
 from watchtower.cli.files import NewFile
-from watchtower.config.folding import FoldingParser
-from watchtower.config.loader import load
+from watchtower.config.loader import Parser, load
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_same
 from watchtower.revisions.comparison import compare
@@ -59,7 +58,7 @@ class Host:
                 yield text
 
         found = asyncio.run(
-            compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parser=FoldingParser())
+            compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parser=Parser())
         )
         assert b"hunter" not in msgspec.json.encode(found)
         return read_files(self.file, {}), found

@@ -7,8 +7,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from watchtower.config.folding import FoldingParser
-from watchtower.config.loader import load
+from watchtower.config.loader import Parser, load
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.core.revisions.editing import SyncRequest
 from watchtower.errors import ConfigError
@@ -21,7 +20,7 @@ URL = "https://a.test"
 
 
 def sync(text, wanted, source="inventory", *, prune=False):
-    return synced(text, SyncRequest(source, wanted, prune=prune), FoldingParser())
+    return synced(text, SyncRequest(source, wanted, prune=prune), Parser())
 
 
 def services(text):
@@ -200,7 +199,7 @@ def sync_backend(text, paths, *, prune=False):
     first, *others = paths.split()
     alternatives = {first: {name: f"{URL}/{name}" for name in others}}
     request = SyncRequest("inventory", {first: f"{URL}/{first}"}, ("a.test",), prune, alternatives)
-    return synced(text, request, FoldingParser())
+    return synced(text, request, Parser())
 
 
 def test_a_service_keeps_its_name_when_another_rule_of_its_backend_is_probed():
@@ -226,7 +225,7 @@ def test_a_service_by_hand_covers_the_backend_that_it_reaches():
     request = SyncRequest(
         "inventory", {"portal": URL, "c": f"{URL}/c"}, alternatives={"c": {"api": f"{URL}/api"}}
     )
-    assert synced(text, request, FoldingParser())[1].monitored_by == {"c": "core"}
+    assert synced(text, request, Parser())[1].monitored_by == {"c": "core"}
 
 
 def test_a_login_page_is_unknown_without_a_key_that_earlier_releases_refuse(tmp_path):
@@ -273,9 +272,9 @@ def test_the_input_is_data(entry, cause):
 
 
 def test_a_file_drops_or_keeps_the_synced_services():
-    parser, new = FoldingParser(), FILE.replace("mine", "next")
+    parser, new = Parser(), FILE.replace("mine", "next")
     old = with_services(sync(FILE, {"a": URL})[0], {"a": {"headers": {"X-Key": "k"}, "enabled": "false"}})
-    assert dropped(old, new, parser.folded) == {"services.a": "inventory"}
+    assert dropped(old, new, parser.parse) == {"services.a": "inventory"}
     kept = with_synced(new, old, parser)
     assert services(kept) == services(new) | {"a": services(old)["a"]}
-    assert dropped(old, kept, parser.folded) == {}
+    assert dropped(old, kept, parser.parse) == {}
