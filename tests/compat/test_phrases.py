@@ -236,7 +236,7 @@ MEANINGS = {
 
 
 def test_no_phrase_has_changed():
-    """Older peers read what this release writes. A new phrase must be added here."""
+    """Older peers read what this release writes. Add none: a new cause is a field (core/meanings.py)."""
     public = {name: value for name, value in vars(phrases).items() if name.isupper() and name[0] != "_"}
     assert public == WRITTEN
 

@@ -36,7 +36,6 @@ from watchtower.core.records.chaos import (
     RunOutcome,
     RunUpdate,
     in_version,
-    without_meanings,
 )
 from watchtower.core.schema.chaos import AwsAction, Experiment
 from watchtower.core.schema.chaos_masking import masked_progress
@@ -481,7 +480,7 @@ class Runner:
                 return kept
             await _pause(POLL_S)
         changes = {name: value for name, value in asdict(result).items() if value is not None}
-        return without_meanings(replace(run, ended_wall=self._clock.now().wall, **changes))
+        return replace(run, ended_wall=self._clock.now().wall, **changes)
 
     def _timeline(self) -> tuple[RunEvent, ...]:
         return tuple(sorted(self._events, key=lambda event: event.at_s))

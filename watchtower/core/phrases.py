@@ -1,11 +1,10 @@
-"""The phrases in stored text that carry a meaning, and the only code that reads them.
+"""Reads the meaning of a text that a release has written without one.
 
-Releases have stored some causes only as text: in the journal, in snapshots, in the history, and in what they
-send to other peers. That text outlives the release, and older peers read what newer ones write. So the
-phrases here never change, and tests/compat/test_phrases.py pins them. All other text may be reworded.
+Before command version 23, some causes were stored only as words: in the journal, in snapshots and in the
+history. Since then a record stores them as values (core/meanings.py), and its properties come here only if
+it has none. Writers still use these phrases, because older peers read them during an upgrade.
 
-A writer puts a phrase into its text. A decision calls a function here, and gets a value. A new cause gets a
-field and a command version instead of a phrase.
+Nothing is added here: a new cause is a field. tests/compat/test_phrases.py pins every phrase and reader.
 """
 
 from __future__ import annotations

@@ -25,10 +25,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.dependencies.causes import Affected, AffectedServices
 from watchtower.core.dependencies.risk import Threat
-from watchtower.core.formatting import listed, plural, rounded_duration, span, utc_and_local
+from watchtower.core.formatting import listed, plural, rounded_duration, span, utc_and_local, with_more
 from watchtower.core.history.downtime import downtime
 from watchtower.core.meanings import CloseCause, StatusCause
 from watchtower.core.model import (
@@ -386,8 +385,10 @@ def _unknown_services(context: _Context) -> tuple[Group, ...]:
     lines = []
     for part in reason.partition(": ")[2].split("; "):
         lines += textwrap.wrap(part, LINE_MAX, break_on_hyphens=False)
-    omitted = phrases.omitted_count(lines[-1]) if lines else 0
-    return wording.stored_listing("Status unknown", lines[:-1] if omitted else lines, omitted)
+    unnamed = unknown.count - len(unknown.names)
+    if lines[-1:] == list(with_more((), unnamed)):
+        return wording.stored_listing("Status unknown", lines[:-1], unnamed)
+    return wording.stored_listing("Status unknown", lines, 0)
 
 
 def _since_with_delay(context: _Context) -> str:

@@ -11,7 +11,7 @@ from support.web.world import READ, bearer, serving, world
 
 
 @pytest.mark.parametrize("path", ["runs", "runs/1", "snapshot"])
-def test_no_answer_has_the_fields_of_the_ledger(path: str) -> None:
+def test_an_audit_on_another_host_learns_why_a_run_proves_nothing(path: str) -> None:
     async def answer(**fields: object) -> str:
         cluster = world()
         state = replace(cluster.snap.state, runs=(replace(HELD, **fields),))
@@ -23,4 +23,5 @@ def test_no_answer_has_the_fields_of_the_ledger(path: str) -> None:
         answer(stored_is_scheduled=True, stored_why_unproven="x", stored_is_inferred_failure=True)
     )
     assert HELD.experiment in text
-    assert text == asyncio.run(answer())
+    assert '"why_unproven":"x"' in text
+    assert "why_unproven" not in asyncio.run(answer())

@@ -20,7 +20,7 @@ from support.repo.measures import FunctionNode, nesting_of
 
 ROOT = Path(__file__).resolve().parents[3]
 TREES = ("watchtower", "tests", "docs", "deploy", ".ci")
-TOP_FILES = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "pyproject.toml")
+TOP_FILES = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "pyproject.toml")
 TEXT = {
     ".py",
     ".md",

@@ -100,7 +100,7 @@ class Run(Struct, frozen=True, kw_only=True):
     `forced`: the reason given with `--force`. `abort`: who asked the runner to stop.
     `rev`: the number of the runner's latest update.
     `hashes`: the runner sends one without a key, the ledger keeps keyed ones, and no answer has any.
-    `is_scheduled`, `why_unproven`, `is_inferred_failure`: only the ledger has them.
+    `is_scheduled`, `why_unproven`, `is_inferred_failure`: absent before command version 23.
     """
 
     id: str
@@ -196,13 +196,6 @@ def in_version(record: _Record, version: int) -> _Record:
     if record.outcome is RunOutcome.INCONCLUSIVE:
         record = replace(record, outcome=RunOutcome.ABORTED)
     return replace(record, restored=Restored.YES) if record.restored is Restored.UNCHECKED else record
-
-
-def without_meanings(run: Run) -> Run:
-    """The run without the fields that only the ledger has, and only from MEANINGS_SINCE."""
-    return replace(
-        run, stored_is_scheduled=UNSET, stored_why_unproven=UNSET, stored_is_inferred_failure=UNSET
-    )
 
 
 def active_run(runs: Iterable[Run]) -> Run | None:

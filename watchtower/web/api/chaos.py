@@ -23,7 +23,6 @@ from watchtower.core.records.chaos import (
     RunUpdate,
     StepHashes,
     in_version,
-    without_meanings,
 )
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run
@@ -66,7 +65,7 @@ def _for_client(run: Run, request: web.Request) -> Run:
 
     The CLI of older releases sends no version, and rejects a whole response that has one unknown result.
     """
-    run = masked_run(without_meanings(run))  # during an upgrade the ledger still has the arguments
+    run = masked_run(run)  # during an upgrade the ledger still has the arguments
     is_older = request.headers.get("User-Agent") == "watchtower-cli"
     return replace(in_version(run, CHAOS_SINCE) if is_older else run, hashes=UNSET)
 
