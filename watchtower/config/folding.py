@@ -365,7 +365,7 @@ def _in_place(frame: _Frame, texts: list[str], kept: list[bool]) -> list[str]:
     return found
 
 
-def _services(tree: Table, frame: _Frame, texts: list[str]) -> dict[str, Entry] | None:
+def _services(tree: Table, frame: _Frame, texts: list[str]) -> Mapping[str, Entry] | None:
     """The services of `tree`, if each of the `texts` is exactly one of them."""
     section = tree.entries["services"].value if "services" in tree.entries else None
     if not isinstance(section, Table) or section.flow or len(section.entries) != len(texts):

@@ -10,7 +10,7 @@ from watchtower.core.chaos.restores import keyed
 from watchtower.core.commands import SetRestored, StartRun, UpdateRun
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.chaos import TEXT_MAX, cleaned
-from watchtower.core.records.chaos import Restored, Run, RunUpdate, in_version
+from watchtower.core.records.chaos import Restored, Run, RunUpdate, in_version, without_meanings
 from watchtower.core.schema.chaos_masking import masked_progress, masked_run
 from watchtower.core.status import Snapshot
 from watchtower.core.versions import CHAOS_HASHES_SINCE, MEANINGS_SINCE
@@ -25,10 +25,8 @@ def start(run: Run, snap: Snapshot, *, is_scheduled: bool = False) -> StartRun:
         run = replace(
             run, stored_is_scheduled=is_scheduled, stored_why_unproven="", stored_is_inferred_failure=False
         )
-    else:  # a client may have sent them
-        run = replace(
-            run, stored_is_scheduled=UNSET, stored_why_unproven=UNSET, stored_is_inferred_failure=UNSET
-        )
+    else:
+        run = without_meanings(run)  # a client may have sent them
     return StartRun(run=masked_run(cleaned(replace(run, started_wall=snap.now.wall, hashes=hashes))))
 
 

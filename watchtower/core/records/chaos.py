@@ -198,6 +198,13 @@ def in_version(record: _Record, version: int) -> _Record:
     return replace(record, restored=Restored.YES) if record.restored is Restored.UNCHECKED else record
 
 
+def without_meanings(run: Run) -> Run:
+    """The run without the fields that exist only from MEANINGS_SINCE."""
+    return replace(
+        run, stored_is_scheduled=UNSET, stored_why_unproven=UNSET, stored_is_inferred_failure=UNSET
+    )
+
+
 def active_run(runs: Iterable[Run]) -> Run | None:
     """The run that is in progress or not restored."""
     return next((run for run in runs if run.is_active), None)

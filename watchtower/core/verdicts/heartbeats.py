@@ -16,7 +16,7 @@ from watchtower.core.targets import HeartbeatTarget
 FUTURE_MAX_S: Final = 10.0
 FIRST_PING_MIN_S: Final = 86_400.0
 """A new job may take this long to be set up, however short its period is."""
-_NEVER_PINGED: Final = Verdict(level=None, reason=phrases.NEVER_PINGED, awaits=Awaited.PING)
+NEVER_PINGED: Final = Verdict(level=None, reason=phrases.NEVER_PINGED, awaits=Awaited.PING)
 _RESUMED: Final = Verdict(level=None, reason="resumed, waiting for the next ping", awaits=Awaited.PING)
 _FIRST_RUN: Final = Verdict(level=None, reason="no run has ended yet", awaits=Awaited.PING)
 
@@ -31,7 +31,7 @@ def judge_heartbeat(
     with its first report.
     """
     if last is None or not last.has_pinged:
-        return _NEVER_PINGED
+        return NEVER_PINGED
     if last.is_paused:
         return _RESUMED
     if max(last.at_wall, last.started_wall, last.failed_wall) > now_wall + FUTURE_MAX_S:

@@ -76,7 +76,7 @@ def judge(
             return _without_overdue(unknown, state, settings)
     latest = heapq.nsmallest(NAMED_MAX, due, key=lambda name: (late_s[name], name))
     causes = ((name, _cause(services[name], due[name], state, problem)) for name in latest)
-    reason, meaning = _reason(_by_cause(causes), len(due), unprobed.values(), settings)
+    reason, meaning = _reason(_by_cause(causes), due, unprobed.values(), settings)
     return Verdict(
         level=_level(due, unprobed.values(), state, settings),
         reason=reason,
@@ -209,12 +209,12 @@ def _by_cause(causes: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def _reason(
-    by_cause: dict[str, list[str]], due_count: int, unprobed: Collection[Service], settings: Settings
+    by_cause: dict[str, list[str]], due: dict[str, Verdict], unprobed: Collection[Service], settings: Settings
 ) -> tuple[str, Meaning]:
     """The reason of the cluster, and its meaning."""
     parts = [f"{', '.join(some)} ({cause})" for cause, some in by_cause.items()]
     names = [name for some in by_cause.values() for name in some]
-    if more := due_count - len(names):
+    if more := len(due) - len(names):
         parts.append(f"and {more}{phrases.MORE}")
     lost_peers = sorted({peer for service in unprobed for peer in service.voters})
     if unprobed:
@@ -226,10 +226,10 @@ def _reason(
     if missing := missing_secrets_text(settings):
         parts.append(missing)
     services = UnknownServices(
-        count=due_count + len(unprobed),
+        count=len(due) + len(unprobed),
         names=tuple(names),
         lost_peers=tuple(lost_peers),
-        have_never_pinged=not unprobed and all(cause == phrases.NEVER_PINGED for cause in by_cause),
+        have_never_pinged=not unprobed and all(due[name] == heartbeats.NEVER_PINGED for name in names),
     )
     reason = (
         f"{phrases.CANNOT_JUDGE}{plural(services.count, 'service')}: {phrases.PART_SEPARATOR.join(parts)}"

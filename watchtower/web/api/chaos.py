@@ -23,6 +23,7 @@ from watchtower.core.records.chaos import (
     RunUpdate,
     StepHashes,
     in_version,
+    without_meanings,
 )
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run

@@ -24,6 +24,7 @@ from support.core.loss_steps import (
 )
 from support.core.records import incident, item, ledger, record
 
+from watchtower.core.meanings import PLAIN
 from watchtower.core.model import Level, Opinion, PeerRow, Severity, Verdict
 from watchtower.core.quorum_loss.context import with_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -241,7 +242,7 @@ def test_an_outage_as_an_incident(subject, fields) -> None:
     state = replace(ledger(item()), alerts={DISK: posted(DISK, "info", starts_wall=5)})
     step = Scene(state=state).step(fails=["web"])
     usual = incident(number=0, service=subject, opened_wall=100, severity=Severity.CRITICAL)
-    assert step.incident(subject) == replace(usual, **fields)
+    assert step.incident(subject) == replace(usual, stored_meaning=PLAIN, **fields)
     assert step.has_critical([subject]) is (subject == "web")
 
 

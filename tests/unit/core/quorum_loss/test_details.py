@@ -13,7 +13,7 @@ from support.core.records import incident, item, ledger, record
 
 from watchtower.core.ledger.outbox import incident_key
 from watchtower.core.model import Acknowledgement, Level, Severity, State, Step
-from watchtower.core.phrases import EXPIRED, GONE, PAUSED
+from watchtower.core.phrases import EXPIRED, GONE, PAUSED, meaning_of
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.details import described, with_details
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -74,7 +74,9 @@ def test_the_end_of_an_unseen_outage(subject: str, reason: str, since_wall: floa
     state = State(alerts={DISK: WARNING, "alert/resolved": replace(WARNING, resolved_wall=WARNING.ends_wall)})
     step = Steps(state, config(paused=("resting",))).at(100)
     (one,) = detailed(step, Content.RESOLVED, record(subjects=(subject,))).incidents
-    assert one.timeline == (Step(at_wall=WALL + 100, level=Level.UP, reason=reason),)
+    assert one.timeline == (
+        Step(at_wall=WALL + 100, level=Level.UP, reason=reason, stored_meaning=meaning_of(reason)),
+    )
     assert one.since_wall == since_wall
 
 

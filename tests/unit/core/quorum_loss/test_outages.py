@@ -12,6 +12,7 @@ from support.core.lone_peer import config
 from support.core.records import incident
 
 from watchtower.core.alerting.context import Context
+from watchtower.core.meanings import VOTE_COUNT
 from watchtower.core.model import Evidence, Incident, Level, Opinion, ServiceRow, State
 from watchtower.core.quorum_loss.outages import SeenOutages, with_own_vote
 from watchtower.core.status import OwnVotes
@@ -90,5 +91,5 @@ def test_the_evidence_is_one_vote(seen_by: dict[str, str], peer: str, finding: A
     vote = Evidence(
         peer=peer, opinion=Opinion.DOWN, text="refused", latency_ms=7, finding=shown, stored_meaning=None
     )
-    wanted = incident(reason="1 of 3 peers see it down", evidence=(vote,))
+    wanted = incident(reason="1 of 3 peers see it down", stored_meaning=VOTE_COUNT, evidence=(vote,))
     assert with_own_vote(incident(), own, config()) == wanted

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from support.core.builders import instant, service
 
 from watchtower.core.model import Evidence, Incident, Level, Opinion, PeerRow, ServiceRow, State, Vote
+from watchtower.core.phrases import meaning_of
 from watchtower.core.verdicts import quorum
 from watchtower.core.verdicts.evaluate import remember
 from watchtower.core.verdicts.placement import by_the_rest, is_unprobed
@@ -76,7 +77,7 @@ def test_the_rest_decide(seen, missing, incident, level, unconfirmed) -> None:
 )
 def test_the_loss_of_another_site_is_alerted_again(reason, is_news) -> None:
     earlier = "cannot judge 13 services: nobody probes lab, x, y and 10 more without a and b"
-    assert needs_update(reason, earlier, 1.0) is is_news
+    assert needs_update(meaning_of(reason), meaning_of(earlier), 1.0) is is_news
 
 
 def test_time_without_named_peers_does_not_count_against_one_that_returns() -> None:
