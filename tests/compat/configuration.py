@@ -79,6 +79,11 @@ BESIDE["services.<service>.auth.oauth2.key"] = {"auth": {"oauth2": OAUTH2 | {"ce
 BESIDE |= {
     f"routes.group_{key}": {"routes": {"group_by": "team"}} for key in ("wait", "interval", "name", "probes")
 }
+STEP_KEYS = ("url", "method", "headers", "body", "form", "follow_redirects", "ca", "expect", "keep")
+BESIDE |= {
+    SERVICE + key: {"before": {"url": "https://192.0.2.1/login"}}
+    for key in ("login_reuse", "login_retry", *(f"before.{key}" for key in STEP_KEYS))
+}
 LOGIN = {
     "user_header": "X-User",
     "trusted_proxies": "192.0.2.1",
@@ -251,7 +256,7 @@ def _lines(tree: dict[str, Any], place: str) -> Iterator[str]:
             continue
         below = list(_lines(value, here))
         yield f"{key}:" if below else f"{key}: {{}}"
-        first = "- " if here in LISTS else "  "
+        first = "- " if here in LISTS or key == "before" else "  "
         yield from (f"{first if number == 0 else '  '}{line}" for number, line in enumerate(below))
 
 
@@ -276,7 +281,7 @@ TYPICAL = (
     "mail", "192.0.2.1", "shop-orders", "vpc-0a1b2c3d", "eu-west-1", "2024-01-01", "99.9% over 30d",
     "'#0b6bcb'", "{db: Orders}", "POST http://192.0.2.1/a", "ssh://deploy@192.0.2.1", "db is up", "1 down",
     "team", "jane:open", "'@here'", "{web: read}", "https://example.com", "';'",
-    "xapp-1-A0123456789-0123456789-abcdef", "U012AB3CD", "{Shop: [Database]}",
+    "xapp-1-A0123456789-0123456789-abcdef", "U012AB3CD", "{Shop: [Database]}", "{token: json.token}",
 )  # fmt: skip
 
 
