@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import copy
 from pathlib import Path
 
 from msgspec.structs import replace
-from support.core.builders import HASH, PEERS, WALL, Book
+from support.core.builders import HASH, PEERS, WALL, Book, instant
 from support.core.checked_passes import CheckedAgenda, CheckedObserver, agenda_pass
 
 from watchtower.config.loader import load
 from watchtower.core import commands as c
+from watchtower.core import decide
 from watchtower.core.alerting import digest_waits, muting, queue
 from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import COMMAND_VERSION, Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
-from watchtower.core.view import View, listen
+from watchtower.core.verdicts import evaluate
+from watchtower.core.view import REPORT_EVERY_S, HeldVerdict, View, listen
 from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.message import Message
 from watchtower.notify.render import render
@@ -54,6 +57,10 @@ class Alerter:
             CheckedObserver(),
             CheckedAgenda(),
         )
+        self.look_ahead_s = REPORT_EVERY_S
+        """A real peer without news reports this often. With 0, no pass is left out."""
+        self._idle_inputs: tuple[object, ...] = ()
+        self._idle_until_s = self._busy_until_s = 0.0
         self.load(text)
 
     def load(self, text: str) -> None:
@@ -96,30 +103,59 @@ class Alerter:
         self.book.must("a", c.Acknowledge(incident=number, ack=None, by="ops", at_wall=at_wall))
 
     def until(self, end_s: float) -> Alerter:
-        """Let time pass."""
-        book = self.book
+        """Let time pass. Passes are left out for as long as a look ahead shows that none has work."""
         while self.now_s < end_s:
-            now = Instant(wall=WALL + self.now_s, boot=self.now_s)
-            votes = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
-            for peer in self.peers:
-                book.report(
-                    peer,
-                    votes | self.votes | self.votes_of.get(peer, {}),
-                    at_wall=now.wall,
-                    unhealthy_reason=self.unhealthy.get(peer, ""),
-                )
-            view = listen(self.view, book.state, now)
-            self.view = replace(
-                view, held_verdicts=self.observer.observe(book.state, self.settings, view, now)
-            )
-            for some in rounds(
-                agenda_pass(self.agenda, book.state, self.settings, self.view, now), book.state.gate
-            ):
-                for command in some:
-                    book.do("a", command)
-            self._send(now.wall)
+            if self.now_s >= self._idle_until_s or self._inputs() != self._idle_inputs:
+                self._pass()
+            self._send(WALL + self.now_s)
             self.now_s += STEP_S
         return self
+
+    def _inputs(self) -> tuple[object, ...]:
+        """All that a pass depends on, except for the time."""
+        reports = [(peer, self._votes(peer), self.unhealthy.get(peer)) for peer in self.peers]
+        return self.book.state, self.settings, self.view, reports
+
+    def _votes(self, peer: str) -> dict[str, Vote]:
+        down = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
+        return down | self.votes | self.votes_of.get(peer, {})
+
+    def _report(self, book: Book, now: Instant) -> None:
+        for peer in self.peers:
+            book.report(
+                peer, self._votes(peer), at_wall=now.wall, unhealthy_reason=self.unhealthy.get(peer, "")
+            )
+
+    def _pass(self) -> None:
+        book, now = self.book, instant(self.now_s)
+        is_undisturbed = self._inputs() == self._idle_inputs
+        self._report(book, now)
+        view = listen(self.view, book.state, now)
+        self.view = replace(view, held_verdicts=self.observer.observe(book.state, self.settings, view, now))
+        commands = agenda_pass(self.agenda, book.state, self.settings, self.view, now)
+        for some in rounds(commands, book.state.gate):
+            for command in some:
+                book.do("a", command)
+        self._idle_inputs, self._idle_until_s = self._inputs(), self.now_s
+        if commands or not is_undisturbed:
+            self._busy_until_s = self.now_s + 2 * STEP_S
+        elif self.now_s >= self._busy_until_s:
+            ahead_s = self.now_s + self.look_ahead_s
+            if self._is_idle_at(instant(ahead_s)):
+                self._idle_until_s = ahead_s
+            else:
+                self._busy_until_s = ahead_s
+
+    def _is_idle_at(self, later: Instant) -> bool:
+        """True if a pass over all subjects would find the same statuses then, and propose nothing."""
+        book = copy.copy(self.book)
+        book.entries = []
+        self._report(book, later)
+        view = listen(self.view, book.state, later)
+        statuses = evaluate.observe(book.state, self.settings, view, later)
+        if _levels(statuses) != _levels(self.view.held_verdicts):
+            return False
+        return not decide.decide(book.state, self.settings, replace(view, held_verdicts=statuses), later)
 
     def _send(self, wall: float) -> None:
         """Send one message on each channel."""
@@ -166,3 +202,7 @@ class Alerter:
             " ".join((at, *map(short, one["alerts"])))
             for at, one in zip(times, self.bodies(channel), strict=True)
         ]
+
+
+def _levels(statuses: dict[str, HeldVerdict]) -> dict[str, object]:
+    return {subject: (held.level, held.verdict.level) for subject, held in statuses.items()}

@@ -65,6 +65,7 @@ def example(name: str) -> Callable[[Example], Example]:
 def alerter(folder: Path, *failing: str, route: str = "notify: hook", from_s: float = 0.0) -> Alerter:
     """An alerter that starts at `from_s`, and whose peers see these services down."""
     it = Alerter(folder, FILE % route)
+    it.look_ahead_s = 0
     it.view, it.now_s = replace(it.view, started_boot=from_s), from_s
     it.votes = dict.fromkeys(failing, down(WALL + from_s))
     return it
