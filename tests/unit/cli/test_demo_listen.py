@@ -19,6 +19,7 @@ def test_a_wrong_address_is_refused(text: str) -> None:
     assert "as in 0.0.0.0:8080" in result.output
 
 
+@pytest.mark.slow
 def test_the_variable_is_for_the_start_only(tmp_path: Path) -> None:
     """The demo tries that very address, and `demo break` does not take it for a misplaced option."""
     with socket.create_server(("127.0.0.2", 0)) as taken:

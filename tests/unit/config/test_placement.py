@@ -90,6 +90,7 @@ def test_hosts_that_would_place_differently_run_different_configurations(tmp_pat
     assert len({loaded(tmp_path, peers, zone=zone).config_hash for zone in ("east", "west")}) == hashes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("peers", "voters", "summaries"),
     [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+import pytest
 from msgspec.structs import replace
 from support.core.builders import PEERS, Book, down, instant, peer_services, service, settings, view
 
@@ -77,6 +78,7 @@ def test_a_cause_that_was_held_does_not_wait_for_the_records_of_what_it_hides() 
     assert all(one.muted for one in rows.values() if one.number > 1)
 
 
+@pytest.mark.slow
 def test_a_pass_in_which_nothing_changes_is_cheap() -> None:
     """Five hundred grouped incidents, checked four times a second: a few milliseconds at most."""
     storm = Storm(MANY)

@@ -60,6 +60,7 @@ def test_a_critical_alert_does_not_wait_for_a_storm(severity: Severity, channel:
     assert storm.book.state.last_incident < 3_000
 
 
+@pytest.mark.slow
 def test_an_escalation_is_on_time_in_a_storm() -> None:
     """Its deadline passes while thousands of critical services wait for their incidents."""
     storm = Storm(many(3_000, shop="ladder"))
@@ -97,6 +98,7 @@ def test_nothing_is_shed_if_each_service_has_several_channels() -> None:
     assert storm.book.state.shed == 0
 
 
+@pytest.mark.slow
 def test_a_pass_examines_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     """One more service fails beside a thousand open incidents."""
     storm, seen = Storm(many(1_000)), set()
@@ -128,6 +130,7 @@ def test_dependents_that_are_too_many_to_probe_at_once_get_time_to_recover() -> 
     assert list(storm.got("chat")) == ["db", stays]
 
 
+@pytest.mark.slow
 def test_a_few_failing_dependents_among_thousands_are_not_held_longer() -> None:
     """They get the usual minute to reconnect, and no time for the probes of the others."""
     storm = Storm(many(2_100, needs=DB))
@@ -305,6 +308,7 @@ def recovering(seconds: int) -> Storm:
     return storm
 
 
+@pytest.mark.slow
 def test_a_long_storm_and_its_recovery_stay_within_the_hourly_limit() -> None:
     storm = recovering(70)
     storm.run(delivery.GATHER_S + USUAL_S)
@@ -312,6 +316,7 @@ def test_a_long_storm_and_its_recovery_stay_within_the_hourly_limit() -> None:
     assert storm.messages < 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_alone", [True, False])
 def test_an_alert_does_not_wait_behind_a_gathered_recovery(*, is_alone: bool) -> None:
     storm = recovering(0)

@@ -193,6 +193,7 @@ def test_the_number_of_transitions_is_bounded(opened: HistoryFile, monkeypatch: 
     db.close()
 
 
+@pytest.mark.slow
 def test_a_file_at_its_limit_drops_the_oldest_samples(tmp_path: Path) -> None:
     """Their age does not matter: the size is bounded, and writing continues."""
     made = HistoryFile(tmp_path / "samples.sqlite3", bytes_max=2**20)

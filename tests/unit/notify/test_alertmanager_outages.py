@@ -35,6 +35,7 @@ def firing(bodies: list[dict]) -> list[str]:
     return sorted(one["labels"]["severity"] for one in latest.values() if one["status"] == "firing")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [(("up", 200),), (("cert", 200), ("up", 20))], ids=["together", "in turn"])
 @pytest.mark.parametrize(
     ("routes", "alerts"),
@@ -106,6 +107,7 @@ def bodies_of(peer: Peer) -> list[dict]:
     return [alertmanager_body(message, settings.channels["hook"]) for message in messages]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["up", "cert"])
 @pytest.mark.parametrize("steps", LEDGERS.values(), ids=LEDGERS)
 def test_a_lone_peer_fires_the_warning_that_remains_and_the_majority_resolves_it(
@@ -145,6 +147,7 @@ def test_a_lone_peer_fires_no_warning_that_nothing_would_resolve() -> None:
     assert listed(bodies_of(peer)[-1]) == ["resolved critical"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "severity"), [("down", "critical"), ("cert", "warning")])
 def test_the_summary_of_a_missed_outage_resolves_no_present_alert(status: str, severity: str) -> None:
     day = played("{notify: hook}")

@@ -124,6 +124,7 @@ def test_the_table_of_schemes_agrees_with_apprise() -> None:
         assert (plugin.__module__.split(".")[2], plugin.__name__) == (module, name), scheme
 
 
+@pytest.mark.slow
 def test_known_schemes_do_not_load_all_plugins() -> None:
     """A peer with Slack, mail and a webhook keeps 170 plugins out of its memory."""
     code = (

@@ -149,6 +149,7 @@ def test_one_refused_name_does_not_silence_a_digest() -> None:
     assert [item.service for item in delivery.refused(bench.book.state)] == ["s37"]
 
 
+@pytest.mark.slow
 def test_a_digest_that_is_too_large_arrives_in_parts() -> None:
     _, accepted = storm(128, lambda named: len(named) > 4, attempts=63)
     assert (len(accepted), len(set().union(*accepted))) == (32, 128)

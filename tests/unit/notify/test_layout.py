@@ -173,6 +173,7 @@ def test_the_subject_of_a_template_heads_the_standard_text(visible):
     assert_once_and_in_order(VISIBLE[visible](message), "Wake up", "Checkout is down", "Acknowledge")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "is_html"), [("", True), ("?format=text", False)])
 def test_a_mail_api_gets_the_same_html_without_the_logo(option, is_html):
     """Only our own plugins can attach it."""

@@ -78,6 +78,7 @@ def test_a_service_that_does_not_need_it_says_nothing() -> None:
     assert "shop" not in plain(day.alert("other"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("age_s", "is_named"), [(580, True), (610, False)])
 def test_a_warning_is_named_for_ten_minutes(age_s: float, is_named: bool) -> None:
     day = Needs()
@@ -85,6 +86,7 @@ def test_a_warning_is_named_for_ten_minutes(age_s: float, is_named: bool) -> Non
     assert ("shop" in plain(day.alert())) is is_named
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("standing", "now", "named"),
     [
@@ -121,6 +123,7 @@ def test_the_start_of_a_condition_is_not_recorded_until_all_peers_know_the_field
     assert not day.incident("shop").added_conditions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_slow_now", [True, False])
 def test_a_flapping_warning_is_named_by_its_latest_failure(is_slow_now: bool) -> None:
     day = Needs()
@@ -134,6 +137,7 @@ def test_a_flapping_warning_is_named_by_its_latest_failure(is_slow_now: bool) ->
     assert text.endswith(f": {SLOW}.")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["silenced", "acknowledged"])
 def test_a_muted_warning_is_named(how: str) -> None:
     day = Needs()
@@ -143,6 +147,7 @@ def test_a_muted_warning_is_named(how: str) -> None:
     assert opening(day.alert()).endswith(f": {SLOW}.")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_standing_warning", [False, True])
 def test_a_partial_need_is_not_called_down(has_standing_warning: bool) -> None:
     day = Needs()
@@ -153,6 +158,7 @@ def test_a_partial_need_is_not_called_down(has_standing_warning: bool) -> None:
     assert opening(day.alert()).endswith(" ago: down from some locations, HTTP 503.")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [5, 90], ids=["before its end is announced", "later"])
 @pytest.mark.parametrize(
     ("before", "after", "named"), [([], [SLOW], SLOW), ([CERT], [CERT, SLOW], SLOW), ([CERT], [CERT], "")]
@@ -174,6 +180,7 @@ def test_a_need_that_is_down_has_no_warning() -> None:
     assert opening(day.alert("either")) == ""
 
 
+@pytest.mark.slow
 def test_later_alerts_name_it_while_it_is_recent() -> None:
     day = Needs()
     day.warn(20, SLOW)

@@ -69,6 +69,7 @@ def test_an_incident_from_before_worsens_and_recovers_with_its_own_times(cluster
     assert "Lasted: 24 s" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("title", ["Orders DB", "Orders" * 15, "База данных заказов " * 4])
 def test_every_channel_shows_the_mark_and_the_caveat_of_an_escalation(tmp_path: Path, title: str) -> None:
     cluster = Cluster(tmp_path, STEADY.replace("Orders DB", title)).wait(20)

@@ -54,6 +54,7 @@ def changes() -> dict[str, list[str]]:
     return json.loads(output(CHANGES, libraries))
 
 
+@pytest.mark.slow
 def test_importing_every_module_changes_no_library(changes) -> None:
     assert changes["import"] == []
 
@@ -127,6 +128,7 @@ def test_https_that_bypasses_the_fence_is_refused(uninstalled, monkeypatch) -> N
         patches.install()
 
 
+@pytest.mark.slow
 def test_a_peer_does_not_start_without_a_hook_point(tmp_path) -> None:
     config = tmp_path / "watchtower.yaml"
     config.write_text("not: [read\n")
@@ -167,6 +169,7 @@ print(patches._installed.is_set())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "is_installed"),
     [

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import gc, io, ssl, sys
 from watchtower.cli.run import load_libraries
@@ -21,5 +23,6 @@ assert response.text == "Größe"
 """
 
 
+@pytest.mark.slow
 def test_a_peer_loads_what_alerts_need_and_no_more() -> None:
     subprocess.run([sys.executable, "-W", "error", "-c", PROGRAM], check=True)

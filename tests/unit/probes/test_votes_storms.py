@@ -120,6 +120,7 @@ def storm(count: int) -> tuple[int, int]:
     return made.call_count, sum(len(report.votes) for report in watch.reports)
 
 
+@pytest.mark.slow
 def test_a_storm_costs_a_few_steps_for_each_service() -> None:
     """Only a fixed number of suspicions is written beside the confirmed votes."""
     made, written = storm(3_000)

@@ -110,6 +110,7 @@ def test_the_etag_follows_the_keys_of_the_service_alone() -> None:
     assert _entry(text).etag != _entry(text, "of another cluster").etag
 
 
+@pytest.mark.slow
 def test_one_service_too_many_is_refused_with_the_limit() -> None:
     text = "services:\n" + "".join(f"  s{number}: u\n" for number in range(SERVICES_MAX - 1))
     full = with_services(text, {"last": NEW})

@@ -35,6 +35,7 @@ _ENTRIES = st.builds(
 ).map(Discovered.entry)
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([FILE, "services: {}\n", "services: {mine: 'tcp://h:1'}\n", "notify: {}\n"]),
     st.lists(st.dictionaries(st.sampled_from("abc"), _ENTRIES, min_size=1), min_size=1, max_size=4),

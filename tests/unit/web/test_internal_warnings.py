@@ -100,6 +100,7 @@ def test_only_expiries_and_redundancy_leave_it_operational(
     assert [one.state for one in shop.messages("chat")] == ["DEGRADED"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["degraded", "outage"])
 def test_what_fails_beside_it_is_published_with_its_own_times(trouble: str) -> None:
     shop = Shop()

@@ -322,6 +322,7 @@ def places(tree) -> list:
     return [place for key in keys for place in ((tree, key), *places(tree[key]))]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.integers(0, len(places(json.loads(CLASSIC))) - 1),

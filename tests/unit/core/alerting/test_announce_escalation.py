@@ -156,6 +156,7 @@ def test_an_alerter_whose_clock_is_behind_repeats_none() -> None:
     assert story.at(OPENED_S + 1_800) == [("chat", "reminder", 3)]
 
 
+@pytest.mark.slow
 def test_a_month_of_reminders_does_not_grow_the_ledger() -> None:
     """With a reminder every ten minutes for three days, only the alert and the latest one are kept."""
     story = Story(config(repeat_s=600.0))

@@ -143,6 +143,7 @@ def test_it_needs_less_than_14_days_and_less_than_a_sixth(
     assert len(Sites(FILE, issued(left_s, lasts_s)).run(40)) == warns
 
 
+@pytest.mark.slow
 def test_it_is_repeated_at_each_stage_even_if_acknowledged_and_never_in_between() -> None:
     # A certificate of 84 minutes has the stages of 14 days in 14 minutes.
     sites = Sites(FILE + "alerting: {repeat: 1m}", issued(900, 84 * 60))
@@ -182,6 +183,7 @@ def test_a_file_with_only_a_pager_says_why_nobody_is_notified() -> None:
     assert (muted.why, muted.text) == (MuteReason.UNROUTED, ONLY_ON_CALL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fallback", "gets_it"), [("pager", False), ("other", True)])
 def test_a_fallback_gets_it_unless_that_would_page(fallback: str, *, gets_it: bool) -> None:
     sites = Sites(
@@ -227,6 +229,7 @@ def test_a_silence_mutes_it_for_all_services_or_not_at_all(
     assert sites.run(30) == ([WARNING] if is_muted else [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["restart", "outage", "rejected", "other machine"])
 def test_only_a_probe_that_sees_another_certificate_ends_it(how: str) -> None:
     sites = Sites()
@@ -259,6 +262,7 @@ def test_a_renewal_counts_while_the_service_answers_with_errors() -> None:
     assert sites.run(150) == [RENEWED]
 
 
+@pytest.mark.slow
 def test_one_forgotten_machine_of_five_is_one_warning() -> None:
     sites = Sites(FILE, NEW, NEW, OLD, NEW, NEW)
     assert sites.run(900) == [WARNING]
@@ -266,6 +270,7 @@ def test_one_forgotten_machine_of_five_is_one_warning() -> None:
     assert sites.run(1_900) == [RENEWED]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dies_after_s", [0, 80])
 def test_a_dead_peer_does_not_keep_it_open(dies_after_s: int) -> None:
     sites = Sites()
@@ -306,6 +311,7 @@ def test_a_peer_does_not_report_what_it_saw_before_it_was_cut_off() -> None:
     assert cut_off.report(without, replace(sites.settings, me="c"), later) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "shown", "probes"),
     [
@@ -404,6 +410,7 @@ def test_an_expired_certificate_that_is_no_longer_verified_has_no_warning() -> N
     assert sites.run(60) == ["chat: [CLOSED] certificate *.test"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("shown", "messages"), [((NEW,), [RENEWED]), ((NEW, NEW, NEW, OLD), [])])
 def test_a_long_interval_neither_delays_a_renewal_nor_hides_a_forgotten_machine(
     shown: tuple, messages: list

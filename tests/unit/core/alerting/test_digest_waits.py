@@ -129,6 +129,7 @@ def test_a_step_or_an_alert_of_the_same_service_delays_no_outage() -> None:
     assert storm.delay_s("down", "s1", "pager") == 0
 
 
+@pytest.mark.slow
 def test_the_steps_of_a_digest_stay_together() -> None:
     assert Storm().spread("down").wait(100).told("standby") == [(0, "escalation", 1), (16, "digest", 9)]
     storm = Storm().spread("down")
@@ -189,6 +190,7 @@ def test_a_summary_gives_no_all_clear_for_a_service_that_is_paused_while_it_wait
     assert summary.summary == "Those marked closed were paused, removed or changed, and may still fail."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("renamed", [("pager",), ("chat", "pager")])
 def test_a_renamed_pager_closes_a_digest_that_recovers_during_its_wait(renamed: tuple[str, ...]) -> None:
     storm, text = Storm().spread("down", NAMES[:4]).wait(30), FILE
@@ -236,6 +238,7 @@ def test_brief_outages_share_one_summary() -> None:
     assert all(any(name in str(one) for one in storm.messages("chat")) for name in NAMES)
 
 
+@pytest.mark.slow
 def test_a_fallback_gets_few_pages_within_a_minute() -> None:
     storm = Storm()
     storm.broken = {"pager"}

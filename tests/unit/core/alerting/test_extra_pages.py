@@ -142,6 +142,7 @@ def test_the_step_of_a_digest_is_one_page(notify: str, expected: list[str]) -> N
     it.recover()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grouped", ["", GROUPED], ids=["digest", "group"])
 def test_outages_during_a_shared_warning_page_as_they_would_without_it(grouped: str) -> None:
     def outages(it: OnCall, warned: tuple[str, ...]) -> list[object]:
@@ -401,6 +402,7 @@ def test_the_page_of_a_fallback_is_acknowledged_and_opened_again() -> None:
     assert it.woken(20, down=ONE) == ["spare critical"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grouped", ["", GROUPED], ids=["digest", "group"])
 def test_a_shared_page_is_acknowledged_with_its_last_open_member(grouped: str) -> None:
     it = Acknowledging(f"notify: web{grouped}")

@@ -66,6 +66,7 @@ def test_the_summary_says_why(outcome: Outcome | None, reason: str) -> None:
     assert [note.notice.reason for note in noted(book)] == [reason]
 
 
+@pytest.mark.slow
 def test_a_storm_of_short_outages_is_not_pruned_before_its_summaries() -> None:
     """All end before the alerter's next pass. Each is in one summary, also after those are sent."""
     book = Book()

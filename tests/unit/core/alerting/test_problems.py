@@ -63,6 +63,7 @@ def test_another_condition_is_reported_and_ends_the_acknowledgement() -> None:
     assert day.incident("shop").ack is None
 
 
+@pytest.mark.slow
 def test_a_condition_that_comes_and_goes_is_reported_once_in_half_an_hour() -> None:
     day = Day(FILE + "alerting: {repeat: never}")
     day.be("cert", 5)
@@ -108,6 +109,7 @@ def test_a_warning_hides_no_outage_that_the_only_voter_left_sees(severity: str) 
     assert day.be("cert", 35) == ["eased", "pager closes"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("well", "warning", "kind"), [("up", "cert", "firing"), ("cert", "both", "changed")])
 def test_a_flapping_outage_hides_no_new_warning(well: str, warning: str, kind: str) -> None:
     day = flapping(well)
@@ -140,6 +142,7 @@ def test_a_silence_on_warnings_withdraws_no_alert_of_an_outage() -> None:
 # An outage is the same with and without a warning
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_each_outage_pages_escalates_and_ends(well: str) -> None:
     day = Day()
@@ -233,6 +236,7 @@ def test_in_the_json_of_alertmanager_the_outage_resolves_as_the_warning_fires(
     assert list(latest.values()) == ["resolved", "resolved"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_silenced", [False, True])
 @pytest.mark.parametrize("grouped", ["", ", group_by: [team], group_wait: 1s, group_interval: 100s"])
 def test_every_fingerprint_is_resolved_in_the_end(grouped: str, is_silenced: bool) -> None:
@@ -260,6 +264,7 @@ def test_an_outage_that_ends_before_its_alert_is_sent_is_summarized() -> None:
     )
 
 
+@pytest.mark.slow
 def test_the_fallback_gets_each_outage() -> None:
     day = Day(
         FILE.replace("pager: jira://key/%23first", 'pager: {url: "jira://key/%23a", fallback: standby}')
@@ -285,6 +290,7 @@ def test_the_alerts_of_outages_that_have_ended_are_pruned(monkeypatch: pytest.Mo
 # A service that keeps failing is one problem
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_a_service_that_keeps_failing_keeps_its_page_and_acknowledgement(well: str) -> None:
     day = flapping(well)
@@ -297,6 +303,7 @@ def test_a_service_that_keeps_failing_keeps_its_page_and_acknowledgement(well: s
     assert day.be(well, 10) == end(well)
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_the_third_outage_in_half_an_hour_waits_for_twice_the_longest_gap(well: str) -> None:
     day = Day()
@@ -307,6 +314,7 @@ def test_the_third_outage_in_half_an_hour_waits_for_twice_the_longest_gap(well: 
     assert day.be(well, 15) == end(well)
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_the_escalation_runs_only_while_the_service_fails(well: str) -> None:
     day = flapping(well)
@@ -314,6 +322,7 @@ def test_the_escalation_runs_only_while_the_service_fails(well: str) -> None:
     assert day.be("down", 30) == ["standby rings"]
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_a_failure_that_lasts_settles_the_flapping_once(well: str) -> None:
     day = flapping(well)
@@ -393,6 +402,7 @@ def test_a_flapping_cause_that_is_up_mutes_nothing() -> None:
     assert day.be("down", 10, "app") == ["firing", "pager rings"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_for_warning", [False, True])
 def test_the_acknowledgement_of_a_warning_during_the_wait_covers_no_failure(is_for_warning: bool) -> None:
     day = flapping("up")
@@ -418,6 +428,7 @@ def test_an_acknowledged_outage_changes_nothing_about_the_flapping_warning_aroun
     assert day.incident("shop").ack == of_warning
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_an_acknowledgement_ends_with_a_wait_that_passed_while_no_peer_ran(well: str) -> None:
     day = flapping(well)
@@ -429,6 +440,7 @@ def test_an_acknowledgement_ends_with_a_wait_that_passed_while_no_peer_ran(well:
     assert "standby rings" in day.be("down", 300)
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_a_file_with_flap_counts_the_changes(well: str) -> None:
     day = Day(FILE + "alerting: {flap: {window: 10, high: 50%, low: 20%}}")
@@ -478,6 +490,7 @@ def fail_probes(day: Day, well: str, rounds: int, kind: ResultKind = ResultKind.
     return news
 
 
+@pytest.mark.slow
 def test_an_outage_does_not_end_while_every_second_probe_fails() -> None:
     for well in ("up", "cert"):
         day = Day()
@@ -489,6 +502,7 @@ def test_an_outage_does_not_end_while_every_second_probe_fails() -> None:
         assert day.be(well, 10) == end(well)
 
 
+@pytest.mark.slow
 @BETWEEN
 def test_requests_that_keep_failing_are_no_new_warning_behind_their_outage(well: str) -> None:
     day = flapping(well)
@@ -499,6 +513,7 @@ def test_requests_that_keep_failing_are_no_new_warning_behind_their_outage(well:
     assert day.be(well, 5) == ["firing" if well == "up" else "changed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("well", "warning", "kind"), [("up", "cert", "firing"), ("cert", "both", "changed")])
 def test_requests_that_keep_failing_hide_no_new_warning(well: str, warning: str, kind: str) -> None:
     day = flapping(well)
@@ -601,6 +616,7 @@ def test_an_outage_from_before_an_upgrade_keeps_its_acknowledgement_over_a_short
     assert day.incident("shop").ack is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", ["up", "down"])
 def test_an_incident_that_flaps_at_an_upgrade_ends(last: str) -> None:
     day = upgraded(*(("down", 10), ("up", 10)) * 7, (last, 5))

@@ -110,6 +110,7 @@ def test_a_failover_that_needs_something_that_is_down() -> None:
     assert (threat.reason, threat.down) == ("db cannot fail over without etcd", ("web",))
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_threats_equal_trying_every_failure(data: st.DataObject) -> None:
     """A service is at risk if a failure would take it down now, but would not on its own."""

@@ -91,6 +91,7 @@ def test_alerts_of_many_names_go_before_the_outage_of_a_service() -> None:
     assert (archive.units, archive.numbers()[-1]) == (200, 300)
 
 
+@pytest.mark.slow
 def test_storms_are_cut_before_quiet_days() -> None:
     """This uses the real limits, with four days on which 10,000 services failed."""
     storms = (ended(n + 3, f"s{n % 10_000}", NOON + n // 10_000 * DAY_S) for n in range(40_000))

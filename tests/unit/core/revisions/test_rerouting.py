@@ -121,6 +121,7 @@ def test_without_the_section_no_alert_from_prometheus_arrives() -> None:
     assert "spare" in channels_to_notify(before, replace(before, prometheus=None))
 
 
+@pytest.mark.slow
 def test_no_alert_is_rerouted_unannounced() -> None:
     """Random routes are checked against all alerts that their labels can tell apart."""
     draw, (base, _) = random.Random(1), _edited("", "")  # noqa: S311 - only test data

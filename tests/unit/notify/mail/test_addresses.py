@@ -154,6 +154,7 @@ def test_an_invalid_mail_url_is_refused_with_a_remedy(url, words):
         channel(url)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=100) | st.text('a.ü "\\<@,=?', max_size=100))
 @example("=?utf-8?q?a=0D=0ABcc:_b@x.test?=")
 @example('Shop" <evil@x.test>, "')

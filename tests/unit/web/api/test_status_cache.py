@@ -42,6 +42,7 @@ def _threads_of(owner: Any, name: str, monkeypatch: pytest.MonkeyPatch) -> list[
     return threads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path"),
     [
@@ -69,6 +70,7 @@ def test_a_large_status_is_the_same_but_is_built_outside_the_loop(
     assert [one is threading.current_thread() for one in threads] == [False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["headline", "overview"])
 def test_a_large_status_is_arranged_outside_the_loop(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
     threads = _threads_of(views, step, monkeypatch)
@@ -77,6 +79,7 @@ def test_a_large_status_is_arranged_outside_the_loop(step: str, monkeypatch: pyt
     assert [one is threading.current_thread() for one in threads] == [False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "step"), [("/api/v1/status", "status_doc"), ("/", "status_doc"), ("/", "_fill_caches")]
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from pathlib import Path
 from typing import Any
 
@@ -47,10 +48,13 @@ services:
 BEFORE = as_content(parsed(FILE))["services"]
 
 
+_kind_forms = functools.cache(kind_forms)
+
+
 def _form(folder: Path, name: str, sent: dict[str, str]) -> ServiceForm:
     loaded = load_text(folder, FILE, peer=None)
     entry = service_entry(FILE, name, "")
-    return ServiceForm(kind_forms(FILE), loaded, name, entry.keys if entry else {}, sent)
+    return ServiceForm(_kind_forms(FILE), loaded, name, entry.keys if entry else {}, sent)
 
 
 def _fields(form: ServiceForm) -> dict[str, Field]:
