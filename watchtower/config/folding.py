@@ -119,8 +119,9 @@ class _Section(Table, frozen=True):
 
     def content(self, *, expanded: bool = False, empty: str | None = None) -> dict[str, Any]:
         # A copy of this table may have been given other entries.
-        table = self.entries.folded if isinstance(self.entries, _Unfolded) else super()
-        return table.content(expanded=expanded, empty=empty)
+        if isinstance(self.entries, _Unfolded):
+            return self.entries.folded.content(expanded=expanded, empty=empty)
+        return super().content(expanded=expanded, empty=empty)
 
 
 class _Piece(Struct, frozen=True, weakref=True):
