@@ -184,7 +184,8 @@ class Agenda:
     def _revisit(self, context: Context) -> list[str]:
         """All subjects that any rule could apply to, if it is time. The others are up and have no rows."""
         state, statuses = context.state, context.view.held_verdicts
-        every_s = min(max(ALL_EVERY_S_PER_SUBJECT * len(statuses), ALL_EVERY_S_MIN), ALL_EVERY_S_MAX)
+        count = max(len(statuses), len(state.incidents))  # an ended alert has an incident, and no status
+        every_s = min(max(ALL_EVERY_S_PER_SUBJECT * count, ALL_EVERY_S_MIN), ALL_EVERY_S_MAX)
         if self._revisited_boot is None:  # the first pass has all subjects anyway
             self._revisited_boot = context.now.boot
         if context.now.boot - self._revisited_boot < every_s:

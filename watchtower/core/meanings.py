@@ -1,8 +1,9 @@
 """What a stored text means, as a value beside it: a reason, an attempt's detail, a peer's trouble, a vote.
 
 The code that words a text also gives its meaning, and decisions read only that. Whoever replaces a text must
-replace its meaning too. Records from before MEANINGS_SINCE have none, so core/phrases.py reads their text. A
-new member or field here needs a command version.
+replace its meaning too. Records from before MEANINGS_SINCE have none, so core/phrases.py reads their text.
+Nor have the notices whose reason is only shown, such as tests and posts. A new member or field here needs a
+command version.
 """
 
 from __future__ import annotations

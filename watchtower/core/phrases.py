@@ -4,6 +4,9 @@ Before command version 23, some causes were stored only as words: in the journal
 history. Since then a record stores them as values (core/meanings.py), and its properties come here only if
 it has none. Writers still use these phrases, because older peers read them during an upgrade.
 
+Two more readers serve programs of any release: the masking of what the runner of an experiment sends, and
+the command line, which gets the answers of a peer.
+
 Nothing is added here: a new cause is a field. tests/compat/test_phrases.py pins every phrase and reader.
 """
 
