@@ -10,6 +10,7 @@ from support.web.world import NOW, ask, held_verdict, http_service, world
 
 from watchtower.core.alerting.service_health import ServiceHealth
 from watchtower.core.model import Incident, Level, ServiceRow
+from watchtower.core.phrases import meaning_of
 from watchtower.core.settings import Candidate
 from watchtower.core.verdicts.other_configs import after_reload
 
@@ -19,7 +20,8 @@ WIKI = replace(http_service("wiki"), voters=("b", "c"), is_pinned=True)
 
 def with_outage(reason: str):
     made = world(WIKI, route53=("wiki",))
-    made.held_verdicts["wiki"] = held_verdict(Level.DOWN, reason, down=1)
+    held = held_verdict(Level.DOWN, reason, down=1)
+    made.held_verdicts["wiki"] = replace(held, verdict=replace(held.verdict, meaning=meaning_of(reason)))
     incident = Incident(
         number=1, service="wiki", level=Level.DOWN, reason=reason, since_wall=NOW, opened_wall=NOW
     )
