@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from compat import stored
-from compat.release import RELEASES, Release
+from compat.release import RELEASES, Release, previous_release
 from compat.shop import Shop, without_fingerprint
 from support.cluster.processes import wait_for
 
@@ -24,14 +24,16 @@ pytestmark = pytest.mark.timeout(600)
 HOUR_S = 3_600.0
 DAY_S = 86_400.0
 AGES_S = {"an hour later": HOUR_S, "months later": 200 * DAY_S, "a year later": 360 * DAY_S}
+IN_EVERY_RUN = ("d0e6523", "259d969", "ca969ae", "80a10fd", previous_release().name)
+"""The releases that began a format, and the usual start of an upgrade. `--full` adds the others."""
 
 
 def at_each_age() -> Iterator[object]:
-    """Every release at every age. Without `--full`, each is opened once."""
+    """Every release at every age. Without `--full`, those IN_EVERY_RUN are opened once."""
     for release in RELEASES:
         usual = "months later" if release is RELEASES[0] else "an hour later"
         for name, age_s in AGES_S.items():
-            marks = () if name == usual else pytest.mark.full
+            marks = () if name == usual and release.name in IN_EVERY_RUN else pytest.mark.full
             yield pytest.param(release, age_s, id=f"{name}-{release}", marks=marks)
 
 
@@ -47,7 +49,14 @@ def test_three_peers_go_on(release: Release, tmp_path: Path, age_s: float) -> No
             assert window["down_s"] > 0, "the probe results of the release are lost"
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize(
+    "release",
+    [
+        pytest.param(release, marks=() if release.name in IN_EVERY_RUN else pytest.mark.full)
+        for release in RELEASES
+    ],
+    ids=str,
+)
 def test_a_backup_is_restored(release: Release, tmp_path: Path) -> None:
     """One peer begins anew with it, and everything that the release put into it is as before."""
     known = release.unpack_data(tmp_path)

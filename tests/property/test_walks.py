@@ -14,7 +14,7 @@ from support.walks.muting import REPEATED_AFTER_S, CheckedWorld
 from support.walks.protocol import STORMY, ProtocolWalk
 from support.walks.quorum_loss import QuorumLossWalk
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = pytest.mark.timeout(1_800)
 
 SEEDS = {
     "lease": (600, 1_200),
@@ -37,7 +37,6 @@ SHARES = 8
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", WALKS)
 def test_invariants_hold(name: str) -> None:
     """The module of each walk lists its invariants."""

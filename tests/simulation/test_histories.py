@@ -86,7 +86,7 @@ def test_a_planted_fault_is_reported_with_the_second_and_name_of_the_table(
     assert re.match(r"second 900000\d: closed: chat still shows .*My shop.* from 900000\d to 9002\d+", first)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_skipping_changes_no_page_and_no_alert() -> None:
     rows = [*outages("shop", 10, 300, 600, 900), (150, "blog", "down"), (2_100, "blog", "degraded")]
     skipped, full = (playing.play(changes(*rows), skips=skips) for skips in (True, False))

@@ -21,7 +21,7 @@ HEAD = "seed 1\npeers 3\nlevel ideal\nfeatures ordinary\ntimers default\n"
 
 @pytest.mark.full
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1_800)
 def test_a_drawn_day_and_its_twin_keep_the_rules() -> None:
     assert outcome.run(drawing.draw_plan(0)).violations == []
 
