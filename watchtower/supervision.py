@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Final, TypeVar
+
+from msgspec import Struct
 
 log = logging.getLogger(__name__)
 
@@ -24,6 +26,22 @@ LOGGED_EVERY_S: Final = 60.0
 
 _T = TypeVar("_T")
 Work = Coroutine[Any, Any, _T]
+
+
+class _Contained(Struct):
+    """A generator would be plainer, but each probe result passes through several of these."""
+
+    name: str
+    log_failure: Callable[[str, Exception], None]
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        if not isinstance(error, Exception):
+            return False
+        self.log_failure(self.name, error)
+        return True
 
 
 class TaskSupervisor:
@@ -54,13 +72,9 @@ class TaskSupervisor:
         """Run `work`, and log its failure."""
         return self._start(name, work, is_essential=False)
 
-    @contextmanager
-    def contained(self, name: str) -> Iterator[None]:
+    def contained(self, name: str) -> AbstractContextManager[None]:
         """Log a failure of the block and continue. The alert path calls everything optional this way."""
-        try:
-            yield
-        except Exception as error:  # noqa: BLE001 - logged with its traceback
-            self._log(name, error)
+        return _Contained(name, self._log)
 
     async def stop(self) -> None:
         """Cancel all tasks and wait for them."""

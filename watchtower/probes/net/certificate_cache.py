@@ -88,7 +88,9 @@ def usable_for_s(service: Service) -> float:
 
 
 def _has_condition(run: ProbeRun, prefix: str) -> bool:
-    return any(one.field.startswith(prefix) for line in run.conditions for one in line.clauses)
+    return bool(run.conditions) and any(
+        one.field.startswith(prefix) for line in run.conditions for one in line.clauses
+    )
 
 
 def _brief(certificate: Certificate) -> Certificate:

@@ -138,7 +138,8 @@ class OAuth2(Struct, frozen=True, kw_only=True):
             yield "`tls_client_auth` needs a client certificate", "add `cert:` beside it"
 
 
-class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
+# Each probe looks its target up in several caches, and it has many fields.
+class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http", cache_hash=True):
     """A request to an http:// or https:// URL. Port 0 in `address` means the port of the URL."""
 
     url: str
