@@ -35,7 +35,8 @@ def untroubled(process: Process, *, is_hopeless: bool) -> Iterator[str]:
 
 
 def _readyz(snap: Snapshot) -> dict[str, str]:
-    answering = Health(lambda: snap).readyz(None)  # type: ignore[arg-type] # it does not look at the request
+    health = Health(lambda: snap, is_last_resort=None)
+    answering = health.readyz(None)  # type: ignore[arg-type] # it does not look at the request
     try:
         answering.send(None)
     except StopIteration as answered:
