@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 from simulation.process import Process
 
@@ -36,7 +37,7 @@ def untroubled(process: Process, *, is_hopeless: bool) -> Iterator[str]:
 
 def _readyz(snap: Snapshot) -> dict[str, str]:
     health = Health(lambda: snap, is_last_resort=None)
-    answering = health.readyz(None)  # type: ignore[arg-type] # it does not look at the request
+    answering = health.readyz(SimpleNamespace(query={}))  # type: ignore[arg-type] # it reads only the query
     try:
         answering.send(None)
     except StopIteration as answered:
