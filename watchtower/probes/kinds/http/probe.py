@@ -230,8 +230,7 @@ async def fetch(
     """
     first = visit.request if visit else first_request(target, tools.roots, tools.user_agent)
     # The cookies are added to a copy for each hop, so that one which a redirect has deleted is not sent on.
-    has_token = first.target.bearer_file or first.target.oauth2
-    bare = await _authorized(first, tools, run) if has_token else first
+    bare = await _authorized(first, tools, run)
     cookies = visit.cookies if visit else Cookies()
     request = bare.with_cookies(cookies) if visit else bare
     shown = None
