@@ -113,6 +113,19 @@ class Observation(Struct, frozen=True, kw_only=True):
 class ProbeRun:
     """Deadline, timings and connection details of one probe. A phase entered twice accumulates."""
 
+    # Few probes set these. An object with 30 attributes of its own is much slower to create.
+    local_error = ""
+    """Set when this peer delayed the probe; a timeout is then inconclusive."""
+    is_shortage_shared = True
+    """False if the local error cannot affect other kinds of probes."""
+    is_lookup_unanswered = False
+    redirect_note = ""
+    """`after a redirect to https://...` once a redirect was followed."""
+    login_host = ""
+    """The host whose login page the redirects have led to, if the service asks about that."""
+    alpn: tuple[str, ...] = ("http/1.1",)
+    """Protocols that the next handshake offers. Strict mail servers reject clients that offer HTTP."""
+
     def __init__(
         self,
         clock: Clock,
@@ -131,15 +144,10 @@ class ProbeRun:
         self.begun = clock.now()
         self.budget_s = max(deadline_boot - self.begun.boot, 0.0)
         self.phase = ""
-        self.local_error = ""
-        """Set when this peer delayed the probe; a timeout is then inconclusive."""
-        self.is_shortage_shared = True
-        """False if the local error cannot affect other kinds of probes."""
         self.overhead_s = 0.0
         """Time that counts towards the deadline but not towards the response time."""
         self.lookup_s = 0.0
         """Time spent waiting for this machine's resolver."""
-        self.is_lookup_unanswered = False
         self.resolved: Sequence[str] = ()
         """All addresses of the name that is being connected to, best first."""
         self.unresolved = ""
@@ -153,18 +161,12 @@ class ProbeRun:
         self.address = ""
         self.by_proxy = False
         """The host being resolved and connected to is a proxy."""
-        self.redirect_note = ""
-        """`after a redirect to https://...` once a redirect was followed."""
-        self.login_host = ""
-        """The host whose login page the redirects have led to, if the service asks about that."""
         self.has_missed_certificate = False
         """A connection went to another address than the one whose certificate was in the cache."""
         self.certificates: dict[str, tuple[Validity, ...]] = {}
         self.is_verified = False
         """These two are as in Result."""
         self.ssl_object: ssl.SSLObject | None = None
-        self.alpn: tuple[str, ...] = ("http/1.1",)
-        """Protocols that the next handshake offers. Strict mail servers reject clients that offer HTTP."""
         self._sockets: list[socket.socket] = []
         self._since_boot = self.begun.boot
         self._spent_s: dict[str, float] = {}

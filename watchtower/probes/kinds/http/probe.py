@@ -399,13 +399,13 @@ async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRu
     error = error_of(code, message, easy)
     _record_timings(request, easy, run, began_boot, is_complete=error is None)
     _record_reach(request, easy, run)
+    if error is None:
+        return code != ENOUGH
     if isinstance(error, VerificationError):
         error.request = request
         error.seen = sent_certificate(easy)
     if isinstance(error, HandshakeError | HungUpError):
         error.request = request
-    if error is None:
-        return code != ENOUGH
     if code == pycurl.E_OPERATION_TIMEDOUT:
         _record_attempts(request, easy, run, poller.surveyed, is_timeout=True)
     elif code == pycurl.E_COULDNT_CONNECT and isinstance(error, OSError):
@@ -481,9 +481,11 @@ class _Poller(Struct):
     def stop(self) -> None:
         if self.timer is not None:
             self.timer.cancel()
+        if self.late_survey is None:
+            return
         if isinstance(self.late_survey, asyncio.Task) and self.late_survey.done():
             self.late_survey.result()  # a bug in it fails the probe
-        elif self.late_survey is not None:
+        else:
             self.late_survey.cancel()
 
 
