@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import time
 from collections.abc import Mapping
@@ -43,12 +44,21 @@ def tree(root: int) -> list[int]:
 
 def tree_cpu_s(root: int) -> float:
     """CPU seconds of a process and its descendants, including those that have been reaped."""
-    total = 0
+    total_s = 0.0
     for pid in tree(root):
         with contextlib.suppress(OSError):
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-            total += sum(int(field) for field in fields[11:15])
-    return total / os.sysconf("SC_CLK_TCK")
+            reaped_s = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+            total_s += _exact_cpu_s(pid) + reaped_s
+    return total_s
+
+
+def _exact_cpu_s(pid: int) -> float:
+    """/proc counts in steps of 10 ms, which is several percent of a short measurement."""
+    clock = ctypes.c_int()
+    if number := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(number, os.strerror(number))
+    return time.clock_gettime(clock.value)
 
 
 def tree_rss_mb(root: int) -> float:
