@@ -10,6 +10,7 @@ the claim just before it sends the first byte.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
 from collections.abc import Iterable
 from functools import cache
@@ -310,7 +311,7 @@ class SimTransport:
         if self._channels[channel.name].way != "merging":
             return [request]
         page = fit(_pager(), message)
-        request = replace(request, subject=page.title, text=page.body)
+        request = replace(request, subject=page.title, text=_as_shown(page.body))
         first = replace(request, key=message.thread, closes=pagers.event_of(message) is NotifyType.SUCCESS)
         return [first, *(replace(request, key=key, closes=True) for key in message.ended)]
 
@@ -402,6 +403,11 @@ def _pager() -> NotifyBase:
     """A plugin that is asked for its limits, and sends nothing."""
     url = "goalert://pager.example/00000000-0000-0000-0000-000000000000"
     return channels.build(Channel(name="pager", url=Secret(url), schema="goalert"))
+
+
+def _as_shown(markdown: str) -> str:
+    """The text that a person reads in the pager, without the marks for bold, code and escapes."""
+    return re.sub(r"\\(\W|_)|\*\*|`", r"\1", markdown)
 
 
 def _about(message: Message) -> tuple[tuple[str, str], ...]:

@@ -16,6 +16,7 @@ IN_CI = (
     "posted-without-a-majority", "recovery-overtakes-an-alert", "short-outages-alone",
     "alerted-before-the-majority-returns", "recovery-just-before-a-cut",
     "outage-ends-in-warning", "flapping-hides-outage", "overload-floods", "recovers-again-and-again",
+    "reminder-lists-an-acknowledged-alert",
 )  # fmt: skip
 """The other saved plans are long tests."""
 
