@@ -46,6 +46,8 @@ class Schedule:
         self._number = 0
         self._services: dict[str, Service] = {}
         self._extra: dict[str, float] = {}
+        self._phases: dict[str, float] = {}
+        """The phase of each service, as a share of its interval."""
         self.reload(settings, now.boot)
 
     def service(self, name: str) -> Service | None:
@@ -65,12 +67,14 @@ class Schedule:
         heapq.heapify(self._heap)
         for name in obsolete:
             self._extra.pop(name, None)
+            del self._phases[name]
         rate = sum(1 / service.interval_s for service in self._services.values())
         self.slot_s = min(max(PROBES_PER_SLOT / rate, SLOT_S_MIN), SLOT_S_MAX) if rate else SLOT_S_MAX
         """Probes due within this time start together: a wake-up costs as much as a probe."""
         fresh = [name for name in self._services if name in obsolete or name not in old]
         spread_s = min(FIRST_PROBE_WITHIN_S, len(fresh) / FIRST_PROBES_PER_S)
         for name in fresh:
+            self._phases[name] = _fraction(name, "")
             interval_s = self._services[name].interval_s
             self._push(now_boot + _fraction(name, self._me) * min(spread_s, interval_s), name, is_extra=False)
         return tuple(sorted(obsolete))
@@ -105,15 +109,16 @@ class Schedule:
     def _next_regular(self, service: Service, now_boot: float) -> float:
         """The time of the next regular probe, with deterministic jitter."""
         interval_s = service.interval_s
-        phase_s = (
-            _fraction(service.name, "") + self._turn(service)
-        ) % 1.0 * interval_s - self._wall_minus_boot
+        share = (self._phases[service.name] + self._turn(service)) % 1.0
+        phase_s = share * interval_s - self._wall_minus_boot
         cycle = int((now_boot - phase_s) // interval_s) + 1
-        at_boot = phase_s + self._jittered(service, cycle) * interval_s
         # A time this close may be the cycle that just ran early because of its jitter.
-        if at_boot <= now_boot + 0.3 * interval_s:
-            at_boot = phase_s + self._jittered(service, cycle + 1) * interval_s
-        return at_boot
+        close_boot = now_boot + 0.3 * interval_s
+        if phase_s + (cycle + JITTER_MAX / 2) * interval_s > close_boot:  # else no jitter is worth computing
+            at_boot = phase_s + self._jittered(service, cycle) * interval_s
+            if at_boot > close_boot:
+                return at_boot
+        return phase_s + self._jittered(service, cycle + 1) * interval_s
 
     def _turn(self, service: Service) -> float:
         """This peer's offset as a share of the interval. A substitute takes the turn of the absent peer."""
