@@ -59,6 +59,15 @@ def test_what_is_wrong_is_found(arrivals: tuple[Arrival, ...], phrase: str) -> N
     assert any(phrase in said for said in judged(*arrivals).violations), judged(*arrivals).violations
 
 
+def test_the_warning_that_an_outage_leaves_has_one_alert() -> None:
+    """A peer that is killed often comes back with the warning that it keeps crashing."""
+    eased, warning = notified(110.5, "eased"), notified(110.6, id="warning")
+    assert judged(FIRING, eased, warning, RESOLVED).violations == []
+    again = judged(FIRING, eased, warning, notified(111.0, id="again"), RESOLVED)
+    assert [said.partition(":")[0] for said in again.violations] == ["notified under two ids", "lost"]
+    assert judged(FIRING, eased, warning).violations == ["lost: hook got no recovery for incident 1 of s1"]
+
+
 def test_a_marked_repeat_is_allowed_in_its_window_alone() -> None:
     """The sender was killed between accept and commit: counted as marked, and no violation."""
     repeated = (FIRING, notified(118.0, attempt=2, peer="b", may_repeat=True), notified(119.0, "resolved"))

@@ -16,14 +16,19 @@ from support.sinks.records import Received
 
 _FOOTER = re.compile(r"incident (\d+) \| delivery \w+ \| attempt (\d+) \| sent by peer (\S+)")
 _DIGEST_FOOTER = re.compile(r"delivery (\w+) \| attempt (\d+) \| sent by peer (\S+)")
-_KIND_OF_BRACKET = {"RECOVERED": "resolved", "CLOSED": "resolved", "WORSE": "worsened"}
+_KIND_OF_BRACKET = {
+    "RECOVERED": "resolved",
+    "CLOSED": "resolved",
+    "WORSE": "worsened",
+    "OUTAGE ENDED": "eased",
+}
 _REPEAT = "may be a repeat"
 _UNHEARD = "alert itself may not have reached you"
 
 
 @dataclass(frozen=True)
 class Arrival:
-    """One message as users got it. `kind` is firing, worsened, resolved, notice or missed."""
+    """One message as users got it. `kind` is firing, worsened, eased, resolved, notice or missed."""
 
     channel: str
     at_wall: float

@@ -201,12 +201,14 @@ class Judge:
 
     def _repeats(self, lane: list[Arrival]) -> Iterator[str]:
         first: dict[str, Arrival] = {}
-        ids: dict[tuple[int, str], str] = {}
+        ids: dict[tuple[int, str, bool], str] = {}
         for arrival in lane:
             about = f"{arrival.channel}: {arrival.kind} {arrival.incident} of {arrival.service}"
             earlier = first.setdefault(arrival.id, arrival)
             # An incident may worsen more than once; it opens and closes once.
-            known = ids.setdefault((arrival.incident, arrival.kind), arrival.id)
+            # The warning that its outage leaves has one alert of its own.
+            is_warning = arrival.kind == "firing" and (arrival.incident, "eased", False) in ids
+            known = ids.setdefault((arrival.incident, arrival.kind, is_warning), arrival.id)
             if known != arrival.id and arrival.kind != "worsened":
                 yield f"notified under two ids: {about}"
             if earlier is arrival:
@@ -226,7 +228,7 @@ class Judge:
     def _disorder(self, lane: list[Arrival]) -> Iterator[str]:
         """Check the order: firing, worsened, resolved, and no message about an older incident afterwards."""
         seen: set[str] = set()
-        is_open, number = False, 0
+        is_open, number, latest = False, 0, ""
         for arrival in lane:
             about = f"{arrival.channel}: {arrival.kind} {arrival.incident} of {arrival.service}"
             is_repeat = arrival.id in seen
@@ -235,11 +237,12 @@ class Judge:
                 yield f"out of order: {about} after what came later"
             if is_repeat:
                 continue
-            if arrival.kind == "firing" and is_open:
+            if arrival.kind == "firing" and is_open and (latest, number) != ("eased", arrival.incident):
                 yield f"lost: {about} while incident {number} was never resolved"
             if arrival.kind == "resolved" and not is_open and not arrival.is_notice_undelivered:
                 yield f"out of order: {about}, which nobody had been notified of"
             is_open, number = arrival.kind != "resolved", max(number, arrival.incident)
+            latest = arrival.kind
         if is_open:
             yield f"lost: {lane[-1].channel} got no recovery for incident {number} of {lane[-1].service}"
 
