@@ -108,10 +108,15 @@ def check_configuration(hosts: Hosts, number: int, content: Content) -> None:
             assert hosts.fetch(peer, GUARDED, token)[0] == 200, f"{peer} locks {name} out"
 
 
-def check_no_fault(hosts: Hosts) -> None:
-    """Nothing is broken but the lasting outage, and no peer says otherwise or has a message left to send."""
+def check_no_fault(hosts: Hosts, lost_tokens: frozenset[str]) -> None:
+    """Only the lasting outage and a warning about lost tokens are open, and no message is left to send."""
     assert not hosts.shop.broken, f"a fault is left in {hosts.shop.broken}"
     for peer in hosts.names:
+        warnings = [one["reason"] for one in incidents(hosts, peer, "state=open&service=cluster")]
+        named = set(re.findall(r"http\.tokens\.(\w+)", " ".join(warnings)))
+        assert named <= lost_tokens, f"{peer} warns of {warnings}"
+        assert named or not lost_tokens, f"{peer} does not warn of {sorted(lost_tokens)}"
+        expected = {LASTING, "cluster"} if lost_tokens else {LASTING}
         left = [
             *(one for one in read(hosts, peer, "chaos/runs")["runs"] if not _is_over(one)),
             *(one for one in read(hosts, peer, "peers")["peers"] if not one["eligible"]),
@@ -121,7 +126,7 @@ def check_no_fault(hosts: Hosts) -> None:
             *read(hosts, peer, "notifications?stage=claimed")["notifications"],
             *read(hosts, peer, "notifications?stage=uncertain")["notifications"],
         ]
-        left = [one for one in left if LASTING not in (one.get("name"), one.get("open") and one["service"])]
+        left = [one for one in left if not expected & {one.get("name"), one.get("open") and one["service"]}]
         assert not left, f"{peer} still has {left[:3]}"
 
 

@@ -38,6 +38,7 @@ class Backup:
     content: Content
     history: frozenset[Fact]
     has_placeholder: bool
+    lost_tokens: frozenset[str]
 
 
 class Year:
@@ -55,6 +56,8 @@ class Year:
         self._revisions: dict[int, Content] = {}
         """The revisions that can be rolled back to."""
         self._issued = set(hosts.local.tokens.values())
+        self._lost_tokens = frozenset[str]()
+        """Those that a restore has disabled, until the next revision."""
         self._backups: list[Backup] = []
         self._outages = Counter[str]()
         self._lasting = Counter([LASTING])
@@ -73,7 +76,7 @@ class Year:
         hosts = self.hosts
         hosts.wait_ready()
         eventually(lambda: checks.check_configuration(hosts, self._number, self._content))
-        eventually(lambda: checks.check_no_fault(hosts))
+        eventually(lambda: checks.check_no_fault(hosts, self._lost_tokens))
         self._write_about(self._outage())
         eventually(lambda: checks.check_history(hosts, self.history))
         self._revoked.check()
@@ -95,7 +98,7 @@ class Year:
             wait_for(lambda: read(hosts, peer, f"uptime/{service}")["outages"], WITHIN_S, "its downtime")
         hosts.shop.broken.remove(service)
         wait_for(lambda: notified(self._sink, "RECOVERED") >= self._outages, WITHIN_S, "its recovery")
-        eventually(lambda: checks.check_no_fault(hosts))
+        eventually(lambda: checks.check_no_fault(hosts, self._lost_tokens))
         self.history |= {("alert", incident["number"], kind, "delivered") for kind in ("firing", "resolved")}
         return int(incident["number"])
 
@@ -159,6 +162,7 @@ class Year:
         wait_for(lambda: self._in_force() == {self._number + 1}, WITHIN_S, "the revision in every ledger")
         self._expect(self._number + 1, content)
         self._revisions[self._number] = content
+        self._lost_tokens = frozenset()
         return printed
 
     def _in_force(self) -> set[int | None]:
@@ -239,7 +243,9 @@ class Year:
         assert not done["history_gap"], done
         has_placeholder = self._number not in self._revisions
         self._backups.append(
-            Backup(file, self._number, self._content, frozenset(self.history), has_placeholder)
+            Backup(
+                file, self._number, self._content, frozenset(self.history), has_placeholder, self._lost_tokens
+            )
         )
         return file.name
 
@@ -261,6 +267,7 @@ class Year:
         # A backup has no secrets, so a token whose value is not in the local file is gone.
         tokens = {name: one for name, one in backup.content.tokens.items() if one == hosts.local.tokens[name]}
         self._expect(backup.number, replace(backup.content, tokens=tokens))
+        self._lost_tokens = backup.lost_tokens | (backup.content.tokens.keys() - tokens.keys())
         # It leaves a placeholder in the text, which is then refused as a new revision.
         is_whole = self._content == backup.content and not backup.has_placeholder
         self._revisions = {backup.number: backup.content} if is_whole else {}
