@@ -77,12 +77,23 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
 
 @pytest.mark.full
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-@pytest.mark.parametrize("old", ["ab", "c"], ids=["two old", "one old"])
 @pytest.mark.parametrize("is_led_by_old", [True, False], ids=["old leads", "new leads"])
 @pytest.mark.parametrize("is_alerted_by_old", [True, False], ids=["old alerts", "new alerts"])
-def test_every_mix(
-    release: Release, tmp_path: Path, old: str, is_led_by_old: bool, is_alerted_by_old: bool
-) -> None:
+class TestEveryMix:
+    """Each of the two tests is a part of the long run."""
+
+    def test_one_old(
+        self, release: Release, tmp_path: Path, is_led_by_old: bool, is_alerted_by_old: bool
+    ) -> None:
+        mix(release, tmp_path, "c", is_led_by_old, is_alerted_by_old)
+
+    def test_two_old(
+        self, release: Release, tmp_path: Path, is_led_by_old: bool, is_alerted_by_old: bool
+    ) -> None:
+        mix(release, tmp_path, "ab", is_led_by_old, is_alerted_by_old)
+
+
+def mix(release: Release, tmp_path: Path, old: str, is_led_by_old: bool, is_alerted_by_old: bool) -> None:
     new = "".join(sorted(set("abc") - set(old)))
     with Mixed(tmp_path, release, old, full=True) as cluster:
         cluster.begin()
