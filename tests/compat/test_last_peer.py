@@ -124,7 +124,7 @@ def test_an_alert_its_confirmation_and_one_recovery(
     assert "unconfirmed-" in first
     assert "incident-" in second
     mail = channels.mail.mails[0].get_body(("plain",)).get_content()
-    page = channels.pager.received[0].json["details"].replace("\\", "")
+    page = "{summary}\n{details}".format_map(channels.pager.received[0].json).replace("\\", "")
     for text in (channels.chat.received[1].body, mail, page):
         assert "unconfirmed" in text
         if "a" not in old:
