@@ -11,9 +11,11 @@ from pathlib import Path
 
 
 def cpu_s(pid: int) -> float:
-    """CPU seconds of a process with all its threads, user and system."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """CPU seconds of a process with all its threads. /proc would count them only in steps of 10 ms."""
+    clock = ctypes.c_int()
+    if number := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(number, os.strerror(number))
+    return time.clock_gettime(clock.value)
 
 
 def rss_mb(pid: int, *, peak: bool = False) -> float:
@@ -49,16 +51,8 @@ def tree_cpu_s(root: int) -> float:
         with contextlib.suppress(OSError):
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
             reaped_s = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
-            total_s += _exact_cpu_s(pid) + reaped_s
+            total_s += cpu_s(pid) + reaped_s
     return total_s
-
-
-def _exact_cpu_s(pid: int) -> float:
-    """/proc counts in steps of 10 ms, which is several percent of a short measurement."""
-    clock = ctypes.c_int()
-    if number := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
-        raise OSError(number, os.strerror(number))
-    return time.clock_gettime(clock.value)
 
 
 def tree_rss_mb(root: int) -> float:
