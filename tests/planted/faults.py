@@ -1581,7 +1581,7 @@ def _(patch):
     patch(announce, "_is_only_seen_up", lambda *_: False)
 
 
-@fault("overlooks-an-early-recovery", PlanFile("only-a-substitute-sees-the-recovery"))
+@fault("overlooks-an-early-recovery", Scenario("escalation/reminders_pause_after_an_early_recovery"))
 def _(patch):
     """Reminders go on if the only peer that is left saw the recovery before the incident opened."""
     patch(announce, "has_changed_during", lambda *_: False)

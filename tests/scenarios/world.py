@@ -361,6 +361,9 @@ class World:
             if event.what in opinions:
                 vote = Vote(opinion=opinions[event.what], text=event.what, since_wall=self.instant().wall)
                 self.seen[peer, name] = vote
+            elif event.args:
+                # While others still see a failure, a peer lists its up vote, which says since when it holds.
+                self.seen[peer, name] = Vote(opinion=Opinion.UP, since_wall=self.instant().wall)
 
     def on_starts(self, event: Event) -> None:
         """A new process of a peer."""
