@@ -61,10 +61,11 @@ def test_what_is_wrong_is_found(arrivals: tuple[Arrival, ...], phrase: str) -> N
 
 def test_the_warning_that_an_outage_leaves_has_one_alert() -> None:
     """A peer that is killed often comes back with the warning that it keeps crashing."""
-    eased, warning = notified(110.5, "eased"), notified(110.6, id="warning")
+    eased, warning = notified(110.5, "eased"), notified(110.6, id="warning", is_warning=True)
     assert judged(FIRING, eased, warning, RESOLVED).violations == []
-    again = judged(FIRING, eased, warning, notified(111.0, id="again"), RESOLVED)
-    assert [said.partition(":")[0] for said in again.violations] == ["notified under two ids", "lost"]
+    for repeated in ((warning, notified(111.0, id="again", is_warning=True)), (notified(111.0, id="down"),)):
+        violations = judged(FIRING, eased, *repeated, RESOLVED).violations
+        assert [said.partition(":")[0] for said in violations] == ["notified under two ids", "lost"]
     assert judged(FIRING, eased, warning).violations == ["lost: hook got no recovery for incident 1 of s1"]
 
 

@@ -40,10 +40,11 @@ class Arrival:
     peer: str = ""
     may_repeat: bool = False
     is_notice_undelivered: bool = False
+    is_warning: bool = False
 
 
-Member = tuple[int, str, str]
-"""A member of a digest: incident, service, kind."""
+Member = tuple[int, str, str, str]
+"""A member of a digest: incident, service, kind, level."""
 
 
 class Arrivals:
@@ -80,9 +81,11 @@ class Arrivals:
             return list(self._seen)
 
 
-def _member(digest: Arrival, incident: int, service: str, kind: str) -> Arrival:
+def _member(digest: Arrival, incident: int, service: str, kind: str, level: str) -> Arrival:
     identifier = f"{digest.id}/{incident}/{kind}"
-    return replace(digest, id=identifier, incident=incident, service=service, kind=kind)
+    return replace(
+        digest, id=identifier, incident=incident, service=service, kind=kind, is_warning=level == "degraded"
+    )
 
 
 def from_hook(item: Received) -> Arrival:
@@ -100,6 +103,7 @@ def from_hook(item: Received) -> Arrival:
         peer=delivery["peer"],
         may_repeat=delivery["may_repeat"],
         is_notice_undelivered=any(_UNHEARD in note for note in body["notes"]),
+        is_warning=incident.get("level") == "degraded",
     )
 
 
@@ -134,6 +138,7 @@ def from_mail(item: Received) -> Arrival:
         incident=int(footer[1]) if footer else 0,
         attempt=int(footer[2]) if footer else 0,
         peer=footer[3] if footer else "",
+        is_warning=bracket == "DEGRADED",
         may_repeat=_REPEAT in text,
         is_notice_undelivered=_UNHEARD in text,
     )

@@ -207,8 +207,9 @@ class Judge:
             earlier = first.setdefault(arrival.id, arrival)
             # An incident may worsen more than once; it opens and closes once.
             # The warning that its outage leaves has one alert of its own.
-            is_warning = arrival.kind == "firing" and (arrival.incident, "eased", False) in ids
-            known = ids.setdefault((arrival.incident, arrival.kind, is_warning), arrival.id)
+            has_eased = (arrival.incident, "eased", False) in ids
+            is_left = has_eased and arrival.kind == "firing" and arrival.is_warning
+            known = ids.setdefault((arrival.incident, arrival.kind, is_left), arrival.id)
             if known != arrival.id and arrival.kind != "worsened":
                 yield f"notified under two ids: {about}"
             if earlier is arrival:
@@ -237,7 +238,8 @@ class Judge:
                 yield f"out of order: {about} after what came later"
             if is_repeat:
                 continue
-            if arrival.kind == "firing" and is_open and (latest, number) != ("eased", arrival.incident):
+            is_left = arrival.is_warning and (latest, number) == ("eased", arrival.incident)
+            if arrival.kind == "firing" and is_open and not is_left:
                 yield f"lost: {about} while incident {number} was never resolved"
             if arrival.kind == "resolved" and not is_open and not arrival.is_notice_undelivered:
                 yield f"out of order: {about}, which nobody had been notified of"

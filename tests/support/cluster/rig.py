@@ -115,7 +115,7 @@ class Rig:
         for name in self._names:
             doc = self.cluster.get(name, f"/api/v1/notifications/{digest}", timeout_s=2.0)
             if doc and "told" in doc and doc["stage"] != "pending":
-                return [(one["incident"], one["service"], one["kind"]) for one in doc["told"]]
+                return [(one["incident"], one["service"], one["kind"], one["level"]) for one in doc["told"]]
         return None
 
     def _cluster(self, server: Server) -> Cluster:
