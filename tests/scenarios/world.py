@@ -357,11 +357,11 @@ class World:
             configs = [process.settings.services for process in self.alive.values()]
             names = sorted({one for config in configs for one in fnmatch.filter(config, event.subject)})
         for peer, name in product(event.args or self.script.peers, names):
-            self.seen.pop((peer, name), None)
+            before = self.seen.pop((peer, name), None)
             if event.what in opinions:
                 vote = Vote(opinion=opinions[event.what], text=event.what, since_wall=self.instant().wall)
                 self.seen[peer, name] = vote
-            elif event.args:
+            elif event.args and before and before.opinion is not Opinion.UP:
                 # While others still see a failure, a peer lists its up vote, which says since when it holds.
                 self.seen[peer, name] = Vote(opinion=Opinion.UP, since_wall=self.instant().wall)
 
