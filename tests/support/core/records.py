@@ -20,7 +20,9 @@ from watchtower.core.model import (
     NoticeKind,
     Notification,
     Outcome,
+    Problem,
     ServiceRow,
+    Severity,
     Stage,
     State,
 )
@@ -78,6 +80,13 @@ def incident(**fields: Any) -> Incident:
     return replace(
         Incident(number=1, service="web", level=Level.DOWN, reason="", since_wall=5, opened_wall=10), **fields
     )
+
+
+def problem(number: int = 0, **fields: Any) -> Problem:
+    """The outage with this number, or else the warning. It has failed since 7."""
+    level, severity = (Level.DOWN, Severity.CRITICAL) if number else (Level.DEGRADED, Severity.WARNING)
+    usual = Problem(number=number, level=level, severity=severity, since_wall=7, failed_wall=7)
+    return replace(usual, **fields)
 
 
 def ledger(*items: Notification, closed_wall: float = 0.0, gate: int = COMMAND_VERSION) -> State:

@@ -22,10 +22,10 @@ from support.core.loss_steps import (
     posted,
     routed,
 )
-from support.core.records import incident, item, ledger, record
+from support.core.records import incident, item, ledger, problem, record
 
 from watchtower.core.meanings import PLAIN
-from watchtower.core.model import Level, Opinion, PeerRow, Severity, Verdict
+from watchtower.core.model import Course, Level, Opinion, PeerRow, Severity, Verdict, Vote
 from watchtower.core.quorum_loss.context import with_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import OwnVotes
@@ -286,3 +286,24 @@ def test_a_service_is_not_up_while_the_votes_of_a_large_outage_arrive(votes, ago
     view = listen(step.context.view, book.state, instant(step.boot - ago_s))
     view = listen(view, book.state, instant(step.boot))
     assert replace(step, context=replace(step.context, view=view)).is_resolved("web") is is_up
+
+
+@pytest.mark.parametrize(
+    ("level", "course", "warning"),
+    [
+        (Level.DEGRADED, Course(warning=problem()), "slow"),
+        (Level.PARTIAL, Course(warning=problem()), "slow"),
+        (Level.DEGRADED, Course(warning=problem(), outage=problem(1, well_wall=9)), None),
+    ],
+)
+def test_with_a_majority_a_warning_is_no_failure_once_its_outage_has_ended(level, course, warning) -> None:
+    state = replace(
+        ledger(item()), incidents={1: incident(level=Level.DEGRADED, reason="slow", course=course)}
+    )
+    step = Scene(state=state, held={"web": agreed(level)}, **STABLE).step()
+    assert (step.warning("web"), step.is_failing("web")) == (warning, warning is None)
+
+
+def test_without_a_majority_an_open_warning_does_not_keep_an_outage_open() -> None:
+    state = replace(ledger(item()), incidents={1: incident(level=Level.DEGRADED)})
+    assert Scene(state=state).step(warned={"web": Vote(opinion=Opinion.DEGRADED)}).is_resolved("web")

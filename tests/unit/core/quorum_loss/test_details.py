@@ -9,10 +9,22 @@ from msgspec.structs import replace
 from support.core.builders import WALL, service
 from support.core.lone_peer import WEB, WELL, config
 from support.core.lone_steps import DISK, WARNING, Steps
-from support.core.records import incident, item, ledger, record
+from support.core.loss_steps import Scene
+from support.core.records import facts, incident, item, ledger, problem, record
 
 from watchtower.core.ledger.outbox import incident_key
-from watchtower.core.model import Acknowledgement, Level, Severity, State, Step
+from watchtower.core.model import (
+    Acknowledgement,
+    Course,
+    Level,
+    NoticeKind,
+    Opinion,
+    Severity,
+    Stage,
+    State,
+    Step,
+    Vote,
+)
 from watchtower.core.phrases import EXPIRED, GONE, PAUSED, meaning_of
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.details import described, with_details
@@ -141,3 +153,36 @@ def test_the_rest_of_a_shared_group(subjects: tuple[str, ...], group: str, rest:
 )
 def test_the_thread(state: State, alert: UnconfirmedAlert, earlier: UnconfirmedAlert, thread: str) -> None:
     assert detailed(Steps(state).at(100, "web"), Content.DOWN, alert, earlier).thread == thread
+
+
+def test_the_end_of_an_outage_has_the_warning_that_remains() -> None:
+    step = Steps().at(100, up=frozenset(), warned={"web": Vote(opinion=Opinion.DEGRADED, text="slow")})
+    (web,) = detailed(step, Content.RESOLVED, record()).incidents
+    assert [(one.level, one.reason) for one in web.timeline] == [(Level.DEGRADED, "slow")]
+
+
+HOOKED = item(channel="hook", notice=facts(Level.DEGRADED))
+UNSENT_END = item("end", channel="hook", kind=NoticeKind.RESOLVED, stage=Stage.PENDING)
+
+
+@pytest.mark.parametrize(
+    ("content", "channel", "items", "fields", "warnings", "warned"),
+    [
+        (Content.RESOLVED, "hook", [HOOKED], {}, [1], {1}),
+        (Content.RESOLVED, "hook", [replace(HOOKED, channel="chat")], {}, [1], set()),
+        (Content.RESOLVED, "hook", [replace(HOOKED, notice=facts(outage=1))], {}, [1], set()),
+        (Content.RESOLVED, "hook", [HOOKED, UNSENT_END], {"closed_wall": 60}, [1], set()),
+        (Content.RESOLVED, "hook", [HOOKED], {"course": Course()}, [], set()),
+        (Content.RESOLVED, "chat", [replace(HOOKED, channel="chat")], {}, [], set()),
+        (Content.DOWN, "hook", [HOOKED], {}, [], set()),
+    ],
+)
+def test_a_recovery_for_alertmanagers_receivers_has_the_warnings(
+    *, content, channel, items, fields, warnings, warned
+) -> None:
+    """`warned` has those that still fire on the channel."""
+    known = incident(**{"course": Course(warning=problem())} | fields)
+    step = Scene(state=replace(ledger(*items), incidents={1: known})).step(up=["web"])
+    message = Outgoing(id="x", content=content, channels=(channel,), alerts=(record(),), subjects=("web",))
+    message = with_details(step, message, ())
+    assert ([one.number for one in message.warnings], message.warned) == (warnings, warned)

@@ -126,6 +126,14 @@ def test_only_a_peer_that_saw_the_outage_can_see_its_end(seen_by, count) -> None
     assert len(list(scene.records)) == count
 
 
+def test_any_peer_can_send_an_end_that_the_majority_has_seen() -> None:
+    disputed = incident(evidence=(replace(SEEN_DOWN, peer="c", opinion=Opinion.UP),), closed_wall=60)
+    state = ledger(item(), item("end", kind=NoticeKind.RESOLVED, stage=Stage.PENDING), closed_wall=60)
+    scene = Scene(state=replace(state, incidents={1: disputed}))
+    handover_of(scene).inherit_recovered(scene.step(up=["web"]))
+    assert [alert.subjects for alert in scene.records] == [("web",)]
+
+
 @pytest.mark.parametrize(("position", "count"), [(RETURNING, 1), (STABLE, 0), ({}, 0)])
 def test_crossed_alerts_are_looked_for_until_the_majority_is_stable(position, count) -> None:
     scene = Scene(**position)

@@ -8,22 +8,27 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 from support.core.alerter import Alerter
 from support.core.builders import WALL, down, instant, view
-from support.core.records import facts, in_digest, incident, item, ledger, record
+from support.core.records import facts, in_digest, incident, item, ledger, problem, record
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import (
     Arrival,
+    Course,
     Evidence,
+    Grouped,
     Level,
     NoticeKind,
     Notification,
     Opinion,
     PeerRow,
+    Severity,
     Stage,
     State,
+    Step,
     Vote,
 )
 from watchtower.core.quorum_loss.incidents import DueStep, LedgerAlerts, LocalIncidents, is_outage
@@ -74,10 +79,17 @@ class Peer:
             OwnVotes(),
         )
 
-    def sees(self, boot: float, failing: str = "", *, up: str = "", suspects: str = "") -> list[str]:
+    def sees(
+        self, boot: float, failing: str = "", *, up: str = "", suspects: str = "", warned: str = ""
+    ) -> list[str]:
         """Advance with these votes, each a list of words. Return what is due."""
         votes = dict.fromkeys(failing.split(), down())
-        self.own = OwnVotes(down=votes, up=frozenset(up.split()), suspects=frozenset(suspects.split()))
+        self.own = OwnVotes(
+            down=votes,
+            up=frozenset(up.split()),
+            suspects=frozenset(suspects.split()),
+            warned=dict.fromkeys(warned.split(), Vote(opinion=Opinion.DEGRADED)),
+        )
         self.local.advance(
             Context(self.state, founded().settings, view(started_boot=0), instant(boot)), self.own
         )
@@ -113,6 +125,7 @@ def test_nothing_is_known_before_the_first_step() -> None:
     assert not list(local.due(OwnVotes(down={"web": down()}), {}))
     assert not local.mutes_due_alert(["web"])
     assert not local.is_flapping("web")
+    assert not local.awaits_end("web", of_outage=True)
 
 
 def test_an_incident_opens_at_once_and_lasts_until_the_service_is_seen_up() -> None:
@@ -154,11 +167,12 @@ def test_messages_can_show_an_outage_until_the_next_loss() -> None:
     assert peer.local.outages.latest("web") is None
 
 
-def test_a_flapping_service_stays_open_until_it_has_settled() -> None:
+@pytest.mark.parametrize("between", ["up", "warned"])
+def test_a_flapping_service_stays_open_until_it_has_settled(between: str) -> None:
     peer = Peer()
     for boot in range(0, 20, 2):
         peer.sees(boot, "web")
-        peer.sees(boot + 1, up="web")
+        peer.sees(boot + 1, **{between: "web"})
     assert peer.local.is_flapping("web")
     assert peer.local.opened("web").reason == ""
     peer.sees(999, up="web")
@@ -402,3 +416,57 @@ def test_a_closed_incident_has_unended_alerts_while_their_recovery_waits(
     assert [
         page for _, page, _ in index(PAGE, EXTRA, *in_digest(recovery), closed_wall=50).unended()
     ] == pages
+
+
+def continuing(*items: Notification, **fields: Any) -> Peer:
+    """A peer whose ledger has these notifications, and an incident of web with these fields."""
+    return knowing(replace(ledger(*items or [item()]), incidents={1: incident(**fields)}))
+
+
+WARNED = {
+    "level": Level.DEGRADED,
+    "severity": Severity.WARNING,
+    "timeline": (Step(at_wall=10, level=Level.DEGRADED, reason=""),),
+}
+
+
+def test_an_outage_goes_on_from_its_own_start_and_without_its_course() -> None:
+    peer = continuing(course=Course(outage=problem(1)), is_flapping=True)
+    peer.sees(0)
+    assert peer.local.opened("web") == incident(since_wall=7, is_flapping=False, course=UNSET)
+
+
+def test_an_outage_that_awaits_its_end_is_no_longer_open() -> None:
+    peer = continuing(course=Course(outage=problem(1, well_wall=WALL, ends_wall=WALL + 30)))
+    peer.sees(0)
+    assert (peer.local.is_open("web"), peer.local.awaits_end("web", of_outage=True)) == (False, True)
+
+
+def test_the_alert_of_an_ended_outage_does_not_advance_the_escalation_of_the_next() -> None:
+    earlier = item(notice=facts(outage=1), created_wall=WALL - 500)
+    peer = continuing(earlier, course=Course(warning=problem(), ended=(problem(1),)), **WARNED)
+    assert peer.sees(0, "web") == ["web chat 0"]
+
+
+def test_an_outage_does_not_inherit_the_grouping_of_its_warning() -> None:
+    peer = continuing(grouped=Grouped(since_wall=20, root=9), **WARNED)
+    peer.sees(0, "web")
+    assert (peer.local.opened("web").level, peer.local.opened("web").grouped) == (Level.DOWN, None)
+
+
+@pytest.mark.parametrize(
+    ("levels", "created_wall", "has_taken_over"),
+    [([Level.DEGRADED], 100, False), ([Level.DEGRADED], 101, True), ([Level.DOWN, Level.DEGRADED], 50, True)],
+)
+def test_only_a_later_warning_takes_over_an_unconfirmed_alert(levels, created_wall, has_taken_over) -> None:
+    items = (item(level, notice=facts(level), created_wall=created_wall) for level in levels)
+    assert LedgerAlerts(ledger(*items), set()).has_taken_over("web", record()) is has_taken_over
+
+
+@pytest.mark.parametrize(
+    ("outage", "is_pruned", "sent_wall"), [(UNSET, False, 50), (1, False, 0), (2, False, 50), (1, True, 0)]
+)
+def test_the_latest_alerts_are_those_of_the_warning_and_the_open_outage(outage, is_pruned, sent_wall) -> None:
+    known = {} if is_pruned else {1: incident(course=Course(outage=problem(2), ended=(problem(1),)))}
+    state = replace(ledger(item(notice=facts(outage=outage), created_wall=50)), incidents=known)
+    assert LedgerAlerts(state, set()).sent_wall("web", "chat") == sent_wall
