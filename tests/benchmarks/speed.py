@@ -1,6 +1,6 @@
 """The table of speed targets, each row beside an old release in the same run. Exit code 1 on a miss.
 
-    python -m tests.benchmarks speed [PART...] [--baseline RELEASE | --no-baseline] [--services 10000]
+    python -m tests.benchmarks speed [PART...] [--baseline RELEASE | --no-baseline] [--rounds 1]
 
 A part is a function that takes the `Run` and yields `Row`s (table.py).
 """
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from benchmarks import idle_peers, large_file, outage, probe_costs, quorum_loss, sites, storm
 from benchmarks.figures import machine
-from benchmarks.table import BASELINE, CURRENT, Build, Row, Run
+from benchmarks.table import BASELINE, CURRENT, Build, Row, Run, mean_of
 from compat.release import RELEASES
 
 NO_REGRESSION = 1.03
@@ -53,6 +53,7 @@ def main(arguments: list[str]) -> int:
     releases = [release.name for release in RELEASES]
     parser.add_argument("--baseline", choices=releases, default=BASELINE, help="the release to compare with")
     parser.add_argument("--no-baseline", action="store_true", help="measure only the working tree")
+    parser.add_argument("--rounds", type=int, default=1, help="repeat each part, and print the means")
     parser.add_argument("--services", type=int, default=10_000, help="the size of storms and large files")
     parser.add_argument("--outage", type=int, default=25_000, help="the number of services in an outage")
     parser.add_argument("--interval", type=int, default=30, help="seconds between the probes of a storm")
@@ -62,6 +63,8 @@ def main(arguments: list[str]) -> int:
     options = parser.parse_args(arguments)
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(sorted(unknown))}")
+    if options.rounds < 1:
+        parser.error("--rounds must be at least 1")
     is_missed = False
     folder = tempfile.mkdtemp(prefix="speed-", dir=options.folder)
     with contextlib.ExitStack() as stack:
@@ -73,8 +76,10 @@ def main(arguments: list[str]) -> int:
             compileall.compile_dir(build.code / "watchtower", quiet=1)
         _print(f"| work | {options.baseline} | now | target | |\n|---|---|---|---|---|")
         for part in options.parts or PARTS:
-            for measured in PARTS[part](Run(options, Path(folder), baseline)):
-                row = measured
+            run = Run(options, Path(folder), baseline)
+            earlier = [list(PARTS[part](run)) for _ in range(options.rounds - 1)]
+            for rounds in zip(PARTS[part](run), *earlier, strict=True):
+                row = mean_of(rounds)
                 if row.times and options.baseline != BASELINE:
                     row = replace(row, times=NO_REGRESSION)
                 _print(str(row))

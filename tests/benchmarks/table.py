@@ -5,9 +5,10 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+import statistics
 import tempfile
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -103,3 +104,16 @@ class Row:
             return ""
         number = f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
         return f"{'over ' if isinstance(value, Over) else ''}{number} {self.unit}".strip()
+
+
+def mean_of(rounds: Sequence[Row]) -> Row:
+    """One row for several measurements of the same work."""
+
+    def mean(values: list[float | None]) -> float | None:
+        if None in values:
+            return None
+        value = statistics.fmean(values)
+        return Over(value) if any(isinstance(one, Over) for one in values) else value
+
+    figures = {name: mean([getattr(row, name) for row in rounds]) for name in ("old", "new", "at_most")}
+    return replace(rounds[0], **figures)
