@@ -27,7 +27,7 @@ def test_the_recipe_is_short():
 
 @pytest.mark.full
 def test_from_nothing_to_an_alert(tmp_path, measured):
-    """The upgrades, the good and bad bundles and the reboot that follow must not alert."""
+    """The upgrades, the bundles and the reboot that follow must not report a peer as down."""
     with installed(tmp_path) as site:
         hosts, alerts = site.hosts, site.alerts
         site.shop.status = 503
@@ -45,7 +45,11 @@ def test_from_nothing_to_an_alert(tmp_path, measured):
         _install_bundles(hosts)
         site.shop.status = 200
         wait_for(lambda: "[RECOVERED]" in alerts.read_text(), 90, "the recovery")
-        assert re.findall(r"(?m)^\[(\w+)\]", alerts.read_text()) == ["DOWN", "RECOVERED"]
+        others, cut_off = re.subn(
+            r"\[prod\] MONITORING IS BLIND on peer a: it is cut off", "", alerts.read_text()
+        )
+        assert cut_off in (1, 2), "once for each time that the wrong secret has kept it out for 30 s"
+        assert re.findall(r"(?m)^\[(\w+)\]", others) == ["DOWN", "RECOVERED"]
 
 
 def _upgrade(hosts):
@@ -110,10 +114,16 @@ def _install_bundles(hosts):
     rotate = (
         """sed -i.old -E '/^  secret:/s/: (.*)/: ["${file:watchtower.ping-key}x", "\\1"]/' watchtower.yaml"""
     )
-    hosts.output("a", f"{rotate}; watchtower bundle")
-    assert "Do not go on" in hosts.output("a", f"! {INSTALL}")
-    assert "Do not go on" in hosts.output(OWN, f"! {INSTALLER} --hosts host-a host-b")
-    hosts.output("a", f"mv watchtower.yaml.old watchtower.yaml; watchtower bundle; {INSTALL}")
+    hosts.output("a", f"{rotate}; watchtower bundle --output rotated.bundle")
+    hosts.output("a", "mv watchtower.yaml.old watchtower.yaml; watchtower bundle")
+    hosts.output(OWN, "scp host-a:rotated.bundle .")
+    # Peer a returns before the installer runs, or it would outlast the minute that a restart may take.
+    assert "was ready before. Do not go on" in hosts.output("a", "! sudo watchtower install rotated.bundle")
+    assert "is not ready. Do not go on" in hosts.output("a", "! sudo watchtower install --require-ready")
+    assert "has joined" in hosts.output("a", INSTALL)
+    printed = hosts.output(OWN, f"! {INSTALLER} rotated.bundle --hosts host-a host-b")
+    assert re.search("Do not go on.*Nothing was done on: host-b", printed, re.DOTALL)
+    assert "has joined" in hosts.output("a", INSTALL)
 
     # A file for other peers is not applied to the installed ones; a copy without its secrets is.
     other = "sed s/:8080/:8081/ watchtower.yaml > other.yaml; cp watchtower.yaml /tmp/copy.yaml; cd /"
