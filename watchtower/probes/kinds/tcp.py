@@ -94,7 +94,7 @@ async def probe(target: TcpTarget, tools: Tools, run: ProbeRun) -> Observation:
                 await _leave_mysql(connection)
             return Observation(
                 text=f"connected in {milliseconds(run.elapsed_s())}",
-                facts={"ip": run.ip, **run.times()},
+                facts={"ip": run.ip, **run.times()} if run.conditions else {},
                 kept={"ip": run.ip},
             )
         if target.send is not None:

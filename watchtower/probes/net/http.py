@@ -65,7 +65,6 @@ _ALWAYS: Final[tuple[Option, ...]] = (
     (pycurl.NOSIGNAL, 1),
     (pycurl.PROTOCOLS, pycurl.PROTO_HTTP | pycurl.PROTO_HTTPS),
     (pycurl.NOPROXY, ""),
-    (_SUPPRESS_CONNECT_HEADERS, 1),
     (pycurl.HTTP_CONTENT_DECODING, 0),
     (pycurl.HTTP200ALIASES, ["ICY 200 OK"]),  # Shoutcast's status line
 )
@@ -107,6 +106,7 @@ class HttpRequest:
         "headers",
         "hops",
         "is_own",
+        "is_tls",
         "mark",
         "method",
         "options",
@@ -131,6 +131,7 @@ class HttpRequest:
         self.target = target
         self.roots = roots
         self.url = url
+        self.is_tls = url.scheme == "https"
         self.mark = mark
         """The `?` of an empty query, which yarl drops."""
         self.hops: tuple[URL, ...] = ()
@@ -200,11 +201,6 @@ class HttpRequest:
     def port(self) -> int:
         """The port of the URL."""
         return self.url.port or 0
-
-    @property
-    def is_tls(self) -> bool:
-        """Whether the scheme is https."""
-        return self.url.scheme == "https"
 
     @property
     def ca_file(self) -> str:
@@ -397,7 +393,9 @@ def _connection_options(request: HttpRequest) -> list[Option]:
     target = request.target
     options: list[Option] = [(pycurl.PROXY, target.proxy.reveal() if target.proxy is not None else "")]
     host, port = request.endpoint
-    if target.proxy is None and (host, port) != (request.host, request.port):
+    if target.proxy is not None:
+        options.append((_SUPPRESS_CONNECT_HEADERS, 1))
+    elif (host, port) != (request.host, request.port):
         options.append((pycurl.CONNECT_TO, [f"::{format_address((host, port))}"]))
     is_fresh = int(target.connection == "fresh")
     return [*options, (pycurl.FORBID_REUSE, is_fresh), (pycurl.FRESH_CONNECT, is_fresh)]
