@@ -103,7 +103,8 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
     def about(self, service: str) -> str:
         """The subject if that begins with the service, or else its line in a list."""
         lines = (self.subject, *(line for line in self.text.splitlines() if line.startswith("- ")))
-        begins = re.compile(rf"(\] |^- |alerts?: |pod=){re.escape(service)}(?![\w-])")
+        name = f"(?i:{_OWN.pattern})" if service == OWN else rf"{re.escape(service)}(?![\w-])"
+        begins = re.compile(rf"(\] |^- |alerts?: |pod=){name}")
         return next(filter(begins.search, lines), self.subject if not self.is_summary else "")
 
     def calls_flapping(self, service: str) -> bool:

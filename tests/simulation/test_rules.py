@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 from simulation import outcome, plans
 from simulation.history import History, Spell
-from simulation.receivers import Claim, Delivery, claim_of
+from simulation.receivers import OWN, Claim, Delivery, claim_of
 from simulation.rules.facts import Facts
 from simulation.rules.noise import BUDGET_PER_PEER, Noise
 
@@ -194,6 +194,21 @@ def test_a_reminder_is_no_noise(honest: History) -> None:
 )
 def test_what_a_message_claims(honest: History, subject: str, text: str, claim: Claim) -> None:
     assert claim_of(replace(honest.deliveries[0], subject=subject, text=text), "web") is claim
+
+
+@pytest.mark.parametrize(
+    ("line", "claim", "is_flapping"),
+    [
+        ("- the cluster DEGRADED (cannot judge 1 service: web)", Claim.WARNING, False),
+        ("- peer a DOWN (no answer in time), keeps failing", Claim.OUTAGE, True),
+    ],
+)
+def test_what_a_digest_says_about_the_monitoring(
+    honest: History, line: str, claim: Claim, is_flapping: bool
+) -> None:
+    digest = replace(honest.deliveries[0], subject="[DIGEST] 2 alerts: db DOWN and 1 more", text=line)
+    assert claim_of(digest, OWN) is claim
+    assert digest.calls_flapping(OWN) is is_flapping
 
 
 def test_the_rules_need_nothing_of_the_ledger(honest: History) -> None:
