@@ -17,6 +17,8 @@ INSTALL = "sudo watchtower install prod.bundle"
 INSTALLER = "watchtower/deploy/install.sh watchtower_ha-*.whl"
 RUNBOOK = "operations/replace-a-host.md"
 RESTARTS = "operations/restarts.md"
+CUT_OFF = "[prod] MONITORING IS BLIND on peer a: it is cut off"
+ALL_CLEAR = "[RECOVERED] Monitoring has a majority again"
 
 
 def test_the_recipe_is_short():
@@ -44,11 +46,12 @@ def test_from_nothing_to_an_alert(tmp_path, measured):
         _use_a_checkout(hosts)
         _install_bundles(hosts)
         site.shop.status = 200
-        wait_for(lambda: "[RECOVERED]" in alerts.read_text(), 90, "the recovery")
-        others, cut_off = re.subn(
-            r"\[prod\] MONITORING IS BLIND on peer a: it is cut off", "", alerts.read_text()
-        )
-        assert cut_off in (1, 2), "once for each time that the wrong secret has kept it out for 30 s"
+        (shop,) = re.findall(r"(?m)^\[DOWN\] (\S+)", alerts.read_text())
+        wait_for(lambda: f"[RECOVERED] {shop} " in alerts.read_text(), 90, "the recovery")
+        wait_for(lambda: ALL_CLEAR in alerts.read_text().rpartition(CUT_OFF)[2], 120, "the all-clear")
+        text = alerts.read_text()
+        assert text.count(CUT_OFF) in (1, 2), "once for each time that a wrong secret keeps it out for 30 s"
+        others = text.replace(CUT_OFF, "").replace(ALL_CLEAR, "")
         assert re.findall(r"(?m)^\[(\w+)\]", others) == ["DOWN", "RECOVERED"]
 
 
