@@ -358,8 +358,5 @@ def own_trouble(facts: Facts) -> Seconds:
     errors = [error for channel in channels for error in facts.permanent_errors(channel)]
     crashing = [(at, at) for peer in facts.peers for at in facts.starts(peer)[CRASH_LOOP_STARTS - 1 :]]
     seconds = troubled(facts, channels) | facts.during(errors, MILD_S) | facts.during(crashing, CRASH_LOOP_S)
-    return (
-        seconds
-        | facts.during(facts.spans("experiment"), facts.end)
-        | facts.called_flapping(OWN, is_warning=True)
-    )
+    flapping = facts.called_flapping(OWN, is_warning=True) & facts.longer(seconds, FLAPPING_WAIT_MAX_S)
+    return seconds | facts.during(facts.spans("experiment"), facts.end) | flapping

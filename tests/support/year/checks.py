@@ -113,7 +113,8 @@ def check_no_fault(hosts: Hosts, lost_tokens: frozenset[str]) -> None:
     assert not hosts.shop.broken, f"a fault is left in {hosts.shop.broken}"
     for peer in hosts.names:
         warnings = [one["reason"] for one in incidents(hosts, peer, "state=open&service=cluster")]
-        assert all(one.startswith("disabled for lack of a secret") for one in warnings), warnings
+        reasons = [reason for one in warnings for reason in one.split("; ")]
+        assert all(one.startswith("disabled for lack of a secret") for one in reasons), warnings
         named = set(re.findall(r"http\.tokens\.(\w+)", " ".join(warnings)))
         assert named <= lost_tokens, f"{peer} warns of {warnings}"
         assert named or not lost_tokens, f"{peer} does not warn of {sorted(lost_tokens)}"
