@@ -19,7 +19,7 @@ from pathlib import Path
 
 from benchmarks import idle_peers, large_file, outage, probe_costs, quorum_loss, sites, storm
 from benchmarks.figures import machine
-from benchmarks.table import BASELINE, CURRENT, Build, Row, Run, mean_of
+from benchmarks.table import BASELINE, CURRENT, Build, Row, Run, mean_of, numbered
 from compat.release import RELEASES
 
 NO_REGRESSION = 1.03
@@ -77,9 +77,9 @@ def main(arguments: list[str]) -> int:
         _print(f"| work | {options.baseline} | now | target | |\n|---|---|---|---|---|")
         for part in options.parts or PARTS:
             run = Run(options, Path(folder), baseline)
-            earlier = [list(PARTS[part](run)) for _ in range(options.rounds - 1)]
-            for rounds in zip(PARTS[part](run), *earlier, strict=True):
-                row = mean_of(rounds)
+            earlier = [dict(numbered(PARTS[part](run))) for _ in range(options.rounds - 1)]
+            for key, last in numbered(PARTS[part](run)):
+                row = mean_of([last, *(rows[key] for rows in earlier if key in rows)])
                 if row.times and options.baseline != BASELINE:
                     row = replace(row, times=NO_REGRESSION)
                 _print(str(row))

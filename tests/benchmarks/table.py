@@ -7,7 +7,8 @@ import contextlib
 import os
 import statistics
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
@@ -104,6 +105,14 @@ class Row:
             return ""
         number = f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
         return f"{'over ' if isinstance(value, Over) else ''}{number} {self.unit}".strip()
+
+
+def numbered(rows: Iterable[Row]) -> Iterator[tuple[tuple[str, int], Row]]:
+    """Each row with a key that finds it in another round: labels repeat, and a round may lack a row."""
+    seen = Counter[str]()
+    for row in rows:
+        seen[row.work] += 1
+        yield (row.work, seen[row.work]), row
 
 
 def mean_of(rounds: Sequence[Row]) -> Row:
