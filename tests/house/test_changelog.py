@@ -18,7 +18,9 @@ PARTS = ("Upgrading", "Changed", "Added", "Fixed")
 SECTIONS = text_of(ROOT / "CHANGELOG.md").split("\n## ")[1:]
 """Newest first."""
 RULES_SINCE = Version("0.2.0")
-HEADING = re.compile(r"(?P<version>\S+) \((?P<date>\d{4}-\d\d-\d\d)(?:, commit (?P<commit>[0-9a-f]{8}))?\)")
+HEADING = re.compile(
+    r"(?P<version>\S+) \((?:not yet released|(?P<date>\d{4}-\d\d-\d\d)(?:, commit (?P<commit>[0-9a-f]{8}))?)\)"
+)
 EARLY_RECORDING = "7b61475"
 """A commit of 0.11.0 before its last."""
 
@@ -58,7 +60,9 @@ def test_a_release_raises_the_number_and_the_command_version_at_most_once() -> N
 
 
 def test_releases_are_dated_newest_first() -> None:
-    dates = [date.fromisoformat(heading_of(section)["date"]) for section in SECTIONS]
+    """Only the newest section may lack its date."""
+    released = SECTIONS if heading_of(SECTIONS[0])["date"] else SECTIONS[1:]
+    dates = [date.fromisoformat(heading_of(section)["date"]) for section in released]
     assert dates == sorted(dates, reverse=True)
 
 

@@ -65,7 +65,7 @@ OF_THE_PROBE: Final = "probe"
 """The condition that stands for the warnings that a kind of probe gives by itself."""
 DOWN_FOR_SOME: Final = "down"
 """The condition of a warning that stands for a minority of peers which see the service down."""
-COMMAND_VERSION: Final = 23
+COMMAND_VERSION: Final = 24
 
 
 class Instant(Struct, frozen=True, kw_only=True):
