@@ -19,7 +19,8 @@ SECTIONS = text_of(ROOT / "CHANGELOG.md").split("\n## ")[1:]
 """Newest first."""
 RULES_SINCE = Version("0.2.0")
 HEADING = re.compile(
-    r"(?P<version>\S+) \((?:not yet released|(?P<date>\d{4}-\d\d-\d\d)(?:, commit (?P<commit>[0-9a-f]{8}))?)\)"
+    r"(?P<version>\S+) \((?:not yet released|"
+    r"(?P<date>\d{4}-\d\d-\d\d)(?:, commit (?P<commit>[0-9a-f]{8}))?)\)"
 )
 EARLY_RECORDING = "7b61475"
 """A commit of 0.11.0 before its last."""

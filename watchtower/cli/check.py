@@ -15,8 +15,10 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 import click
+from msgspec import to_builtins
 
 from watchtower.cli import lint
+from watchtower.cli.changed_meanings import RELEASE, ChangedMeaning, changed_meanings
 from watchtower.cli.options import (
     FILE,
     config_option,
@@ -69,11 +71,13 @@ def check(
 ) -> None:
     """Validate the configuration file. Shows how soon a failure of each service is detected.
 
-    Reads only the file. Lists every error with its line. Exits with 0 if the file is valid, else with 1.
+    Reads only the file. Lists every error with its line, and what this release reads differently than the
+    previous one. Exits with 0 if the file is valid, else with 1.
     """
     config_path = _named_file(file, config_path)
+    host_file = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False)
     try:
-        settings = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False).validate(None)
+        settings = host_file.validate(None)
         if stored_number(config_path, settings):
             note_only_file(config_path, settings, "`watchtower apply --dry-run FILE` compares the two")
         settings = lint.with_storage_warnings(config_path, settings)
@@ -83,9 +87,11 @@ def check(
         ):
             _print_masked(config_path, len(error.problems), as_json=as_json)
             raise click.exceptions.Exit(1 if connect or send else 0) from None
+        changed = _changed_despite_errors(host_file)
         if not as_json:
+            _print_changed(changed)
             raise
-        print_json({"ok": False, "problems": str(error)})
+        print_json({"ok": False, "problems": str(error), "changed": to_builtins(changed)})
         raise click.exceptions.Exit(1) from None
     outcomes = []
     if connect or send:
@@ -95,9 +101,11 @@ def check(
     is_ok = all(outcome.ok is not False for outcome in outcomes)
     loads = estimate.loads(settings)
     warnings = lint.host_warnings(settings, loads) + lint.warnings(settings)
+    changed = changed_meanings(settings)
     if as_json:
         tests = [{"what": one.what, "ok": one.ok, "text": one.text} for one in outcomes]
-        print_json({"ok": is_ok, **_document(settings, loads), "warnings": warnings, "findings": tests})
+        notes = {"warnings": warnings, "changed": to_builtins(changed), "findings": tests}
+        print_json({"ok": is_ok, **_document(settings, loads), **notes})
     else:
         click.echo(
             f"{config_path}: valid. Cluster {settings.cluster.name}, configuration {settings.config_hash}."
@@ -111,6 +119,7 @@ def check(
         _print_services(settings, loads)
         for warning in warnings:
             click.echo(f"Warning: {warning}")
+        _print_changed(changed)
         if outcomes:
             rows: list[Row] = [(one.what, _RESULTS[one.ok], one.text) for one in outcomes]
             print_table("Tests from this machine", ("test", "result", "detail"), rows)
@@ -123,6 +132,21 @@ def _named_file(file: Path | None, config_path: Path) -> Path:
     return file or config_path
 
 
+def _changed_despite_errors(host_file: HostFile) -> list[ChangedMeaning]:
+    """One run shows every step of an upgrade, also if some of them are errors in a new text."""
+    try:
+        return changed_meanings(host_file.validate(None, is_in_force=True))
+    except ConfigError:
+        return []
+
+
+def _print_changed(changed: list[ChangedMeaning]) -> None:
+    if changed:
+        click.echo(f"Changed in {RELEASE}. If the file is older, see Upgrading in the changelog:")
+    for one in changed:
+        click.echo(f"  {one.step}: {', '.join(one.keys)}\n    {one.text}")
+
+
 def _print_masked(path: Path, count: int, *, as_json: bool) -> None:
     """Print the result for a file with placeholders, such as the output of `config show`."""
     warning = (
@@ -130,7 +154,7 @@ def _print_masked(path: Path, count: int, *, as_json: bool) -> None:
         f"nothing can be tested with it. `watchtower apply --dry-run {path}` checks it with the secrets."
     )
     if as_json:
-        print_json({"ok": True, "warnings": [warning], "findings": []})
+        print_json({"ok": True, "warnings": [warning], "changed": [], "findings": []})
     else:
         click.echo(f"{path}: valid for `watchtower apply`.\nWarning: {warning}")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from functools import partial
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
@@ -77,6 +78,7 @@ from watchtower.core.settings import (
 )
 from watchtower.core.targets import Keys, PeerTarget
 from watchtower.core.values import HEADER_VALUE, line, one_of, read_header_name, read_name
+from watchtower.outbound.proxies import is_loopback
 from watchtower.probes.kinds.heartbeat import read_times
 
 MAY_BE_EMPTY: Final = (
@@ -278,20 +280,28 @@ _WINDOW: Final = Section(
 
 _TOKEN: Final = Section(Token, build=partial(Token, name=""))
 
+
+def _http(listen: tuple[str, int] | None = None, **fields: Any) -> HttpSettings:
+    http = HttpSettings(has_listen=listen is not None, **fields)
+    host, port = listen or (http.listen_host, http.listen_port)
+    has_local_read = http.anonymous_read is None and not http.tokens and not http.groups
+    return replace(http, listen_host=host, listen_port=port, has_local_read=has_local_read)
+
+
 HTTP: Final = Section(
     HttpSettings,
     Key(
         Value(parse_listen, "host:port or :port"),
         'address to listen on; `"[::]:8080"` is every address of IPv6 and IPv4',
         name="listen",
-        default="0.0.0.0:8080",
+        unset="`0.0.0.0:8080`; if all peers are on loopback, this peer's `http` address",
     ),
     Key(
         MapOf(_TOKEN, 50, noun="token", check_name=read_name, build=_sorted_by_name),
         "named bearer tokens",
         name="tokens",
     ),
-    build=lambda listen, **fields: HttpSettings(listen_host=listen[0], listen_port=listen[1], **fields),
+    build=_http,
     reserved=("tls", "public"),
 )
 
@@ -483,6 +493,7 @@ def build_settings(
             if name in components or part != Part(name=name, is_service=True, needs=needs[name])
         },
         "cluster": cluster,
+        "http": _on_loopback(values["http"], cluster, me) if "cluster" in values else values["http"],
         "services": services | peer_services(cluster),
         "rotations": {
             name: replace(one, timezone=one.timezone or timezone) for name, one in values["rotations"].items()
@@ -508,6 +519,14 @@ def build_settings(
     )
     settings = with_switches(settings)
     return _with_primary_channel(settings) if "cluster" in values else settings
+
+
+def _on_loopback(http: HttpSettings, cluster: ClusterSettings, me: str) -> HttpSettings:
+    """Peers that have only loopback addresses listen on those, unless the file names another."""
+    urls = {peer.name: urlsplit(peer.http_url) for peer in cluster.peers}
+    if http.has_listen or me not in urls or not all(is_loopback(url.hostname or "") for url in urls.values()):
+        return http
+    return replace(http, listen_host=urls[me].hostname or "", listen_port=urls[me].port or http.listen_port)
 
 
 def _with_primary_channel(settings: Settings) -> Settings:

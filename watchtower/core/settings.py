@@ -227,8 +227,10 @@ class Token(Struct, frozen=True, kw_only=True):
 class HttpSettings(Struct, frozen=True, kw_only=True):
     """How this peer answers over HTTP."""
 
-    listen_host: str = "0.0.0.0"  # noqa: S104 - the documented default: any peer answers anybody's reads
+    listen_host: str = "0.0.0.0"  # noqa: S104 - the documented default: the other peers must reach it
     listen_port: int = 8080
+    has_listen: bool = True
+    """False if the file leaves the address to the default, which depends on `cluster.peers`."""
     base_path: Annotated[
         str,
         Key(Value(read_base_path, "path"), "path below which a proxy serves this peer, as in `/watchtower`"),
@@ -242,7 +244,20 @@ class HttpSettings(Struct, frozen=True, kw_only=True):
             "default: without it forms on the pages are refused",
         ),
     ] = ""
-    anonymous_read: Annotated[bool, Key(FLAG, "whether reading is allowed without a token")] = True
+    anonymous_read: Annotated[
+        bool | None,
+        Key(
+            FLAG,
+            "what can be read [without a token](http.md#authentication-and-scopes). `true`: everything; "
+            "`false`: not even the status URL",
+            unset="the code of the status URL",
+        ),
+    ] = None
+    has_local_read: bool = False
+    """Whether the peer's own machine reads without a token, because the file offers no way to log in.
+
+    It follows from the text, so that a token that is revoked or cannot be read opens nothing.
+    """
     tokens: tuple[Token, ...] = ()
     ping_key: Annotated[
         Secret | None,
