@@ -381,17 +381,18 @@ def _settings(
         chaos.pop(fault.path[1], None)
     secret = settings.cluster.secrets[0].reveal() if settings.cluster.secrets else ""
     insertions = (*expansion.files.values(), *_secret_variables(tree, expansion))
-    with_references = {at[1] for at, _ in expansion.values if at[0] == "services"}
+    with_references = {str(at[1]) for at, _ in expansion.values if at[0] == "services"}
+
+    def hiding(services: dict[str, Service]) -> dict[str, Service]:
+        names = with_references.intersection(services)
+        return services | {name: _hide_variables(services[name], tree) for name in names}
+
     return replace(
         settings,
         http=tolerated.without_placeholders(settings.http),
         chaos=chaos,
-        services=settings.services
-        | {
-            name: _hide_variables(one, tree)
-            for name, one in settings.services.items()
-            if name in with_references
-        },
+        services=hiding(settings.services),
+        paused_services=hiding(settings.paused_services),
         file_hash=fingerprint(written),
         section_hashes=section_hashes(written, secret, without=HOST_KEYS) if secret else {},
         insertions=tuple(sorted(insertions, key=lambda one: one.key)),

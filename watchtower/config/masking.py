@@ -1,7 +1,8 @@
 """The error report: each problem with its position, source line and fix, and with secrets masked.
 
-A value is shown only if its key is declared and not secret; user info and queries of URLs never are. `${...}`
-is shown as written. Of a line that is not valid YAML, only the words of the format, short numbers and
+A value is shown only if its key is declared and not secret; user info, queries and what looks like a token
+in the path of a URL never are. `${...}` is shown as written.
+Of a line that is not valid YAML, only the words of the format, short numbers and
 variables are shown.
 """
 
@@ -22,7 +23,7 @@ from watchtower.config.document import Parse, Problem, Scalar, Sequence, Span, T
 from watchtower.config.schema import FILE
 from watchtower.config.services import import_kind
 from watchtower.config.sources import REVISION, Source, normalized
-from watchtower.core.formatting import invisible, plural
+from watchtower.core.formatting import invisible, looks_like_token, plural
 from watchtower.core.keys import JsonSchema, KeyPath
 from watchtower.errors import ConfigError
 from watchtower.probes import kinds
@@ -36,6 +37,8 @@ _HARMLESS: Final = re.compile(r"[\d.]{1,6}(?:ms|s|m|h|d|w|%)?|true|false|on|off|
 _REFERENCE: Final = re.compile(r"\$\{(?:file:[^{}]*|[A-Za-z0-9_]*)\}")
 _URL: Final = re.compile(r"(?:[A-Za-z][\w+.-]*://)(?P<user>.*@)?[^?#]*(?P<query>[?#].*)?", re.DOTALL)
 """This is greedy on purpose: anything before the last @ may be a password with special characters."""
+_PATH: Final = re.compile(r"://[^/?#\s]*(?P<path>[^?#\s'\"]*)")
+_SEGMENT: Final = re.compile("[^/]+")
 _QUERY_MARK: Final = re.compile("[?#]")
 _AT_IN_OPTION: Final = re.compile(r"(?:\[[^\]@?#]*\]|:(?=\d+[,/]|\$\{)|[^:@\[?#])*[?#][^=@]*=")
 """Hosts, ports and a path without a login, then the name of an option."""
@@ -154,6 +157,15 @@ def mask_value(path: KeyPath, value: str) -> str:
     return _apply_masks(value, [Mask(low, high, HIDDEN) for low, high in secret_ranges(path, value)])
 
 
+def shown_value(path: KeyPath, value: str) -> str:
+    """Like `mask_value`, and without what looks like a token in the path of a URL.
+
+    That is a guess, so it is only for display. A backup that left out every such path would lose services.
+    """
+    masked = mask_value(path, value)
+    return _apply_masks(masked, [Mask(low, high, HIDDEN) for low, high in _path_tokens(masked)])
+
+
 def report(files: list[Source], problems: list[Problem]) -> str:
     """The whole text of a ConfigError for a configuration in `files`, of which the first is the main one."""
     ordered = sorted(problems, key=lambda problem: (problem.file, problem.line, problem.column))
@@ -266,7 +278,7 @@ class Masks:
             return
         start, end = span.column - 1, span.end_column - 1
         raw = self._lines[span.line - 1][start:end]
-        hidden = _credentials(raw) if is_public else [(len(_scheme(raw)), len(raw))]
+        hidden = [*_credentials(raw), *_path_tokens(raw)] if is_public else [(len(_scheme(raw)), len(raw))]
         masks = self._by_line.setdefault(span.line, [])
         masks += [Mask(start + low, start + high, HIDDEN) for low, high in _around_references(raw, hidden)]
 
@@ -352,6 +364,15 @@ def _credentials(text: str, *, as_before: bool = False) -> list[tuple[int, int]]
     return [(low, high) for low, high in ranges if high > low]
 
 
+def _path_tokens(text: str) -> list[tuple[int, int]]:
+    """The ranges of the segments that look like a token, in the paths of URLs. `${VAR}` is not covered."""
+    written = _REFERENCE.sub(lambda match: "-" * len(match[0]), text)
+    segments = (
+        one for url in _PATH.finditer(written) for one in _SEGMENT.finditer(written, *url.span("path"))
+    )
+    return _around_references(text, [one.span() for one in segments if looks_like_token(one[0])])
+
+
 def _around_references(text: str, ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
     """The ranges without the `${VAR}` in them. The default in `${VAR:-default}` remains covered."""
     kept = [match.span() for match in _REFERENCE.finditer(text)]
@@ -369,9 +390,9 @@ def _around_references(text: str, ranges: list[tuple[int, int]]) -> list[tuple[i
 
 
 def mask_url(text: str) -> str:
-    """Any text with the user info and query values of its URLs hidden; `${VAR}` stays."""
-    hidden = sorted(_around_references(text, _credentials(text)))
-    return _apply_masks(text, [Mask(low, high, HIDDEN) for low, high in hidden])
+    """Any text without the user info, queries and path tokens of its URLs; `${VAR}` stays."""
+    hidden = (*_around_references(text, _credentials(text)), *_path_tokens(text))
+    return _apply_masks(text, _merged([Mask(low, high, HIDDEN) for low, high in hidden]))
 
 
 def _unparsed_line_masks(line: str) -> list[Mask]:

@@ -106,10 +106,18 @@ def without_secrets(address: str, hidden: Iterable[str]) -> str:
     parts = {part for value in hidden for part in re.split("[/?#;]", unquote(value)) if part}
 
     def shown(segment: str) -> str:
-        text = unquote(segment)
-        return HIDDEN if _TOKEN.search(text) or any(part in text for part in parts) else segment
+        return (
+            HIDDEN
+            if looks_like_token(segment) or any(part in unquote(segment) for part in parts)
+            else segment
+        )
 
     return address.removesuffix(path) + "/".join(map(shown, path.partition(";")[0].split("/")))
+
+
+def looks_like_token(segment: str) -> bool:
+    """Whether a segment of a URL's path may be a secret."""
+    return _TOKEN.search(unquote(segment)) is not None
 
 
 def _visible(character: str) -> str:

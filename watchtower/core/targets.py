@@ -99,21 +99,23 @@ class Target:
         return getattr(self, "host", "") or urlsplit(getattr(self, "url", "")).hostname or ""
 
     def instance(self) -> str:
-        """The address shown on pages and in metrics: without credentials, query and fragment."""
+        """The address shown on pages and in metrics: without credentials, query, and secrets in its path."""
         if url := getattr(self, "url", ""):
             try:
                 parts = urlsplit(url)
             except ValueError:
                 return ""
-            return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
+            return self._masked(f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}")
         host, port = self.endpoint() or ("", 0)
         return endpoint_text(host, port)
 
     def public_address(self) -> str:
-        """The address for messages, which third parties carry: without possible secrets in its path."""
+        """The address for messages, which third parties carry. It is masked for every kind."""
         address = self.instance()
-        hidden = (value.reveal() for value in getattr(self, "hidden", ()))
-        return "" if address == ":0" else without_secrets(address, hidden)
+        return "" if address == ":0" else self._masked(address)
+
+    def _masked(self, address: str) -> str:
+        return without_secrets(address, (value.reveal() for value in getattr(self, "hidden", ())))
 
     def aws_record(self) -> str:
         """`name` or `name type` of the Route 53 records that the alerter reads for this target, if any."""

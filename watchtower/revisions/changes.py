@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from watchtower.config.access import parse_short_sections
 from watchtower.config.document import Parse, as_content, as_keys, parse
-from watchtower.config.masking import mask_value, parsed
+from watchtower.config.masking import parsed, shown_value
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.rewriting import comments
 from watchtower.config.sources import LOCAL_KEYS, is_local
@@ -184,6 +184,6 @@ def _shown(path: KeyPath, value: Any) -> str:
     elif isinstance(value, list):
         text = f"[{', '.join(_shown((*path, index), one) for index, one in enumerate(value))}]"
     else:
-        text = "(unset)" if value is None else mask_value(path, value)
+        text = "(unset)" if value is None else shown_value(path, value)
         text = redact(text if text.isprintable() else repr(text)[1:-1])
     return text
