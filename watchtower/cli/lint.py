@@ -380,9 +380,9 @@ def _http_access(settings: Settings) -> Iterator[str]:
     if http.anonymous_read and http.listen_host in _WILDCARD_ADDRESSES:
         yield (
             f"the pages and the API on port {http.listen_port} can be read without a token: "
-            "set `http.anonymous_read: false`, or `http.listen` to an address of your own network."
+            "remove `http.anonymous_read`, or set `http.listen` to an address of your own network."
         )
-    if not http.anonymous_read and not http.tokens and not http.groups:
+    if http.anonymous_read is False and not http.tokens and not http.groups:
         yield "the pages cannot be read: `http.anonymous_read` is false, and `http.tokens` names no token."
     if http.user_header and not http.trusted_proxies:
         yield "`http.user_header` does nothing without `http.trusted_proxies`."

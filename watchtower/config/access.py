@@ -48,7 +48,8 @@ def load_access(
         content = file_content(tree, faults)
         values, me = FILE.read(content, (), []), own_name(content, None, faults, is_peer=False)
         if values is not None and not (sources.problems or expansion.problems or faults.problems):
-            return replace(build_settings(values, me, ""), http=without_placeholders(values["http"]))
+            settings = build_settings(values, me, "")
+            return replace(settings, http=without_placeholders(settings.http))
     return load(path, peer=None, environ=environ, is_peer=False, revision=revision, is_in_force=True)
 
 
@@ -82,9 +83,12 @@ def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> 
         and content.keys() <= FILE.keys.keys()
     )
     tokens = sorted(_mapping(http.get("tokens")).items())
+    anonymous_read = None
+    if "anonymous_read" in http:
+        anonymous_read = read("anonymous_read", http["anonymous_read"]).anonymous_read
     return AccessRules(
         tokens=tuple(token for name, one in tokens for token in read("tokens", {name: one}).tokens),
-        anonymous_read=is_clear and read("anonymous_read", http.get("anonymous_read", "true")).anonymous_read,
+        anonymous_read=is_clear and anonymous_read,
         ping_key=read("ping_key", http.get("ping_key", "")).ping_key,
         trusted_proxies=read("trusted_proxies", http.get("trusted_proxies", [])).trusted_proxies,
         user_header=read("user_header", http.get("user_header", "")).user_header,

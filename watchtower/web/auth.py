@@ -27,6 +27,7 @@ from watchtower.core.model import AUTHOR_MAX
 from watchtower.core.rules.access import HOST_TOKEN_PREFIX, HostToken, Knowledge
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings, Token
+from watchtower.web.local_reader import LocalReader
 
 ALERTMANAGER_PATH: Final = "/api/v2/"
 COOKIE: Final = "watchtower_session"
@@ -41,6 +42,10 @@ _RULES_STEP_S: Final = 0.02
 _COOKIE_MAX: Final = 512
 _READS: Final = ("GET", "HEAD")
 _PORTS: Final = {"http": 80, "https": 443}
+READING_NEEDS_TOKEN: Final = (
+    "reading needs a token: send 'Authorization: Bearer <token>' or log in at /login. "  # noqa: S105 - the text of a refusal
+    "An admin adds one of scope read under http.tokens"
+)
 FOREIGN_PAGE: Final = (
     "the request's origin is neither http.public_url nor the URL of a peer: "
     "behind a proxy, set http.public_url to the address that browsers show"
@@ -97,6 +102,7 @@ class Access:
         http = settings.http
         self._configured = http.tokens
         self._anonymous_read = http.anonymous_read
+        self._local_reader = LocalReader(settings) if http.has_local_read else None
         self._ping_key = http.ping_key.reveal() if http.ping_key else ""
         self._https = http.public_url.startswith("https://")
         self._cookie_path = http.base_path.rstrip("/") or "/"
@@ -167,9 +173,7 @@ class Access:
             )
             raise Denied(403, lacking)
         if scope is Scope.READ:
-            raise Denied(
-                401, "reading needs a token: send 'Authorization: Bearer <token>' or log in at /login"
-            )
+            raise Denied(401, READING_NEEDS_TOKEN)
         if caller is not None:
             raise Denied(403, f"this needs a token of scope {scope.name.lower()}; yours has a lower scope")
         raise Denied(
@@ -177,6 +181,10 @@ class Access:
             f"this needs a token of scope {scope.name.lower()} (http.tokens in the config): "
             "send 'Authorization: Bearer <token>'",
         )
+
+    def allows_status_code(self, request: web.Request) -> bool:
+        """Whether the status URL answers this request although it may not read. A wrong token gets 401."""
+        return self._anonymous_read is not False and _bearer(request) is None
 
     def caller_with(self, request: web.Request, scope: Scope) -> str:
         """Like `admit`, but return "" for a caller without `scope`."""
@@ -258,7 +266,8 @@ class Access:
         response.del_cookie(COOKIE, path=self._cookie_path, httponly=True, samesite="Strict")
 
     def _anonymous_scope(self, request: web.Request) -> int:
-        return Scope.READ if self._anonymous_read and _bearer(request) is None else 0
+        is_open = self._anonymous_read or (self._local_reader and self._local_reader.has_sent(request))
+        return Scope.READ if is_open and _bearer(request) is None else 0
 
     def _from_proxy(self, request: web.Request, header: str) -> str:
         """A header from a trusted proxy. A repeated header is ignored, since one copy is the client's."""

@@ -190,7 +190,7 @@ class WebServer:
             Route53Checks(snapshot),
             self._heartbeats,
             StatusApi(status),
-            HealthApi(snapshot),
+            HealthApi(snapshot, self._access),
             ServicesApi(snapshot, control, history),
             BuiltinApi(snapshot, control),
             RiskApi(snapshot, control),
@@ -361,7 +361,8 @@ class WebServer:
         elif self._is_public(request):
             await self._access.settle(needs_ledger=False)
         request[PERSON] = self._access.person(request)
-        request[CALLER] = self._access.admit(request, route.scope) if route.scope else ""
+        is_open = route.path == HEALTH_PATH and self._access.allows_status_code(request)
+        request[CALLER] = self._access.admit(request, route.scope) if route.scope and not is_open else ""
 
     async def _call(self, route: Route, request: web.Request) -> web.StreamResponse:
         with self._listener.busy(request):
@@ -453,7 +454,7 @@ class WebServer:
 
     async def _refusal(self, request: web.Request, denied: Denied) -> web.Response:
         if denied.is_undecided and request.path == self._base_path + HEALTH_PATH:
-            return unknown_health(request, denied.detail)
+            return unknown_health(request, denied.detail, self._access)
         headers = {"WWW-Authenticate": 'Bearer realm="watchtower"'} if denied.status == 401 else {}
         code = {401: "token needed", 403: "not allowed", 503: "not ready"}[denied.status]
         form = None if self._is_public(request) else await self._login.denied(request, denied)

@@ -176,7 +176,7 @@ class Cluster:
             f"cluster:\n  name: test\n  secret: ${{file:{self.folder}/secret}}\n  peers:\n{peers}\n"
             f"  {self._cluster_extra}\n"
             f"notify:\n{_indented(notify)}\nservices:\n{_indented(services)}\n"
-            "http:\n  listen: ${WT_HTTP}\n  ping_key: ping-me-0123456789abcdef\n"
+            "http:\n  listen: ${WT_HTTP}\n  ping_key: ping-me-0123456789abcdef\n  anonymous_read: true\n"
             f"  tokens:\n    ops: {{scope: admin, token: {ADMIN_TOKEN}}}\n"
             f"storage:\n  path: ${{WT_DISK}}\n{extra}\n"
         )

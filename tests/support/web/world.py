@@ -116,6 +116,7 @@ def settings(*services: Service, **http: Any) -> Settings:
     wanted: dict[str, Any] = {
         "listen_host": "127.0.0.1",
         "listen_port": 0,
+        "anonymous_read": True,
         "tokens": TOKENS,
         "ping_key": Secret(PING_KEY),
         **http,

@@ -380,9 +380,9 @@ def test_recoveries_are_sent_if_an_alert_requests_them(tmp_path: Path, is_wanted
 
 @pytest.mark.parametrize(
     ("top", "own", "is_open"),
-    [("", "", True), ("security: {basic: {username: a}}", "", False), ("", "hide-url: true", False)],
+    [("", "", None), ("security: {basic: {username: a}}", "", False), ("", "hide-url: true", False)],
 )
-def test_what_gatus_hid_needs_a_token(tmp_path: Path, top: str, own: str, is_open: bool) -> None:
+def test_what_gatus_hid_needs_a_token(tmp_path: Path, top: str, own: str, is_open: bool | None) -> None:
     """The page of a service shows its address."""
     imported(tmp_path, f"{top}\nendpoints: [{{name: a, {WEB}, ui: {{{own}}}}}]")
     assert load(tmp_path / "written", peer=None, environ={}, is_peer=False).http.anonymous_read is is_open

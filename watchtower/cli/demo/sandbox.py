@@ -220,6 +220,8 @@ http:
   listen: ${{DEMO_LISTEN}}
   public_url: {self.proxy.url}
   ping_key: {self._ping_key}
+  # Only for the demo, which has nothing to hide: the overview opens without a login.
+  anonymous_read: true
   tokens:
     demo: {{scope: admin, token: '${{file:{self.folder}/token}}'}}
 storage: {{path: '{self.folder}/data'}}

@@ -22,6 +22,9 @@ from watchtower.core.settings import HttpSettings, Settings, Token
 PEER_HEADER: Final = "X-Watchtower-Peer"
 """Marks the responses of a peer, in every release. A client sends a token only after it has seen this."""
 HOST_TOKEN_PREFIX: Final = "host-"  # noqa: S105 - only tells the peer when to look for one
+_STATUS_URL_HASH: Final = hashlib.sha256(b"read ").hexdigest()
+"""Stored for every text that does not say `anonymous_read: false`."""
+_READING_HASH: Final = hashlib.sha256(b"read everything ").hexdigest()
 
 
 class Knowledge(Enum):
@@ -39,7 +42,7 @@ class AccessRules(Struct, frozen=True, kw_only=True):
     """The keys of `http` that grant something, and the services and groups of each status page."""
 
     tokens: tuple[Token, ...] = ()
-    anonymous_read: bool = False
+    anonymous_read: bool | None = False
     ping_key: Secret | None = None
     trusted_proxies: tuple[str, ...] = ()
     user_header: str = ""
@@ -68,6 +71,7 @@ def under_rules(settings: Settings, rules: AccessRules) -> Settings:
         settings.http,
         tokens=rules.tokens,
         anonymous_read=rules.anonymous_read,
+        has_local_read=False,
         ping_key=rules.ping_key,
         trusted_proxies=rules.trusted_proxies,
         user_header=rules.user_header,
@@ -84,7 +88,8 @@ def grant_hashes(http: HttpSettings) -> tuple[str, ...]:
     return (
         *(_hash(one.scope, one.token) for one in http.tokens),
         *([_hash("ping", http.ping_key)] if http.ping_key else []),
-        *([_hash("read", None)] if http.anonymous_read else []),
+        *([_STATUS_URL_HASH] if http.anonymous_read is not False else []),
+        *([_READING_HASH] if http.anonymous_read else []),
         *_group_hashes(http).values(),
         *(_hash(f"origin {one}", None) for one in http.cors_origins),
     )
@@ -95,7 +100,7 @@ def recalled(http: HttpSettings, hashes: Collection[str]) -> AccessRules:
     scopes = tuple(one for one, digest in _group_hashes(http).items() if digest in hashes)
     return AccessRules(
         tokens=tuple(one for one in http.tokens if _hash(one.scope, one.token) in hashes),
-        anonymous_read=_hash("read", None) in hashes,
+        anonymous_read=_recalled_reading(http, hashes),
         ping_key=http.ping_key if _hash("ping", http.ping_key) in hashes else None,
         trusted_proxies=http.trusted_proxies if scopes else (),
         user_header=http.user_header if scopes else "",
@@ -113,10 +118,18 @@ def new_grants(old: HttpSettings, new: HttpSettings) -> Iterator[str]:
         yield "a ping key"
     if new.anonymous_read and not kept.anonymous_read:
         yield "reading without a token"
+    elif new.anonymous_read is None and kept.anonymous_read is False:
+        yield "the status URL without a token"
     for group, scope in _group_hashes(new):
         if not kept.groups or (group, scope) not in kept.groups.scopes:
             yield f"group {group} ({scope}) from {listed(new.trusted_proxies, 5)}"
     yield from (f"reading by pages of {one}" for one in new.cors_origins if one not in kept.cors_origins)
+
+
+def _recalled_reading(http: HttpSettings, hashes: Collection[str]) -> bool | None:
+    if http.anonymous_read is False or _STATUS_URL_HASH not in hashes:
+        return False
+    return True if http.anonymous_read and _READING_HASH in hashes else None
 
 
 def _group_hashes(http: HttpSettings) -> dict[tuple[str, str], str]:

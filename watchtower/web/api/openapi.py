@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from watchtower.core.status import Snapshot
+from watchtower.web.api.service_health import HEALTH_PATH
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     JSON,
@@ -54,7 +55,7 @@ class SchemaApi:
         self._snapshot = snapshot
         self._routes = routes
         self._base_path = base_path
-        self._encoded: dict[bool, bytes] = {}
+        self._encoded: dict[bool | None, bytes] = {}
 
     @route("GET", "/openapi.json", Scope.READ, "application/json")
     @route("GET", "/api/v1/openapi.json", Scope.READ, "application/json")
@@ -68,7 +69,7 @@ class SchemaApi:
         return large_response(self._encoded[is_open], JSON)
 
 
-def _document(routes: list[Route], version: str, base_path: str, *, anonymous_read: bool) -> _Json:
+def _document(routes: list[Route], version: str, base_path: str, *, anonymous_read: bool | None) -> _Json:
     routes = [one for one in routes if _is_for_programs(one)]
     used = [kind for one in routes for kind in (one.answer, one.body, *(param.type for param in one.query))]
     types = [kind for kind in dict.fromkeys((ErrorDoc, Positive, *used)) if not isinstance(kind, str)]
@@ -78,7 +79,8 @@ def _document(routes: list[Route], version: str, base_path: str, *, anonymous_re
     for one in routes:
         path = _VARIABLE.sub(r"{\1}", one.path)
         security: list[_Json] = [{"token": [one.scope.name.lower()]}] if one.scope else []
-        if anonymous_read and one.scope is Scope.READ:
+        is_open = one.path == HEALTH_PATH if anonymous_read is None else anonymous_read
+        if is_open and one.scope is Scope.READ:
             security.append({})
         paths.setdefault(path, {})[one.method.lower()] = _operation(one, path, schemas) | {
             "security": security

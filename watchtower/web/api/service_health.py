@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Final, Literal
 
 from aiohttp import web
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from watchtower.core.alerting.service_health import ServiceHealth
 from watchtower.core.formatting import listed, plural, shown_key, suggestion
@@ -17,14 +17,15 @@ from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.status import Snapshot
 from watchtower.web.api.status import REBUILD_S
-from watchtower.web.auth import Scope
+from watchtower.web.auth import Access, Scope
 from watchtower.web.filtering import MATCH
-from watchtower.web.routes import BadQuery, NotFound, Param, error_response, json_response, route
+from watchtower.web.routes import BadQuery, HttpError, NotFound, Param, error_response, json_response, route
 
 HEALTH_PATH: Final = "/api/v1/health"
 PROBLEMS_MAX: Final = 10
 REUSE_FROM: Final = 500
 """A response that covers at least this many services is reused for REBUILD_S."""
+_WITHOUT_DETAIL: Final = "check the filter; with a token of scope read, this says what is wrong with it"
 _WORST_FIRST: Final = (Level.DOWN, Level.UNKNOWN, Level.PARTIAL, Level.DEGRADED, Level.UP)
 _QUERY: Final = (
     Param("service", "Any of these services.", list[str], ["shop"]),
@@ -48,19 +49,21 @@ class HealthDoc(Struct, frozen=True, kw_only=True):
     """The worst `status` of the selected services.
 
     `counts` has the number of services for each status and for `paused`. `problems` lists the worst ten.
+    A caller who may not read gets only `status`.
     """
 
     status: Level
-    reason: str
-    counts: dict[str, int] = {}
-    problems: list[ProblemDoc] = []
+    reason: str | UnsetType
+    counts: dict[str, int] | UnsetType = {}
+    problems: list[ProblemDoc] | UnsetType = []
 
 
 class HealthApi:
     """Answers from the snapshot, without building the status document."""
 
-    def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
+    def __init__(self, snapshot: Callable[[], Snapshot], access: Access) -> None:
         self._snapshot = snapshot
+        self._access = access
         self._recent: dict[Filter, HealthDoc] = {}
         self._recent_boot = float("-inf")
 
@@ -71,33 +74,48 @@ class HealthApi:
     async def health(self, request: web.Request) -> web.Response:
         """[200 or 503](status-url.md) for a service, a group or any filter.
 
-        404 if the filter names something that no service has, or matches nothing.
+        404 if the filter names something that no service has, or matches nothing. Without a token it gives
+        only the code and `status`.
         """
+        matchers, may_read = _matchers(request), self._access.allows(request, Scope.READ)
+        try:
+            doc = self._doc(matchers)
+        except HttpError as error:
+            if may_read:
+                raise
+            # The detail suggests the names and labels that exist.
+            raise HttpError(error.status, error.error, _WITHOUT_DETAIL) from None
+        return _response(request, doc, may_read=may_read)
+
+    def _doc(self, matchers: list[str]) -> HealthDoc:
         snap = self._snapshot()
         try:
-            wanted = snap.settings.cached(Filters).read(tuple(_matchers(request)))
+            wanted = snap.settings.cached(Filters).read(tuple(matchers))
         except NoMatcher as error:
             raise BadQuery(str(error)) from None
         if wanted.is_too_large:
             raise BadQuery(wanted.hint)
         if len(wanted.names) < REUSE_FROM:
-            return _response(request, _health_doc(snap, wanted))
+            return _health_doc(snap, wanted)
         if snap.now.boot - self._recent_boot >= REBUILD_S:
             self._recent, self._recent_boot = {}, snap.now.boot
-        doc = self._recent.get(wanted) or self._recent.setdefault(wanted, _health_doc(snap, wanted))
-        return _response(request, doc)
+        return self._recent.get(wanted) or self._recent.setdefault(wanted, _health_doc(snap, wanted))
 
 
-def unknown_health(request: web.Request, reason: str) -> web.Response:
+def unknown_health(request: web.Request, reason: str, access: Access) -> web.Response:
     """The response of a peer that does not yet know the access rules or the services."""
     try:
         _matchers(request)
     except BadQuery as error:
         return error_response(error.status, error.error, error.detail)
-    return _response(request, HealthDoc(status=Level.UNKNOWN, reason=reason))
+    # A token cannot be verified yet, and the reason names no service.
+    may_read = "Authorization" in request.headers or access.allows(request, Scope.READ)
+    return _response(request, HealthDoc(status=Level.UNKNOWN, reason=reason), may_read=may_read)
 
 
-def _response(request: web.Request, doc: HealthDoc) -> web.Response:
+def _response(request: web.Request, doc: HealthDoc, *, may_read: bool) -> web.Response:
+    if not may_read:
+        doc = HealthDoc(status=doc.status, reason=UNSET, counts=UNSET, problems=UNSET)
     statuses = {Level.DOWN: 503, Level.UNKNOWN: 200 if request.query.get("unknown") == "200" else 503}
     return json_response(doc, status=statuses.get(doc.status, 200))
 

@@ -426,6 +426,7 @@ class Templates:
             "section": request.path.removeprefix(self.base).split("/")[1],
             "timezone": snap.settings.alerting.timezone,
             "anonymous_read": snap.settings.http.anonymous_read,
+            "has_local_read": snap.settings.http.has_local_read,
             "other_peers": _other_peers(snap),
             "unconfirmed": Unconfirmed(snap, doc),
             "error": "",
