@@ -12,13 +12,13 @@ cluster:
   reference: ["tcp://1.1.1.1:53", "tcp://8.8.8.8:53"]
 
 http:
-  # Behind a firewall or a proxy: whoever reaches this port may read.
   listen: 0.0.0.0:8080
   # Heartbeats come to /ping/KEY/nightly-backup; without a key none is accepted. `openssl rand -hex 16`
   ping_key: ${file:watchtower.ping-key}
-  # Changes need a token: silences, apply, drain, backup. `openssl rand -hex 32`
+  # Reading and changes need a token. `openssl rand -hex 32`
   tokens:
     admin: {scope: admin, token: "${file:watchtower.admin-token}"}
+    prometheus: {scope: read, token: "${file:watchtower.prometheus-token}"}
 
 storage:
   path: /var/lib/watchtower

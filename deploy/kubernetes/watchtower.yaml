@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: b8b287c672535a70
+# Checksum: fdf3e7358f81cfd8
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

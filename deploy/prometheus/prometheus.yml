@@ -9,8 +9,8 @@ scrape_configs:
   - job_name: watchtower
     static_configs:
       - targets: [a.example.com:8080, b.example.com:8080, c.example.com:8080]
-    # Needed if http.anonymous_read is off:
-    # authorization: {credentials_file: /etc/prometheus/watchtower-token}
+    # A token of scope read, such as the file watchtower.prometheus-token that `watchtower init` writes.
+    authorization: {credentials_file: /etc/prometheus/watchtower-token}
 
     # In probe results, `instance` is the probed address, as with blackbox_exporter.
     honor_labels: true

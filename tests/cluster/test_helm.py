@@ -178,11 +178,11 @@ def test_wrong_values_are_refused(plane: ControlPlane, values: dict[str, Any], e
 def test_an_ingress_is_not_put_in_front_of_peers_that_anyone_can_read(plane: ControlPlane) -> None:
     prepare(plane, "open")
     ingress = EXPOSED["ingress"]
-    assert upgrade(plane, "open") == ""
+    assert upgrade(plane, "open", http={"anonymous_read": True}) == ""
     assert "anyone could read" in upgrade(plane, "open", ingress=ingress)
     assert "anyone could read" in upgrade(plane, "open", ingress=ingress, http={"anonymous_read": False})
     assert not plane.get("open", "ingresses")
-    assert upgrade(plane, "open", http={"anonymous_read": False}) == ""
+    assert upgrade(plane, "open") == ""
     for is_open in (False, True, False):
         assert upgrade(plane, "open", ingress=ingress, http={"anonymous_read": is_open}) == ""
 
@@ -197,10 +197,10 @@ def test_a_load_balancer_is_not_put_in_front_of_peers_that_anyone_can_read(plane
         "loadBalancerSourceRanges": ["192.0.2.0/24"],
         "annotations": {"example.com/internal": "true"},
     }
-    assert upgrade(plane, "balanced") == ""
+    assert upgrade(plane, "balanced", http={"anonymous_read": True}) == ""
     for one in (service, {"type": "NodePort"}):
         assert "anyone could read" in upgrade(plane, "balanced", service=one)
-    assert upgrade(plane, "balanced", http={"anonymous_read": False}) == ""
+    assert upgrade(plane, "balanced") == ""
     assert upgrade(plane, "balanced", service=service) == ""
     live = plane.get("balanced", "services")["watchtower"]
     assert live["metadata"]["annotations"]["example.com/internal"] == "true"

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import requests
 from ruamel.yaml import YAML
-from support.cluster.processes import TESTS, Cluster, Target, running, wait_for
+from support.cluster.processes import ADMIN_TOKEN, TESTS, Cluster, Target, running, wait_for
 from support.cluster.wire_targets import TlsTarget
 from support.servers.prometheus import Server, serving
 from support.sinks.http import HttpSink
@@ -65,6 +65,14 @@ def _rule_test(alert: str, changed: dict[tuple[str, str], str]) -> dict[str, obj
     }
 
 
+def _shipped_config(folder: Path):
+    """With the token and the rules where this test has them."""
+    config = YAML(typ="safe").load(DEPLOY / "prometheus/prometheus.yml")
+    (folder / "token").write_text(f"{ADMIN_TOKEN}\n")
+    config["scrape_configs"][0]["authorization"]["credentials_file"] = str(folder / "token")
+    return config | {"rule_files": [str(RULES_FILE)]}
+
+
 def test_each_problem_fires_its_alert_once_and_no_other(tmp_path: Path) -> None:
     """Nothing fires for healthy peers, nor for the outdated state of a peer that is cut off."""
     assert {f"Watchtower{name}" for name in CASES} == set(RULES)
@@ -73,7 +81,8 @@ def test_each_problem_fires_its_alert_once_and_no_other(tmp_path: Path) -> None:
     for alert, (name, _, bad, is_shared) in CASES.items():
         tests.append(_rule_test(alert, {(name, peer): bad for peer in ("ab" if is_shared else "a")}))
     (tmp_path / "tests.json").write_text(json.dumps({"rule_files": [str(RULES_FILE)], "tests": tests}))
-    _promtool("check", "config", DEPLOY / "prometheus/prometheus.yml")
+    (tmp_path / "prometheus.yml").write_text(json.dumps(_shipped_config(tmp_path)))
+    _promtool("check", "config", tmp_path / "prometheus.yml")
     _promtool("test", "rules", tmp_path / "tests.json")
 
 
@@ -132,8 +141,8 @@ def test_every_query_has_data_and_lost_peers_raise_alerts(tmp_path: Path) -> Non
             f"www: {{url: 'tls://127.0.0.1:{www.port}', interval: 2s, verify: false}}"
         )
         cluster = Cluster(tmp_path, services=services, notify=f"hook: json://127.0.0.1:{sink.port}/")
-        config = YAML(typ="safe").load(DEPLOY / "prometheus/prometheus.yml")
-        config |= {"global": dict.fromkeys(config["global"], "1s"), "rule_files": [str(RULES_FILE)]}
+        config = _shipped_config(tmp_path)
+        config["global"] = dict.fromkeys(config["global"], "1s")
         config["scrape_configs"][0]["static_configs"] = [
             {"targets": [f"127.0.0.1:{port}" for port in cluster.http.values()]}
         ]

@@ -38,11 +38,13 @@ from watchtower.core.values import read_name, read_timezone, similar_name
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.install.bundle import SECRETS, gather, pack
 from watchtower.notify import channels
+from watchtower.outbound.proxies import is_loopback
 
 RAFT_PORT: Final = 7700
 HTTP_PORT: Final = 8080
 _PEER_NAMES: Final = "abcdefghi"
 _TOKEN_FILE: Final = "watchtower.admin-token"  # noqa: S105 - the name of a file
+_SCRAPE_TOKEN_FILE: Final = "watchtower.prometheus-token"  # noqa: S105 - the name of a file
 _CHANNEL_FILE: Final = f"{SECRETS}/chat"
 
 _CHANNEL_HELP: Final = """\
@@ -70,13 +72,15 @@ cluster:
   # reference: ["tcp://1.1.1.1:53", "tcp://8.8.8.8:53"]
 
 http:
-  # Dashboard, API, metrics. Anyone who reaches this port can read them.
-  listen: {listen}
+  # Dashboard, API, metrics.
+  {listen}
+  # anonymous_read: true   # anyone who reaches the port could then read them without a token
   # The key in the addresses that jobs ping: watchtower heartbeat list
   ping_key: ${{file:watchtower.ping-key}}
-  # Changes need a token. Commands take it from here; paste it to log in to the web pages.
+  # Commands take their token from here; paste one to log in to the web pages.
   tokens:
     admin: {{scope: admin, token: "${{file:watchtower.admin-token}}"}}
+    prometheus: {{scope: read, token: "${{file:watchtower.prometheus-token}}"}}
 
 storage:
   # For an installed peer, this is below /var/lib/watchtower.
@@ -264,6 +268,7 @@ def write(answers: Answers, path: Path, *, force: bool) -> Written:
         "watchtower.secret": secrets.token_hex(32),
         "watchtower.ping-key": secrets.token_hex(16),
         _TOKEN_FILE: secrets.token_hex(32),
+        _SCRAPE_TOKEN_FILE: secrets.token_hex(32),
     }
     if answers.alert:
         contents[_CHANNEL_FILE] = answers.alert
@@ -277,6 +282,10 @@ def write(answers: Answers, path: Path, *, force: bool) -> Written:
         with TemporaryDirectory(prefix="watchtower-init-") as scratch:
             _write_all(trial := Path(scratch) / path.name, text, contents)
             packed = pack(gather(trial, read_settings(trial), {}).files)
+        # First, so that no failure leaves a secret that git would take.
+        _keep_out_of_git(
+            path.parent, [*contents, *(f"data/{name}/" for name in _PEER_NAMES[: len(endpoints)])]
+        )
         _write_all(path, text, contents)
         write_private(bundle, packed)
     except OSError as error:
@@ -289,6 +298,22 @@ def _write_all(path: Path, text: str, contents: dict[str, str]) -> None:
     path.with_name(SECRETS).mkdir(0o700, parents=True, exist_ok=True)
     private = (NewFile(path.parent / name, f"{one}\n".encode(), 0o600) for name, one in contents.items())
     write_files([*private, in_place_of(path, text.encode())])
+
+
+def _keep_out_of_git(folder: Path, names: list[str]) -> None:
+    """Add these files, bundles and pulled secrets to .gitignore, even if there is no repository yet."""
+    file = folder / ".gitignore"
+    present = file.read_bytes() if file.exists() else b""
+    own = (f"/{name}" for name in names if name != _CHANNEL_FILE)
+    patterns = (one.encode() for one in (*own, f"/{SECRETS}/", "/*.bundle", "/pulled/"))
+    if missing := [one for one in patterns if one not in present.splitlines()]:
+        lines = [
+            *([present.rstrip(b"\r\n"), b""] if present else []),
+            b"# The secrets and data of watchtower",
+            *missing,
+        ]
+        folder.mkdir(parents=True, exist_ok=True)
+        write_files([in_place_of(file, b"\n".join([*lines, b""]))])
 
 
 def _check_absent(*files: Path) -> None:
@@ -354,18 +379,27 @@ def _endpoints(text: str, port_base: int | None = None) -> list[Endpoint]:
 
 def _config_text(answers: Answers, endpoints: list[Endpoint]) -> str:
     """The text of watchtower.yaml. Values from the user are quoted."""
-    first, hosts = endpoints[0].http_port, [one.host for one in endpoints]
-    port = f"${{HTTP_PORT:-{first}}}" if _share_a_host(hosts) else first
-    is_ipv4 = all(host.replace(".", "").isdigit() for host in hosts)
     return _TEMPLATE.format(
         name=_quoted(answers.name),
         peers="\n".join(_peer_line(name, peer) for name, peer in zip(_PEER_NAMES, endpoints, strict=False)),
-        listen=f"0.0.0.0:{port}" if is_ipv4 else f'"[::]:{port}"',
+        listen=_listen_line(endpoints),
         notify=_NOTIFY if answers.alert else _NO_NOTIFY,
         alerting=_NO_TIMEZONE if answers.timezone == "UTC" else f"alerting:\n  timezone: {answers.timezone}",
         service=_service_name(answers.watch),
         watch=_quoted(answers.watch),
     )
+
+
+def _listen_line(endpoints: list[Endpoint]) -> str:
+    first, hosts = endpoints[0].http_port, [one.host for one in endpoints]
+    port = f"${{HTTP_PORT:-{first}}}" if _share_a_host(hosts) else first
+    if not all(map(is_loopback, hosts)):
+        host = "0.0.0.0" if all(one.replace(".", "").isdigit() for one in hosts) else "::"  # noqa: S104 - peers on other hosts
+    elif len(set(hosts)) == 1:
+        host = hosts[0]
+    else:
+        return "# Without `listen`, each peer listens on its own loopback address."
+    return f'listen: "[{host}]:{port}"' if ":" in host else f"listen: {host}:{port}"
 
 
 def _peer_line(name: str, peer: Endpoint) -> str:
@@ -413,6 +447,7 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
     lines = [f"Wrote {written.config} and {len(files)} files with secrets that only you can read:"]
     lines += [f"  {file}" for file in files]
     lines.append(f"{written.bundle} holds them all. If you edit one, rebuild it: watchtower bundle{option}")
+    lines.append(f"{written.config.with_name('.gitignore')} keeps them out of git.")
     lines.append(f"The time zone is {written.settings.alerting.timezone} (`alerting.timezone`).")
     if test and test.ok:
         lines += ["", "A test message was accepted. Check that it arrived."]
@@ -428,14 +463,14 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
 def _next_steps(written: Written, option: str) -> list[str]:
     peers = written.settings.cluster.peers
     hosts = [peer.raft_host for peer in peers]
-    if _share_a_host(hosts) and len(set(hosts)) == 1:
+    if hosts[1:] and (len(set(hosts)) == 1 or all(map(is_loopback, hosts))):
         start = f"Start the peers: watchtower run --all{option}"
     elif _share_a_host(hosts):
         start = "Start the peers:" + "".join(
             f"\n       HTTP_PORT={urlsplit(peer.http_url).port} watchtower run{option} --peer {peer.name}"
             for peer in peers
         )
-    elif hosts in (["127.0.0.1"], ["::1"], ["localhost"]):
+    elif all(map(is_loopback, hosts)):
         start = f"Start the peer: watchtower run{option}"
     else:
         start = (
@@ -447,4 +482,5 @@ def _next_steps(written: Written, option: str) -> list[str]:
         start,
         f"Check the result: watchtower doctor{option}",
         f"Open {peers[0].http_url} and log in with the token in {written.config.with_name(_TOKEN_FILE)}.",
+        f"To scrape /metrics, give Prometheus the token in {written.config.with_name(_SCRAPE_TOKEN_FILE)}.",
     ]

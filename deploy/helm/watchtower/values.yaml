@@ -39,7 +39,7 @@ storage: {}
 
 # The Service for pages, pings and the API.
 service:
-  # ClusterIP, NodePort or LoadBalancer. The last two turn http.anonymous_read off, unless you set it.
+  # ClusterIP, NodePort or LoadBalancer. With the last two the status URL needs a token, unless you set http.anonymous_read.
   type: ClusterIP
   port: 8080
   annotations: {}
@@ -51,7 +51,7 @@ service:
   loadBalancerSourceRanges: []
 
 ingress:
-  # This also sets http.public_url and turns http.anonymous_read off, unless you set them.
+  # This also sets http.public_url and http.anonymous_read: false, unless you set them.
   enabled: false
   host: ""
   className: ""
@@ -59,7 +59,7 @@ ingress:
   annotations: {}
 
 serviceMonitor:
-  # If http.anonymous_read is off, the Secret needs METRICS_TOKEN.
+  # The Secret needs METRICS_TOKEN, unless http.anonymous_read is true.
   enabled: false
   interval: 15s
   labels: {}

@@ -120,7 +120,8 @@ def test_connect_tests_ports_names_and_channels(folder: Path) -> None:
         file = folder / "watchtower.yaml"
         text = file.read_text(encoding="utf-8").replace("127.0.0.1:7702", f"127.0.0.1:{port}")
         file.write_text(
-            text.replace("listen: 0.0.0.0:${HTTP_PORT:-8080}", f"listen: 127.0.0.1:{port}"), encoding="utf-8"
+            text.replace("listen: 127.0.0.1:${HTTP_PORT:-8080}", f"listen: 127.0.0.1:{port}"),
+            encoding="utf-8",
         )
         done = in_process("check", "--connect", "--peer", "a", "--json", cwd=folder)
         found = {test["what"]: test for test in json.loads(done.stdout)["findings"]}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+import subprocess
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -11,6 +12,7 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
+from watchtower.cli.changed_meanings import changed_meanings
 from watchtower.cli.init import Answers, _quoted, _service_name, explain, write
 from watchtower.cli.main import main
 from watchtower.config.loader import load
@@ -20,7 +22,7 @@ from watchtower.probes.kinds.http import HttpTarget
 CHANNEL = "slack://T0000AAAA/B0000AAAA/abcdefghijklmnopqrstuvwx/#ops"
 
 
-def answers(**other: str) -> Answers:
+def answers(**other: object) -> Answers:
     """Usual answers, with some of them different."""
     usual = {
         "name": "prod",
@@ -55,10 +57,52 @@ def test_peers_on_one_machine_get_ports_of_their_own(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("peers", "host"),
+    [
+        ("127.0.0.1", "127.0.0.1"),
+        ("localhost", "localhost"),
+        ("::1,::1,::1", "::1"),
+        ("127.0.1.10,127.0.2.10,127.0.3.10", "127.0.1.10"),
+        ("10.0.1.10,10.0.2.10,10.0.3.10", "0.0.0.0"),
+    ],
+)
+def test_peers_on_loopback_listen_on_loopback(tmp_path: Path, peers: str, host: str) -> None:
+    written = write(answers(peers=peers, port_base=9100), tmp_path / "watchtower.yaml", force=False)
+    http = load(written.config, peer="a", environ={}).http
+    assert (http.listen_host, http.listen_port) == (host, 9100)
+
+
+def test_prometheus_gets_a_token_that_only_reads(tmp_path: Path) -> None:
+    written = write(answers(), tmp_path / "watchtower.yaml", force=False)
+    scopes = {one.token.reveal(): one.scope for one in written.settings.http.tokens}
+    assert scopes[(tmp_path / "watchtower.prometheus-token").read_text().strip()] == "read"
+    assert changed_meanings(written.settings) == []
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("present", [None, b"*.log", b"# caf\xe9\r\n*.log\r\n"])
+def test_git_takes_no_secret(tmp_path: Path, present: bytes | None) -> None:
+    def git(*words: str) -> str:
+        return subprocess.check_output(["git", *words], cwd=tmp_path, text=True)
+
+    git("init", "-q")
+    if present:
+        (tmp_path / ".gitignore").write_bytes(present)
+        (tmp_path / "own.log").touch()
+    for _ in range(2):
+        write(answers(), tmp_path / "watchtower.yaml", force=True)
+    (tmp_path / "data/a").mkdir(parents=True)
+    (tmp_path / "data/a/journal").touch()
+    git("add", "-A")
+    assert git("ls-files").split() == [".gitignore", "watchtower.yaml"]
+    assert (tmp_path / ".gitignore").read_bytes().count(b"/watchtower.secret\n") == 1
+
+
 def test_secrets_are_apart_and_private(tmp_path: Path) -> None:
     written = write(answers(), tmp_path / "watchtower.yaml", force=False)
     text = written.config.read_text(encoding="utf-8")
-    assert len(written.secret_files) == 4
+    assert len(written.secret_files) == 5
     for file in written.secret_files:
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         assert file.read_text(encoding="utf-8").strip() not in text
@@ -161,7 +205,7 @@ def test_files_are_copied_only_to_other_hosts(tmp_path: Path, peers: str, copies
     output = explain(written, None, as_json=False, test_skipped=True)
     assert ("sudo watchtower install prod.bundle" in output) is copies
     assert "log in with the token in" in output
-    assert "and 4 files with secrets" in output
+    assert "and 5 files with secrets" in output
 
 
 def test_each_answer_is_checked_when_it_is_given(tmp_path: Path) -> None:

@@ -158,7 +158,8 @@ def test_a_configuration_loads_for_each_of_its_peers(name: str, tmp_path: Path) 
     filled.write_text(re.sub(r"\$\{file:[^}]+\}", f"${{file:{secret}}}", text), encoding="utf-8")
     for peer in yaml_of(name)["cluster"]["peers"]:
         settings = load(filled, peer=peer, environ={})
-        assert [token.scope for token in settings.http.tokens] == ["admin"]
+        scraper = ["read"] if name == "watchtower.example.yaml" else []
+        assert [token.scope for token in settings.http.tokens] == ["admin", *scraper]
         assert settings.me == peer
         assert settings.storage_path == DATA
         assert set(yaml_of(name)["services"]) < set(settings.services)

@@ -59,7 +59,7 @@ http://{{ include "watchtower.name" (first .) }}-{{ last . }}.{{ include "watcht
 {{- if has (.Values.service).type (list "NodePort" "LoadBalancer") }}{{ $_ := set $http "anonymous_read" false }}{{ end }}
 {{- if (.Values.discovery).enabled }}{{ $_ := set $http "ping_key" "${PING_KEY}" }}{{ end }}
 {{- $http = mergeOverwrite $http (deepCopy .Values.http) (dict "listen" "[::]:8080") }}
-{{- if and .Values.serviceMonitor.enabled (eq (toString $http.anonymous_read) "false") }}
+{{- if and .Values.serviceMonitor.enabled (ne (toString $http.anonymous_read) "true") }}
 {{- $token := dict "scope" "read" "token" "${METRICS_TOKEN}" }}
 {{- $http = mergeOverwrite $http (dict "tokens" (dict "service-monitor" $token)) }}
 {{- end }}
@@ -73,9 +73,9 @@ all peers, and a revision overrides it.
 {{- define "watchtower.checkClosed" -}}
 {{- $root := first . }}
 {{- $file := lookup "v1" "ConfigMap" $root.Release.Namespace (include "watchtower.name" $root) | dig "data" "watchtower.yaml" "" }}
-{{- $closed := "(?m)^ *anonymous_read: \"?false" }}
-{{- if and $file (not (regexMatch $closed $file)) (regexMatch $closed (include "watchtower.http" $root)) }}
-  {{- fail (printf "anyone could read the pages through the %s; first set `http.anonymous_read: false` in an upgrade of its own and, if `watchtower config history` shows a revision in force, in a new revision" (last .)) }}
+{{- $open := "(?m)^ *anonymous_read: \"?true" }}
+{{- if and (regexMatch $open $file) (not (regexMatch $open (include "watchtower.http" $root))) }}
+  {{- fail (printf "anyone could read the pages through the %s; first remove `http.anonymous_read` in an upgrade of its own and, if `watchtower config history` shows a revision in force, in a new revision" (last .)) }}
 {{- end }}
 {{- end }}
 

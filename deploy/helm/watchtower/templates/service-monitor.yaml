@@ -1,4 +1,10 @@
 {{- if .Values.serviceMonitor.enabled }}
+{{- $hasToken := include "watchtower.http" . | fromYaml | dig "tokens" "service-monitor" "" }}
+{{- /* A pod whose file names a missing variable does not start. */}}
+{{- $keys := (lookup "v1" "Secret" .Release.Namespace .Values.existingSecret).data }}
+{{- if and $hasToken $keys (not (hasKey $keys "METRICS_TOKEN")) }}
+{{- fail (printf "scraping needs a token: add METRICS_TOKEN to the Secret %s" .Values.existingSecret) }}
+{{- end }}
 {{- $name := include "watchtower.name" . -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -14,7 +20,7 @@ spec:
     - port: http
       path: {{ print (include "watchtower.basePath" .) "/metrics" | quote }}
       interval: {{ .Values.serviceMonitor.interval }}
-      {{- if include "watchtower.http" . | fromYaml | dig "tokens" "service-monitor" "" }}
+      {{- if $hasToken }}
       authorization:
         credentials: {name: {{ quote .Values.existingSecret }}, key: METRICS_TOKEN}
       {{- end }}
