@@ -15,7 +15,7 @@ import threading
 import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from enum import StrEnum
 from functools import wraps
 from types import UnionType
@@ -437,6 +437,7 @@ class CircuitBreaker:
         _check_fallback(fallback, may_be_async=True)
 
         def decorate(function: _Function) -> _Function:
+            _check_function(function)
             is_async = inspect.iscoroutinefunction(function)
             _check_fallback(fallback, may_be_async=is_async)
 
@@ -523,12 +524,22 @@ class CircuitBreaker:
                 report(call, time.monotonic())
 
 
+_CONTEXT_MANAGERS: Final = tuple(
+    cast("Any", one)(print).__code__ for one in (contextmanager, asynccontextmanager)
+)
+"""The code of every function that these decorators return. Calling one runs nothing of what it wraps."""
+
+
 def _check_function(function: object) -> None:
     """Refuse what the fallback would hide, or what would seem to succeed before it has run."""
     if not callable(function):
         raise TypeError("pass the function and its arguments, not the result of calling it")
     if _is_generator(function):
         raise TypeError("the breaker would not see a generator fail: protect the calls inside it")
+    if getattr(function, "__code__", None) in _CONTEXT_MANAGERS:
+        raise TypeError(
+            "the breaker would not see a context manager fail: protect the function that enters it"
+        )
 
 
 def _check_fallback(fallback: object, *, may_be_async: bool) -> None:

@@ -11,6 +11,7 @@ import sys
 import threading
 import typing
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -224,6 +225,12 @@ def test_each_form_of_errors(errors) -> None:
 def test_errors_that_would_fail_in_an_outage_are_refused(errors) -> None:
     with pytest.raises(TypeError, match="errors must be"):
         CircuitBreaker("db", errors=errors)
+
+
+@pytest.mark.parametrize("decorator", [contextmanager, asynccontextmanager])
+def test_a_context_manager_is_refused_because_calling_it_never_fails(decorator) -> None:
+    with pytest.raises(TypeError, match="protect the function that enters it"):
+        CircuitBreaker("db").protect()(decorator(lambda: (yield)))
 
 
 @pytest.mark.parametrize("fallback", [[], "cached", asyncio.wait])
