@@ -25,8 +25,8 @@ from watchtower.notify.recorder import Ending, with_remedy
 
 DEVICE: Final = "WATCHTOWER"
 """All logins by password share this device, so that the account does not get one for each."""
-UNENCRYPTED: Final = (
-    "sent unencrypted, because another client has the keys of this token's session; use a password, or a "
+SHARED_SESSION: Final = (
+    "another client has the keys of this token's session, and cannot read the message; use a password, or a "
     "token that only watchtower uses"
 )
 _SEED_TYPE: Final = "watchtower.device_seed"
@@ -59,7 +59,8 @@ class Matrix(NotifyMatrix):  # type: ignore[no-untyped-call] # apprise is untype
         # A verification would wait for a person for longer than an attempt may take.
         super().__init__(**arguments | {"autoverify": False})  # type: ignore[no-untyped-call] # apprise is untyped
         self._must_encrypt = bool(self.e2ee and (arguments.get("e2ee") or arguments.get("autoverify")))
-        self._is_downgraded = False
+        self._unreadable_in = ""
+        """The room, if the message is encrypted there in a session that has another client's keys."""
 
     def __del__(self) -> None:
         """Do not log out: the next message uses the same session."""
@@ -70,8 +71,13 @@ class Matrix(NotifyMatrix):  # type: ignore[no-untyped-call] # apprise is untype
         except _RequestFailedError:
             return False
         recorder = current()
-        if is_sent and self._is_downgraded and recorder and recorder.last.is_good:
-            recorder.settled = Ending(outcome=Outcome.ACCEPTED, detail=UNENCRYPTED)
+        if is_sent and self._unreadable_in and recorder and recorder.last.is_good:
+            recorder.settled = Ending(outcome=Outcome.ACCEPTED, detail=SHARED_SESSION)
+            # That client's user may be the only reader. This wakes them, and reveals nothing.
+            notice = {"msgtype": "m.text", "body": f"watchtower has sent a message, but {SHARED_SESSION}."}
+            path = f"/rooms/{quote(self._unreadable_in, safe='')}/send/m.room.message/{secrets.randbits(96)}"
+            with recorder.preparing():
+                self._fetch(path, notice, method="PUT")
         return is_sent
 
     # Requests
@@ -201,12 +207,12 @@ class Matrix(NotifyMatrix):  # type: ignore[no-untyped-call] # apprise is untype
         return True
 
     def _e2ee_room_encrypted(self, room_id: str) -> bool:
-        """True if the message is to be encrypted. The client whose keys a session has could not read it."""
+        """True for an encrypted room, whose messages are never sent in clear."""
         if not self._look_up(f"/rooms/{quote(room_id, safe='')}/state/m.room.encryption"):
             return False
-        has_own_keys = self._publish_keys()
-        self._is_downgraded |= not (has_own_keys or self._must_encrypt)
-        return has_own_keys or self._must_encrypt
+        if not self._publish_keys() and not self._must_encrypt:
+            self._unreadable_in = room_id
+        return True
 
     def _publish_keys(self) -> bool:
         """Give the session our keys, unless it has those of another client. True if it now has ours."""

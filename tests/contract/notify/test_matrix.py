@@ -131,7 +131,7 @@ def _keys_are_never_replaced(chat):
     }
     chat.ask(jane, "POST", "/keys/upload", upload)
     before = chat.keys(jane)
-    assert chat.delivers(jane["access_token"], room) == matrix.UNENCRYPTED
+    assert chat.delivers(jane["access_token"], room) == matrix.SHARED_SESSION
     chat.delivers(jane["access_token"], f"{room}?e2ee=yes")
     assert chat.keys(jane) == before
 
@@ -143,4 +143,4 @@ def _keys_are_never_replaced(chat):
         seen.append(chat.keys(chat.bot))
     assert seen[0] == seen[1]
     assert seen[0].keys() == {chat.bot["device_id"], matrix.DEVICE}
-    assert chat.messages(room) == ["message", *["encrypted"] * 5]
+    assert chat.messages(room) == ["encrypted", "message", *["encrypted"] * 5]  # the plain one has no details

@@ -15,6 +15,7 @@ from support.sinks.records import SLACK_CHANNEL
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
+from watchtower.errors import DeliveryError
 from watchtower.notify import channels, transport
 from watchtower.notify.claims import Trace
 from watchtower.notify.message import Message, Opened
@@ -61,7 +62,6 @@ def send(channel: Channel, message: Message = MESSAGE) -> Ending:
         ("x" * 81, "#" + "x" * 81, "up to 80"),
         ("#ops:1700000000000100", "#ops", "with a dot"),
         ("?to=ops&to=dev", "#dev", "only the last"),
-        ("", "#general", "names no Slack channel"),
     ],
 )
 def test_a_recipient_is_used_as_written_or_named(
@@ -73,6 +73,13 @@ def test_a_recipient_is_used_as_written_or_named(
     assert [one.json["channel"] for one in http.received] == [sent]
     assert [caution in one for one in channels.cautions(channel)] == [True] * bool(caution)
     assert channels.addressing(channel).startswith(f"to {PAT if PAT in written else sent}")
+
+
+def test_a_bot_without_a_recipient_is_refused_but_one_in_force_still_delivers(http: HttpSink) -> None:
+    channel = slack(http, f"{BOT}/")
+    with pytest.raises(DeliveryError, match="add /#name"):
+        channels.validate(channel)
+    assert send(channel).outcome is Outcome.ACCEPTED
 
 
 @pytest.mark.parametrize("name", ["x" * 80, "störungen", "चेतावनी", f"ops:{TS}"])

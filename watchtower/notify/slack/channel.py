@@ -150,17 +150,20 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
         self._is_elsewhere = True
 
     def check(self) -> None:
-        """Refuse a workflow."""
+        """Refuse a workflow, and a bot without a recipient."""
         if self.workflow_path:
             raise DeliveryError("Slack workflows cannot confirm a delivery; use a webhook or a bot")
+        if self.is_bot and not self._is_named:
+            raise DeliveryError(
+                f"the URL names no Slack channel, so everybody in {self.target.text} would get the alerts; "
+                "add /#name after the token"
+            )
 
     def cautions(self) -> Iterator[str]:
         """Warn about anything that may keep the message from its intended recipient."""
         if self._has_lost_target:
             yield "only the last to= is used; make one channel per recipient and list them in `alert:`"
-        if self.is_bot and not self._is_named:
-            yield f"the URL names no Slack channel, so {self.target.text} is used; add /#name after the token"
-        elif self.is_bot:
+        if self.is_bot:
             yield from self.target.cautions()
         elif self.target.form is Form.ADDRESS:
             yield "a Slack webhook cannot look up a mail address; use a bot token (xoxb-...)"
