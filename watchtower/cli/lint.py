@@ -92,7 +92,6 @@ def warnings(settings: Settings) -> list[str]:
         *_channel_options(settings),
         *_ended_maintenance(settings),
         *_unused_matchers(settings),
-        *_wide_inhibitions(settings),
         *_misused_switches(settings),
         *_failover_loops(settings),
         *_http_access(settings),
@@ -324,24 +323,6 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
             continue  # the file does not say which certificates there are
         if matchers and not any(matching.fits(matchers, facts) for facts in possible):
             yield f"{where} ({matching.shown(matchers)}) matches no service of this file."
-
-
-def _wide_inhibitions(settings: Settings) -> Iterator[str]:
-    """Rules whose `equal` does not keep services apart, because they have none of its labels."""
-    possible = _possible_facts(settings) if settings.inhibitions else []
-    services = [facts for facts in possible if settings.is_monitored(facts["service"])]
-    for index, rule in enumerate(settings.inhibitions):
-        if not (rule.probes and rule.equal):
-            continue
-        bare = [one for one in services if not any(matching.value_of(label, one) for label in rule.equal)]
-        sources = {one["service"] for one in bare if matching.fits(rule.source, one)}
-        targets = sorted({one["service"] for one in bare if matching.fits(rule.target, one)})
-        if targets and sources and len(sources.union(targets)) > 1:
-            yield (
-                f"inhibitions[{index}] can mute {listed(targets, _NAMES_SHOWN_MAX)} for another service: "
-                f"a label that neither has ({', '.join(rule.equal)}) counts as equal. "
-                "Add labels, or `probes: false`."
-            )
 
 
 def _misused_switches(settings: Settings) -> Iterator[str]:

@@ -4,6 +4,9 @@ A source counts even if it is muted or has no route. An alert that matches both 
 inhibited by another that does, or the two would mute each other. Watchtower's own subjects are on neither
 side. A partial outage, which no majority has confirmed, inhibits only other partial outages, unless the rule
 names that status.
+
+A label of `equal` that two posted alerts lack counts as equal, as in Alertmanager. Most services have few
+labels, so one that lacks it is on neither side of that rule.
 """
 
 from __future__ import annotations
@@ -79,21 +82,21 @@ class Sources:
         return changed
 
     def _as_source(self, subject: str, facts: Facts) -> Iterator[_Place]:
-        for number, rule in self._rules_for(subject):
+        for number, rule in self._rules_for(subject, facts):
             if matching.fits(rule.source, facts):
                 is_limited = _is_partial(facts) and not _names_partial(rule)
                 yield number, _values(rule, facts), matching.fits(rule.target, facts), is_limited
 
     def _as_target(self, subject: str, facts: Facts) -> Iterator[_Place]:
-        for number, rule in self._rules_for(subject):
+        for number, rule in self._rules_for(subject, facts):
             if matching.fits(rule.target, facts):
                 on_both_sides = (False,) if matching.fits(rule.source, facts) else (False, True)
                 limited = (False, True) if _is_partial(facts) else (False,)
                 yield from product([number], [_values(rule, facts)], on_both_sides, limited)
 
-    def _rules_for(self, subject: str) -> Iterator[tuple[int, Inhibition]]:
+    def _rules_for(self, subject: str, facts: Facts) -> Iterator[tuple[int, Inhibition]]:
         for number, rule in enumerate(self.settings.inhibitions):
-            if self.settings.is_monitored(subject, with_services=rule.probes):
+            if self.settings.is_monitored(subject, with_services=rule.probes and all(_values(rule, facts))):
                 yield number, rule
 
 

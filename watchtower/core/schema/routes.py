@@ -84,7 +84,7 @@ class Inhibition(Struct, frozen=True, kw_only=True):
     target: tuple[Matcher, ...] = ()
     equal: Annotated[
         tuple[str, ...],
-        Key(_LABELS, "labels that must be equal in source and target; missing in both counts as equal"),
+        Key(_LABELS, "labels that must be equal in source and target; a service must have them"),
     ] = ()
     probes: Annotated[
         bool, Key(FLAG, "`false`: source and target are only posted alerts, and never services")

@@ -248,18 +248,16 @@ def test_a_switch_is_not_the_default_channel(tmp_path: Path) -> None:
         ("defaults: {alert: ping}", "also gets other alerts"),
         ("routes: [{notify: [chat, ping]}]", "also gets other alerts"),
         ("routes: [{match: {alertname: Watchdog}, notify: ping}]", ""),
-        ("inhibitions: [{source: {service: db}, target: {service: web}, equal: [team]}]", "can mute web"),
-        ("inhibitions: [{source: {service: db}, target: {service: web}}]", ""),
     ],
 )
 def test_check_warns(tmp_path: Path, more: str, expected: str) -> None:
-    """It warns of a switch that swallows alerts, and of a rule that mutes more than it seems to."""
+    """It warns of a switch that swallows alerts."""
     text = """
 notify: {chat: "json://c.test", ping: {url: "json://p.test", dead_mans_switch: true}}
 services: {web: "http://web.test", db: "tcp://db.test:1"}
 """
     found = warnings(Alerter(tmp_path, text + more).settings)
-    mine = [one for one in found if one.startswith(("notify.ping", "inhibitions"))]
+    mine = [one for one in found if one.startswith("notify.ping")]
     assert [expected in one for one in mine] == [True] * bool(expected)
 
 

@@ -50,12 +50,15 @@ def test_both_sides(tmp_path: Path) -> None:
     assert it.until(5).received() == ["0 A B"]
 
 
-@pytest.mark.parametrize(("keys", "expected"), [("", "55 db"), (", probes: false", "20 db")])
+@pytest.mark.parametrize(
+    ("keys", "expected"), [("", "55 db"), (", probes: false", "20 db"), (", equal: team", "20 db")]
+)
 def test_services_and_peers(tmp_path: Path, keys: str, expected: str) -> None:
-    """A service gets one interval and the hold to recover after its source. A peer is never inhibited."""
-    it = Alerter(
-        tmp_path, FILE % f"{{source: {{alertname: Source}}, target: {{service: '*'}}, equal: team{keys}}}"
-    )
+    """A service gets one interval and the hold to recover after its source. A peer is never inhibited.
+
+    Nor is a service that lacks a label of `equal`, although the source lacks it too.
+    """
+    it = Alerter(tmp_path, FILE % f"{{source: {{alertname: Source}}, target: {{service: '*'}}{keys}}}")
     it.until(20).post("Source", lasts_s=20)
     it.down = {"db", "peer/c"}
     assert set(it.until(65).received()) == {"20 peer/c", expected}
