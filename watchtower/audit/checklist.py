@@ -25,7 +25,7 @@ _TOPICS: Final = {
     ),
     "map": ("a dependency map", "no map was read", "add --config or --map"),
     "experiments": (
-        "experiments in staging",
+        "recent experiments",
         "no fallback, failover or mitigation is declared that could be tested",
         "add one, test it in staging, and record the date as `proven:`",
     ),
@@ -47,17 +47,13 @@ _Status = Literal["pass", "fail", "unknown"]
 
 
 class Line(Struct, frozen=True):
-    """One practice, with the evidence that decided its status.
-
-    `counts_as` is the status without advisory outcomes, which determines the exit code.
-    """
+    """One practice, with the evidence that decided its status."""
 
     topic: str
     title: str
     status: _Status
     evidence: tuple[str, ...]
     next_step: str = ""
-    counts_as: _Status = "unknown"
 
 
 def checklist(outcomes: Sequence[Outcome]) -> tuple[Line, ...]:
@@ -70,8 +66,7 @@ def checklist(outcomes: Sequence[Outcome]) -> tuple[Line, ...]:
         line = _line(topic, own)
         if topic == "replicas" and line.status == "pass" and left_out:
             line = replace(line, evidence=(f"not checked: {listed(left_out, 3)}", *line.evidence))
-        counted = _line(topic, [outcome for outcome in own if not outcome.is_advisory])
-        lines.append(replace(line, counts_as=counted.status))
+        lines.append(line)
     return tuple(lines)
 
 
@@ -96,6 +91,4 @@ def _text(outcome: Outcome) -> str:
     text = outcome.reason if isinstance(outcome, Gap) else outcome.summary.rstrip(".")
     if isinstance(outcome, Finding) and not outcome.is_open:
         text += " (accepted)"
-    elif isinstance(outcome, Finding) and outcome.is_advisory:
-        text += " (advisory)"
     return f"{outcome.subject}: {text}"

@@ -37,12 +37,11 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     expired: bool = False
 
 
-class Finding(Struct, frozen=True, kw_only=True, rename={"is_advisory": "advisory"}):
+class Finding(Struct, frozen=True, kw_only=True, rename={"is_from_experiment": "from_experiment"}):
     """A violation of a rule by `subject`. `topic` is the checklist line that it fails.
 
     `down` and `degraded` are the services affected when the subject fails. For `fail-together`, `down` has
     the services that did, and `guess` the one on which the others may depend.
-    An advisory outcome, of any type, is shown but has no effect on the exit code.
     """
 
     rule: str
@@ -58,7 +57,7 @@ class Finding(Struct, frozen=True, kw_only=True, rename={"is_advisory": "advisor
     owner: str = ""
     proven: Proof | None = None
     accepted: Acceptance | None = None
-    is_advisory: bool = False
+    is_from_experiment: bool = False
     guess: str = ""
 
     @property
@@ -73,8 +72,8 @@ class Finding(Struct, frozen=True, kw_only=True, rename={"is_advisory": "advisor
 
     @property
     def counts(self) -> bool:
-        """Whether the finding makes the audit fail."""
-        return self.is_open and not self.is_inferred and not self.is_advisory
+        """Whether it makes the audit fail. Past outages only suggest a cause; an experiment shows it."""
+        return self.is_open and (self.is_from_experiment or not self.is_inferred)
 
     @property
     def is_accepted(self) -> bool:
@@ -95,7 +94,7 @@ class Finding(Struct, frozen=True, kw_only=True, rename={"is_advisory": "advisor
 class Gap(
     Struct,
     frozen=True,
-    rename={"is_essential": "essential", "is_tolerated": "tolerated", "is_advisory": "advisory"},
+    rename={"is_essential": "essential", "is_tolerated": "tolerated"},
 ):
     """Something that could not be checked. With an essential gap the audit is never clean.
 
@@ -110,7 +109,6 @@ class Gap(
     topic: str = ""
     is_essential: bool = False
     is_tolerated: bool = False
-    is_advisory: bool = False
     resources: tuple[str, ...] = ()
 
 
@@ -120,7 +118,6 @@ class Passed(Struct, frozen=True):
     subject: str
     summary: str
     topic: str = ""
-    is_advisory: bool = False
 
 
 class Failed(Struct, frozen=True):
@@ -130,7 +127,6 @@ class Failed(Struct, frozen=True):
     summary: str
     fix: str
     topic: str
-    is_advisory: bool = False
 
 
 Outcome = Finding | Gap | Passed | Failed

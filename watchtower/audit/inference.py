@@ -27,7 +27,7 @@ from watchtower.audit.outages import (
 )
 from watchtower.audit.own_network import exclude_network_outages
 from watchtower.audit.together import failing_together
-from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
+from watchtower.core.dependencies.dependency_map import DependencyMap, Loss, map_of
 from watchtower.core.dependencies.inferred import (
     ADDRESSES,
     GENERAL_OUTAGES,
@@ -105,8 +105,25 @@ def _without_repeats(found: Iterable[Inference]) -> Iterator[Inference]:
             yield left
 
 
+def loss_with_experiments(graph: DependencyMap, lost: Sequence[str], found: Inferences) -> Loss:
+    """What is lost with `lost` according to the map, and to the experiments that have contradicted it.
+
+    If login went down with redis against the map, then so does whatever needs login.
+    """
+    shown = [one for one in applicable(found.inferences, graph) if one.is_from_experiment and one.cause]
+    fallen: set[str] = set()
+    while True:
+        loss = graph.without([*lost, *fallen])
+        gone = {*lost, *fallen, *loss.down}
+        more = {name for one in shown if one.cause in gone for name in one.services} - gone
+        if not more:
+            degraded = {name: how for name, how in loss.degraded.items() if name not in fallen}
+            return Loss(tuple(name for name in graph.parts if name in gone and name not in lost), degraded)
+        fallen |= more
+
+
 def outcomes_of(found: Inferences, graph: DependencyMap) -> Outcomes:
-    """The inferences as findings of the audit. None of these outcomes changes an exit code."""
+    """The inferences as findings of the audit. Only those from experiments change an exit code."""
     for one in applicable(found.inferences, graph):
         is_note = one.rule in (InferenceRule.FAIL_TOGETHER, InferenceRule.SHARED_ADDRESS)
         yield Finding(
@@ -119,6 +136,7 @@ def outcomes_of(found: Inferences, graph: DependencyMap) -> Outcomes:
             down=one.services,
             owner=graph.parts[one.suspect].owner if one.suspect else "",
             guess=one.guess,
+            is_from_experiment=one.is_from_experiment,
         )
     yield from (Gap(subject, reason) for subject, reason in found.not_checked.items())
 

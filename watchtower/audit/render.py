@@ -22,7 +22,6 @@ _TEXT_MAX: Final = 2_000
 _COLUMN_MAX: Final = 24
 _ROWS_MAX: Final = 10
 _EVIDENCE_MAX: Final = 3
-_ADVISORY: Final = "What is marked advisory changes the exit code only with --strict."
 
 _Row = tuple[str, str]
 
@@ -56,7 +55,6 @@ def text(report: Report, *, is_aligned: bool, is_complete: bool) -> Iterator[str
         yield from _rows((*_inferred_rows(opened), *_open_rows(report)), is_aligned=is_aligned)
         yield ""
     yield _clean(report.summary)
-    yield from _advisory_note(report)
     for finding in opened if is_complete else opened[:_ROWS_MAX]:
         yield f"  {_clean(finding.subject)}: {finding.rule} ({finding.severity})"
         yield from (f"    {label:<10}  {_clean(value)}" for label, value in _details(finding))
@@ -78,14 +76,9 @@ def text(report: Report, *, is_aligned: bool, is_complete: bool) -> Iterator[str
     yield from _checklist_lines(report, is_complete=is_complete)
 
 
-def _advisory_note(report: Report) -> list[str]:
-    return [_ADVISORY] if any(one.is_open and one.is_advisory for one in report.findings) else []
-
-
 def checklist_text(report: Report, *, is_complete: bool) -> Iterator[str]:
     """The checklist with evidence and next steps, and what was not checked."""
     yield from _checklist_lines(report, is_complete=is_complete)
-    yield from _advisory_note(report)
     yield from _section(
         "Not checked", _gaps(report, is_complete=is_complete), is_aligned=False, is_complete=is_complete
     )
@@ -128,7 +121,6 @@ def _checklist_lines(report: Report, *, is_complete: bool) -> Iterator[str]:
 def markdown(report: Report) -> Iterator[str]:
     """The whole report, for a wiki or a pull request."""
     yield from ("# Single points of failure", "", f"{_cell(report.summary)} ({report.at})", "")
-    yield from (f"{note}\n" for note in _advisory_note(report))
     columns = ("part", "rule", "severity", "finding", "evidence", "owner", "fix")
     sections = {
         "Open findings": [finding for finding in report.findings if finding.is_open],
@@ -157,7 +149,6 @@ def markdown(report: Report) -> Iterator[str]:
 def checklist_markdown(report: Report) -> Iterator[str]:
     """The checklist and what was not checked, as tables."""
     yield from _checklist_table(report)
-    yield from (f"{note}\n" for note in _advisory_note(report))
     yield from _gaps_table(report)
 
 
@@ -200,7 +191,7 @@ def _note(finding: Finding) -> str:
 def _summary(finding: Finding) -> str:
     accepted = finding.accepted
     if accepted is None:
-        return f"{finding.summary} (advisory)" if finding.is_advisory else finding.summary
+        return finding.summary
     if accepted.expired:
         return f"{finding.summary} (acceptance by {accepted.owner} expired on {accepted.until})"
     reason = f": {accepted.reason}" if accepted.reason else ""

@@ -70,11 +70,11 @@ class Report(Struct, frozen=True, kw_only=True):
     @property
     def checklist_result(self) -> AuditResult:
         """The result according to the checklist alone."""
-        if any(line.counts_as == "fail" for line in self.checklist):
+        if any(line.status == "fail" for line in self.checklist):
             return "findings"
-        gaps = [gap for gap in self.not_checked if not gap.is_advisory]
+        gaps = self.not_checked
         tolerated = {gap.topic for gap in gaps}.difference(gap.topic for gap in gaps if not gap.is_tolerated)
-        is_open = any(line.counts_as == "unknown" and line.topic not in tolerated for line in self.checklist)
+        is_open = any(line.status == "unknown" and line.topic not in tolerated for line in self.checklist)
         return "not_judged" if is_open else "clean"
 
 
@@ -114,7 +114,12 @@ def judge(evidence: Evidence, now_wall: float) -> Outcomes:
 def report_of(outcomes: Iterable[Outcome], accepted: Sequence[AcceptedRisk], now_wall: float) -> Report:
     """Build the report. Open findings come first, starting with those that affect the most services."""
     every = list(outcomes)
-    findings = list(_accept([one for one in every if isinstance(one, Finding)], accepted, day_of(now_wall)))
+    today = day_of(now_wall)
+    unjudged = {name for one in every if isinstance(one, Gap) for name in one.resources}
+    of_findings = [risk for risk in accepted if risk.part not in unjudged]
+    findings = list(_accept([one for one in every if isinstance(one, Finding)], of_findings, today))
+    excused = {risk.part for risk in accepted if risk.until >= today}
+    every = [_excuse(one, excused) if isinstance(one, Gap) else one for one in every]
     if disputed := dict.fromkeys(one.subject for one in findings if one.disputes_map):
         # That such a part only degrades others is what the map says, and not what happened.
         findings = [one for one in findings if one.rule != "fallback" or one.subject not in disputed]
@@ -126,16 +131,12 @@ def report_of(outcomes: Iterable[Outcome], accepted: Sequence[AcceptedRisk], now
     opened = sum(one.counts for one in findings)
     essential = [f"{gap.subject}: {gap.reason}" for gap in gaps if gap.is_essential]
     summary = plural(opened, "open finding") if opened else "No open findings"
-    if inferred := sum(one.disputes_map for one in findings):
+    if inferred := sum(one.disputes_map and not one.counts for one in findings):
         summary += f", {'plus' if opened else 'except'} {inferred} inferred"
-    if advisory := sum(one.is_open and one.is_advisory for one in findings):
-        summary += f", {'plus' if opened else 'and' if inferred else 'except'} {advisory} advisory"
     if count := sum(_disposition(one) == "accepted" for one in findings):
         summary += f", {count} accepted"
     if essential:
-        summary = (
-            f"{summary}. " if opened or inferred or advisory else ""
-        ) + f"Audit incomplete: {listed(essential, 1)}"
+        summary = (f"{summary}. " if opened or inferred else "") + f"Audit incomplete: {listed(essential, 1)}"
     return Report(
         result="findings" if opened else "not_judged" if essential else "clean",
         summary=summary,
@@ -146,6 +147,13 @@ def report_of(outcomes: Iterable[Outcome], accepted: Sequence[AcceptedRisk], now
     )
 
 
+def _excuse(gap: Gap, accepted: set[str]) -> Gap:
+    """Resources without a rule leave the audit incomplete, until somebody has accepted each of them."""
+    if gap.is_essential and gap.resources and accepted.issuperset(gap.resources):
+        return replace(gap, reason=f"{gap.reason} (accepted)", is_essential=False, is_tolerated=True)
+    return gap
+
+
 def _rank(finding: Finding) -> tuple[int, ...]:
     has_failed = finding.proven is not None and not finding.proven.held
     severity = finding.severity.rank
@@ -153,7 +161,6 @@ def _rank(finding: Finding) -> tuple[int, ...]:
         return (not finding.is_open,)
     return (
         not finding.is_open,
-        finding.is_advisory,
         not has_failed,
         -len(finding.down),
         -len(finding.degraded),
@@ -206,7 +213,7 @@ def compared(report: Report, earlier: Report) -> Report:
             changes.append(Change("new", *key, finding.summary))
         elif difference := _difference(before[key], finding):
             changes.append(Change("changed", *key, difference))
-    is_partial = any(gap.is_essential for gap in report.not_checked)
+    is_partial = any(gap.is_essential and not gap.resources for gap in report.not_checked)
     unread = tuple(gap.subject[:-1] for gap in report.not_checked if gap.subject.endswith("*"))
     lacking = {gap.subject for gap in report.not_checked}
     groups = [{one.subject, *one.down} for one in report.findings if one.disputes_map]
@@ -217,7 +224,7 @@ def compared(report: Report, earlier: Report) -> Report:
         )
         if key not in after and not is_replaced:
             is_unread = is_partial or finding.subject.startswith(unread)
-            is_unread |= finding.is_advisory and finding.subject in lacking
+            is_unread |= finding.topic == "replicas" and finding.subject in lacking
             if finding.is_inferred:
                 is_address = finding.rule == InferenceRule.SHARED_ADDRESS
                 is_unread = HISTORY in lacking or (is_address and ADDRESSES in lacking)

@@ -26,7 +26,7 @@ Kind = Literal[
     "opensearch",
 ]
 WorkloadKind = Literal["nat_instance", "ecs", "node_group", "classic_balancer"]
-"""The kinds that only the audit reads, and that determine its exit code only with --strict."""
+"""The kinds that only the audit reads."""
 Item = Mapping[str, Any]
 """A resource in an API response."""
 MEMBER_NOUNS: Final[dict[Kind | WorkloadKind, str]] = {

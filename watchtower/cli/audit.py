@@ -9,7 +9,6 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -22,7 +21,7 @@ from watchtower.audit import render
 from watchtower.audit.evidence import Evidence, proofs_of
 from watchtower.audit.failures import double_failures, loss_text
 from watchtower.audit.findings import Outcome
-from watchtower.audit.inference import from_experiments, outcomes_of
+from watchtower.audit.inference import from_experiments, loss_with_experiments, outcomes_of
 from watchtower.audit.infrastructure.account import judge_account
 from watchtower.audit.infrastructure.plan import judge_plan
 from watchtower.audit.map_file import read_map
@@ -50,7 +49,7 @@ from watchtower.cli.route53 import from_plan_file
 from watchtower.clock import SystemClock
 from watchtower.core.chaos.snapshot import RunList
 from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
-from watchtower.core.dependencies.inferred import HISTORY, Inferences
+from watchtower.core.dependencies.inferred import HISTORY, InferenceRule, Inferences, applicable
 from watchtower.core.dependencies.redundancy import REPLICATED_PROBES
 from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import clean, shown_key, suggestion
@@ -130,12 +129,7 @@ def _print_policy(context: click.Context, _option: click.Parameter, is_given: ob
     is_flag=True,
     help="Show only the checklist, which determines the exit code.",
 )
-@click.option(
-    "--strict",
-    "is_strict",
-    is_flag=True,
-    help="Fail on advisory findings too.",
-)
+@click.option("--strict", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @click.option("--since", type=FILE, help="Compare with this output of --json.  [default: the last run]")
 @click.option("--all", "is_complete", is_flag=True, help="Do not shorten the text.")
 @click.option("--markdown", "as_markdown", is_flag=True, help="Print Markdown.")
@@ -150,7 +144,6 @@ def audit(
     regions: tuple[str, ...],
     may_probe: bool,
     only_checklist: bool,
-    is_strict: bool,
     since: Path | None,
     is_complete: bool,
     as_markdown: bool,
@@ -169,21 +162,17 @@ def audit(
         raise click.UsageError(
             "--without cannot be combined with --terraform, --aws, --probe, --checklist or --since"
         )
-    if is_strict and not (terraform or with_aws):
-        raise click.UsageError("--strict needs --terraform or --aws")
     sources = _sources(map_path, terraform, regions, with_aws=with_aws, may_probe=may_probe)
     subject = _read(client, map_path, has_sources=bool(sources), may_probe=may_probe)
     if without:
-        _print_loss(subject.graph or DependencyMap(()), without, form)
+        _print_loss(subject, client, without, form)
         return
     earlier = _read_report(since) if since else None
 
     now_wall = time.time()
-    outcomes: list[Outcome] = (
-        from_plan_file(terraform, partial(judge_plan, is_strict=is_strict)) if terraform else []
-    )
+    outcomes: list[Outcome] = from_plan_file(terraform, judge_plan) if terraform else []
     if with_aws:
-        outcomes += _judge_account(subject.settings, regions, may_probe=may_probe, is_strict=is_strict)
+        outcomes += _judge_account(subject.settings, regions, may_probe=may_probe)
     uplinks = _uplinks(_access(subject, client), client)
     outcomes += _judge_map(
         subject, client, uplinks, now_wall, may_probe=may_probe, with_pairs=not only_checklist
@@ -195,7 +184,7 @@ def audit(
         raise click.exceptions.Exit(EXIT_CODES[report.checklist_result])
     if earlier is None:
         inputs = _inputs(subject, client, sources, may_probe=may_probe, has_uplinks=bool(uplinks))
-        earlier = _swap_stored_report(report, [*inputs, "strict"] if is_strict else inputs)
+        earlier = _swap_stored_report(report, inputs)
     if earlier:
         report = compared(report, earlier)
     # Names from other inputs are of any length, which does not suit a column.
@@ -265,11 +254,9 @@ def _access(subject: _Subject, client: Client) -> Settings | None:
     return client.settings if subject.from_peer else subject.settings
 
 
-def _judge_account(
-    settings: Settings | None, regions: Sequence[str], *, may_probe: bool, is_strict: bool
-) -> list[Outcome]:
+def _judge_account(settings: Settings | None, regions: Sequence[str], *, may_probe: bool) -> list[Outcome]:
     dns = settings.dns if may_probe and settings else None
-    return asyncio.run(judge_account(SystemClock(), regions, dns, is_strict=is_strict))
+    return asyncio.run(judge_account(SystemClock(), regions, dns))
 
 
 def _judge_map(
@@ -285,9 +272,7 @@ def _judge_map(
     if subject.graph is None:
         return []
     settings = subject.settings
-    runs = _runs(settings, client) if settings and settings.chaos else []
-    has_config = subject.from_peer or settings
-    inferences = _inferences(client, settings, runs, now_wall) if has_config else Inferences()
+    runs, inferences = _observed(subject, client, now_wall)
     if subject.from_peer:
         evidence = subject.from_peer.evidence(now_wall)
         outcomes = list(subject.from_peer.outcomes)
@@ -309,6 +294,14 @@ def _judge_map(
     return outcomes
 
 
+def _observed(subject: _Subject, client: Client, now_wall: float) -> tuple[list[Run], Inferences]:
+    """The runs of experiments, and what they and past outages say about the map."""
+    settings = subject.settings
+    runs = _runs(settings, client) if settings and settings.chaos else []
+    has_config = subject.from_peer or settings
+    return runs, _inferences(client, settings, runs, now_wall) if has_config else Inferences()
+
+
 def _accepted(subject: _Subject) -> Sequence[AcceptedRisk]:
     if subject.from_peer:
         return subject.from_peer.accepted
@@ -328,7 +321,8 @@ def _inputs(
     return inputs
 
 
-def _print_loss(graph: DependencyMap, without: Sequence[str], form: str) -> None:
+def _print_loss(subject: _Subject, client: Client, without: Sequence[str], form: str) -> None:
+    graph = subject.graph or DependencyMap(())
     known = {cause.partition(":")[2]: cause for cause in graph.causes}
     if len(known) < len(graph.causes):  # a short name is ambiguous
         known = {}
@@ -339,12 +333,27 @@ def _print_loss(graph: DependencyMap, without: Sequence[str], form: str) -> None
             hint = suggestion(name, known)
             raise click.BadParameter(f"the map has no `{shown_key(name)}`; {hint}", param_hint="--without")
     names = [known[name] for name in asked]
-    loss = graph.without(names)
+    _, found = _observed(subject, client, time.time())
+    loss, predicted = loss_with_experiments(graph, names, found), set(graph.without(names).down)
+    unmapped = [name for name in loss.down if name not in predicted]
+    gone = {*names, *loss.down}
+    linked = (
+        one
+        for one in applicable(found.inferences, graph)
+        if one.rule is not InferenceRule.SHARED_ADDRESS
+        and not gone.isdisjoint([one.cause] if one.cause else one.services)
+    )
+    suspected = list(dict.fromkeys(name for one in linked for name in one.services if name not in gone))
     if form == "json":
-        print_json({"without": names, "down": loss.down, "degraded": loss.degraded})
+        observed = {"by_experiment": unmapped, "suspected": suspected}
+        print_json({"without": names, "down": loss.down, "degraded": loss.degraded, **observed})
         return
-    text = loss_text(loss, len(graph.parts), "\n") or "nothing else is down or degraded"
-    lines = text.splitlines()
+    lines = loss_text(loss, len(graph.parts), "\n").splitlines()
+    if unmapped:
+        lines.append(f"by an experiment, not by the map: {', '.join(unmapped)}")
+    if suspected:
+        lines.append(f"perhaps, by past outages: {', '.join(suspected)}")
+    lines = lines or ["nothing else is down or degraded"]
     click.echo(
         "\n".join(f"- {escaped(line)}" for line in lines) if form == "markdown" else "      ".join(lines)
     )
@@ -353,20 +362,28 @@ def _print_loss(graph: DependencyMap, without: Sequence[str], form: str) -> None
 def _print(report: Report, form: str, *, is_aligned: bool, is_complete: bool) -> None:
     if form == "json":
         findings = [
-            msgspec.to_builtins(finding) | {"open": finding.is_open, "counts": finding.counts}
+            msgspec.to_builtins(finding)
+            | {"open": finding.is_open, "counts": finding.counts, "advisory": False}
             for finding in report.findings
         ]
-        print_json(msgspec.to_builtins(report) | {"findings": findings})
+        print_json(msgspec.to_builtins(report) | {"findings": findings} | _json_lists(report))
     elif form == "markdown":
         click.echo("\n".join(render.markdown(report)), nl=False)
     else:
         click.echo("\n".join(render.text(report, is_aligned=is_aligned, is_complete=is_complete)))
 
 
+def _json_lists(report: Report) -> dict[str, object]:
+    """Every outcome counts, so the fields `counts_as` and `advisory` follow from the others."""
+    return {
+        "checklist": [msgspec.to_builtins(one) | {"counts_as": one.status} for one in report.checklist],
+        "not_checked": [msgspec.to_builtins(one) | {"advisory": False} for one in report.not_checked],
+    }
+
+
 def _print_checklist(report: Report, form: str, *, is_complete: bool) -> None:
     if form == "json":
-        lists = msgspec.to_builtins({"checklist": report.checklist, "not_checked": report.not_checked})
-        print_json({"result": report.checklist_result} | lists)
+        print_json({"result": report.checklist_result} | _json_lists(report))
     elif form == "markdown":
         click.echo("\n".join(render.checklist_markdown(report)), nl=False)
     else:

@@ -186,8 +186,8 @@ def test_other_stores_with_and_without_permissions(aws: Account) -> None:
     aws.control("deny", actions=["mq:*", "kafka:*", "memorydb:*", "es:*"])
     done = run("audit", "--aws", "--json")
     report = json.loads(done.stdout)
-    assert (done.exit_code, report["checklist"][0]["status"]) == (0, "unknown")
-    assert [one["subject"] for one in report["not_checked"] if one["tolerated"]] == [
+    assert (done.exit_code, report["checklist"][0]["status"]) == (3, "unknown")
+    assert [one["subject"] for one in report["not_checked"] if one["essential"]] == [
         "mq:*",
         "msk:*",
         "memorydb:*",
@@ -196,8 +196,8 @@ def test_other_stores_with_and_without_permissions(aws: Account) -> None:
     assert {one["change"] for one in report["changes"] if one["subject"] != "checklist"} == {"not checked"}
 
 
-def test_what_serves_requests_counts_only_with_strict(aws: Account) -> None:
-    """A policy without the permissions for ECS and EKS does not change the exit code either."""
+def test_what_serves_requests_counts(aws: Account) -> None:
+    """Without the permissions for ECS and EKS, their findings are not resolved."""
     ec2, ecs, eks = (aws.client(name, REGION) for name in ("ec2", "ecs", "eks"))
     vpc = ec2.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
     subnets = [
@@ -261,12 +261,12 @@ def test_what_serves_requests_counts_only_with_strict(aws: Account) -> None:
     }
     assert [one["subject"] for one in report["not_checked"]] == [f"instance:{lone}", f"efs:{files}", "AWS"]
     assert sum(aws.calls()["ecs:DescribeServices"].values()) == 2
-    assert (done.exit_code, run("audit", "--aws", "--strict").exit_code) == (0, 1)
+    assert done.exit_code == 1
 
     denied = ["ecs", "eks", "elasticbeanstalk", "elasticfilesystem", "fsx", "redshift"]
     aws.control("deny", actions=[f"{name}:*" for name in denied])
     done = run("audit", "--aws")
-    assert (done.exit_code, done.output.count("not read: the IAM permission")) == (0, len(denied))
+    assert (done.exit_code, done.output.count("not read: the IAM permission")) == (1, len(denied) + 1)
     assert "resolved" not in done.output
 
 

@@ -13,7 +13,7 @@ from support.core.outage_histories import NOW, PAST_S, always_up, score, simulat
 from support.web.world import World
 
 from watchtower.audit import followers, outages, render
-from watchtower.audit.inference import infer, outcomes_of
+from watchtower.audit.inference import infer, loss_with_experiments, outcomes_of
 from watchtower.audit.report import Report, audit, compared
 from watchtower.core.dependencies.dependency_map import map_of
 from watchtower.core.dependencies.inferred import Inference, InferenceRule, Inferences
@@ -392,7 +392,7 @@ def report(settings: Settings, found: Inferences) -> Report:
     return audit(settings, NOW, inferred=outcomes_of(found, map_of(settings)))
 
 
-def test_the_report_begins_with_it_and_keeps_its_result(load: Load) -> None:
+def test_the_report_begins_with_it_and_only_the_experiment_changes_its_result(load: Load) -> None:
     settings = load(d=SOFT)
     before = report(settings, Inferences())
     after = report(settings, inferred(settings, {"redis": FOUR, "a": FOUR}, runs=(run("b"),)))
@@ -408,7 +408,8 @@ def test_the_report_begins_with_it_and_keeps_its_result(load: Load) -> None:
         ),
         "           To decide, break only redis in an experiment with `expect: [redis is down, a is up]`.",
     ]
-    assert before.result == after.result == "clean"
+    only_outages = report(settings, inferred(settings, {"redis": FOUR, "a": FOUR}))
+    assert (before.result, only_outages.result, after.result) == ("clean", "clean", "findings")
     assert before.checklist_result == after.checklist_result
     assert [line.status for one in (before, after) for line in one.checklist if line.topic == "map"] == [
         "pass",
@@ -504,3 +505,11 @@ def test_simulated_histories(tmp_path: Path, causes: int, is_declared: bool) -> 
         found += whole
     print(f"found {found} of {5 * causes}")  # noqa: T201 - pytest -rP shows the figure
     assert found >= 0.95 * 5 * causes
+
+
+def test_a_loss_includes_what_an_experiment_has_shown(load: Load) -> None:
+    settings = load(d="needs: b")
+    graph, found = map_of(settings), inferred(settings, {"redis": FOUR, "a": FOUR}, runs=(run("b"),))
+    assert graph.without(["redis"]).down == ()
+    assert loss_with_experiments(graph, ["redis"], found).down == ("b", "d")
+    assert loss_with_experiments(graph, ["a"], found).down == ()

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from watchtower.audit.findings import Gap, Outcome
 from watchtower.audit.infrastructure.rules import (
-    ONLY_ADVISORY,
     TOPIC,
     caveat,
     combined,
@@ -45,7 +44,7 @@ _UNREAD: Final = (
 
 
 class _Reading(Struct):
-    """What was read in a region. `workloads` and their gaps count only with --strict."""
+    """What was read in a region."""
 
     found: list[Deployment] = []
     gaps: list[Gap] = []
@@ -54,7 +53,7 @@ class _Reading(Struct):
 
 
 async def judge_account(
-    clock: Clock, regions: Sequence[str], dns: DnsSettings | None = None, *, is_strict: bool = False
+    clock: Clock, regions: Sequence[str], dns: DnsSettings | None = None
 ) -> list[Outcome]:
     """Audit `regions`, or the default region. Anything that cannot be read is reported as a gap.
 
@@ -81,13 +80,13 @@ async def judge_account(
         own = [*_judged(reading.found, name, sources), *reading.gaps]
         has_workloads = any(not one.is_idle for one in reading.workloads)
         is_empty = not reading.found and not any(gap.is_essential for gap in reading.gaps)
-        if is_empty and not (has_workloads and is_strict):
+        if is_empty and not has_workloads:
             nothing = "no supported resources were found; check --region and the account"
-            own.append(_gap(name or "default region", ONLY_ADVISORY if has_workloads else nothing))
+            own.append(_gap(name or "default region", nothing))
         pools = (one for one in reading.workloads if one.kind == "node_group")
         pooled = {_subject("auto_scaling", name, group) for one in pools for group in one.aliases}
         more = [*_judged(reading.workloads, name, ()), *reading.workload_gaps]
-        outcomes += combined(own, more, pooled, is_strict=is_strict)
+        outcomes += combined(own, more, pooled)
     unread = caveat("AWS", f"--aws does not read other services, such as {joined(_UNREAD)}")
     return [*outcomes, replace(unread, resources=_UNREAD)]
 
@@ -105,8 +104,7 @@ async def _read_region(clock: Clock, name: str) -> _Reading:
                 reading.found += await region.read(kind)
             except AwsError as error:
                 if kind in _OPTIONAL:
-                    gap = _unread(_subject(kind, name, "*"), f"{_OPTIONAL[kind]} was", error)
-                    reading.gaps.append(replace(gap, is_tolerated=error.trouble is Trouble.DENIED))
+                    reading.gaps.append(_unread(_subject(kind, name, "*"), f"{_OPTIONAL[kind]} was", error))
                     continue
                 reading.gaps.append(_gap(name or "default region", str(error)))
                 if error.trouble in (Trouble.UNREACHABLE, Trouble.CREDENTIALS):
@@ -117,8 +115,7 @@ async def _read_region(clock: Clock, name: str) -> _Reading:
                 found = await workloads.read(workload)
                 reading.workloads += (one for one in found if not repeats_group(one, reading.found))
             except AwsError as error:
-                gap = _unread(_subject(workload, name, "*"), what, error)
-                reading.workload_gaps.append(replace(gap, is_essential=True))
+                reading.workload_gaps.append(_unread(_subject(workload, name, "*"), what, error))
         covered = {alias for one in (*reading.found, *reading.workloads) for alias in one.aliases}
         for other in ("instance", *WITHOUT_RULES):
             reading.workload_gaps += await _without_rules(workloads, other, name, covered)
@@ -131,14 +128,14 @@ async def _without_rules(workloads: Workloads, kind: str, region: str, covered: 
     try:
         found = set(await workloads.instances() if are_servers else await workloads.names(kind))
     except AwsError as error:
-        return [replace(_unread(_subject(kind, region, "*"), "it was", error), is_tolerated=True)]
+        return [_unread(_subject(kind, region, "*"), "it was", error)]
     names = [_subject(kind, region, one) for one in sorted(found - covered if are_servers else found)]
     return [without_rules(listed(names, 3), names, are_servers=are_servers)] if names else []
 
 
 def _unread(subject: str, what: str, error: AwsError) -> Gap:
     fix = "add the permission to the IAM policy" if error.trouble is Trouble.DENIED else "run the audit again"
-    return Gap(subject, f"{what} not read: {error}", fix, TOPIC)
+    return Gap(subject, f"{what} not read: {error}", fix, TOPIC, is_essential=True)
 
 
 def _subject(kind: str, region: str, name: str) -> str:

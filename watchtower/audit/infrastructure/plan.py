@@ -9,7 +9,6 @@ from watchtower.audit.infrastructure import containers, databases, servers, stor
 from watchtower.audit.infrastructure.arguments import Arguments
 from watchtower.audit.infrastructure.network import Links, Nat
 from watchtower.audit.infrastructure.rules import (
-    ONLY_ADVISORY,
     TOPIC,
     assumption,
     combined,
@@ -31,7 +30,7 @@ _NOTHING: Final = (
 _READERS: Final = databases.READERS | stores.READERS | servers.READERS | targets.READERS
 
 
-def judge_plan(raw: bytes, *, is_strict: bool = False) -> list[Outcome]:
+def judge_plan(raw: bytes) -> list[Outcome]:
     """Audit a plan or state. Raises TerraformError if `raw` is neither."""
     with checked_structure():
         plan = Plan(raw)
@@ -51,24 +50,18 @@ def judge_plan(raw: bytes, *, is_strict: bool = False) -> list[Outcome]:
             names.update(one.name for one in report.subjects if one.kind == "failover")
             outcomes += route53_outcomes(report)
         stores_unread = list(unchecked.stores(links, _READERS))
-    # What is assumed about workloads must not change the exit code, so they have their own links.
-    workload_links = Links(plan)
-    workloads, more = _judge_workloads(workload_links, found)
+    workloads, more = _judge_workloads(links, found)
     if plan.is_partial:
         reason = "it failed or covers only some resources"
         outcomes.append(Gap("plan", reason, "plan without -target", TOPIC, is_essential=True))
     has_workloads = any(not one.is_idle for one in workloads)
     is_empty = not names and all(isinstance(one, Gap) and not one.is_essential for one in outcomes)
-    if is_empty and not (has_workloads and is_strict):
-        outcomes.append(
-            Gap("plan", ONLY_ADVISORY if has_workloads else _NOTHING, "", TOPIC, is_essential=True)
-        )
+    if is_empty and not has_workloads:
+        outcomes.append(Gap("plan", _NOTHING, "", TOPIC, is_essential=True))
     elif links.assumed:
-        outcomes.append(_assumption(links.assumed | workload_links.assumed))
-    if workload_links.assumed and not links.assumed:
-        more.append(_assumption(workload_links.assumed))
+        outcomes.append(_assumption(links.assumed))
     pooled = {name for one in workloads if one.kind == "node_group" for name in one.aliases}
-    return [*combined(outcomes, more, pooled, is_strict=is_strict), *stores_unread]
+    return [*combined(outcomes, more, pooled), *stores_unread]
 
 
 def _judge_workloads(links: Links, others: list[Deployment]) -> tuple[list[Deployment], list[Outcome]]:

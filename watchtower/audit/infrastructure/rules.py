@@ -15,7 +15,7 @@ from watchtower.core.model import Severity
 
 TOPIC: Final = "replicas"
 RETENTION_DAYS: Final = 7
-ONLY_ADVISORY: Final = "all that the audit can check here counts only with --strict"
+
 _BY_HAND: Final = "check its replicas and zones by hand"
 _FIXES: Final[dict[Kind | WorkloadKind, str]] = {
     "rds": "set multi_az = true; in a cluster, run a second instance in another zone",
@@ -51,7 +51,7 @@ def assumption(subject: str, reason: str, fix: str) -> Gap:
 
 
 def without_rules(subject: str, resources: Sequence[str], *, are_servers: bool = False) -> Gap:
-    """Resources that may hold state or serve traffic. They prevent a pass, but change no exit code."""
+    """Resources that may hold state or serve traffic. With them the audit is incomplete."""
     reason, fix = "the audit has no rule for this type", _BY_HAND
     if are_servers:
         reason = "a lone server, and nothing shows what depends on it"
@@ -59,7 +59,8 @@ def without_rules(subject: str, resources: Sequence[str], *, are_servers: bool =
             reason = f"{len(resources)} lone servers, and nothing shows what depends on them"
         fix = "if a service needs it, run two in different zones behind a load balancer"
     names = tuple(clean(name, TEXT_MAX) for name in resources)
-    return Gap(clean(subject, TEXT_MAX), reason, fix, TOPIC, is_tolerated=True, resources=names)
+    fix += "; or accept it under `audit.accepted`, and add --config"
+    return Gap(clean(subject, TEXT_MAX), reason, fix, TOPIC, is_essential=True, resources=names)
 
 
 def repeats_group(deployment: Deployment, others: Sequence[Deployment]) -> bool:
@@ -70,38 +71,19 @@ def repeats_group(deployment: Deployment, others: Sequence[Deployment]) -> bool:
 
 
 def combined(
-    outcomes: Sequence[Outcome], workloads: Sequence[Outcome], pooled: Container[str], *, is_strict: bool
+    outcomes: Sequence[Outcome], workloads: Sequence[Outcome], pooled: Container[str]
 ) -> list[Outcome]:
-    """Add the outcomes about workloads. Pipelines rely on the exit code, so they count only if `is_strict`.
+    """Add the outcomes about workloads.
 
-    `pooled` names the auto scaling groups that are among the node groups. Their own outcomes determine
-    the exit code until those of their cluster do.
+    `pooled` names the auto scaling groups that are among the node groups, and so count with their cluster.
     """
-    if is_strict:
-        kept = [one for one in outcomes if one.subject not in pooled]
-    else:
-        kept = [_with_hint(one) if one.subject in pooled else one for one in outcomes]
-        workloads = [_advisory(one) for one in workloads]
+    kept = [one for one in outcomes if one.subject not in pooled]
     said = {_statement(one) for one in kept}
     return [*kept, *(one for one in workloads if _statement(one) not in said)]
 
 
 def _statement(outcome: Outcome) -> object:
     return (outcome.rule, outcome.subject) if isinstance(outcome, Finding) else outcome
-
-
-def _with_hint(outcome: Outcome) -> Outcome:
-    if not isinstance(outcome, Finding):
-        return outcome
-    return replace(
-        outcome, fix=f"{outcome.fix}; or add --strict, which counts the groups of a cluster together"
-    )
-
-
-def _advisory(outcome: Outcome) -> Outcome:
-    if isinstance(outcome, Gap):
-        return replace(outcome, is_essential=False, is_tolerated=bool(outcome.topic), is_advisory=True)
-    return replace(outcome, is_advisory=True)
 
 
 def judge_deployment(

@@ -135,7 +135,10 @@ def others(
     if empty:
         reason = f"the file does not list {'their' if len(empty) > 1 else 'its'} targets"
         gap = without_rules(_summary(empty), [one.address for one in empty])
-        yield replace(gap, reason=reason, fix="audit the account with --aws")
+        # Whatever registers there is judged, or listed, as a resource of its own.
+        yield replace(
+            gap, reason=reason, fix="audit the account with --aws", is_essential=False, is_tolerated=True
+        )
 
 
 def _is_in_subnets(own: Resource) -> bool:

@@ -7,6 +7,7 @@ classic.json is a shop that survives the loss of a zone; the others are plans of
 from __future__ import annotations
 
 import json
+from datetime import date
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from watchtower.audit.findings import Finding, Gap, Passed
 from watchtower.audit.infrastructure.plan import judge_plan
 from watchtower.audit.report import report_of
 from watchtower.cli.main import main
+from watchtower.core.schema.parts import AcceptedRisk
 
 PLANS = Path(__file__).parent / "plans"
 CLASSIC = (PLANS / "classic.json").read_text()
@@ -27,10 +29,10 @@ def audit(raw: bytes, *options: str) -> Result:
     return CliRunner().invoke(main, ["audit", "--terraform=-", *options], raw, catch_exceptions=False)
 
 
-def verdicts(raw: bytes, *, is_strict: bool = False) -> dict[str, set[str]]:
+def verdicts(raw: bytes) -> dict[str, set[str]]:
     """The outcomes for each subject."""
     found: dict[str, set[str]] = {}
-    for one in judge_plan(raw, is_strict=is_strict):
+    for one in judge_plan(raw):
         word = one.rule if isinstance(one, Finding) else "ok"
         if isinstance(one, Gap):
             word = "unknown" if one.is_essential else "unproven" if one.topic else "noted"
@@ -127,7 +129,7 @@ def test_other_stores_copies_and_the_constructs_of_popular_modules() -> None:
     assert verdicts((PLANS / "stores.json").read_bytes()) == {
         "plan": {"unproven"},
         "aws_db_instance.of_outside": {"unproven"},
-        "aws_redshift_cluster.unread": {"unproven"},
+        "aws_redshift_cluster.unread": {"unknown"},
         "aws_rds_cluster.three": {"ok"},
         "module.headless.aws_rds_cluster.this": {"unproven"},
         "module.primary.aws_rds_cluster.this": {"unproven"},
@@ -373,7 +375,7 @@ def encoded(**resources: dict) -> bytes:
 
 def test_workloads_as_people_write_them() -> None:
     """Without an entry are the servers and target groups that were evaluated as part of something else."""
-    assert verdicts((PLANS / "workloads.json").read_bytes(), is_strict=True) == {
+    assert verdicts((PLANS / "workloads.json").read_bytes()) == {
         "plan": {"unproven"},
         "module.shared_nat.aws_network_interface.this": {"shared-nat"},
         "module.zonal_nat[0].aws_network_interface.this": {"ok"},
@@ -395,7 +397,7 @@ def test_workloads_as_people_write_them() -> None:
         "aws_elb.scaled": {"ok"},
         "aws_elb.alone": {"ok", "no-replica"},
         "aws_elb.attached": {"ok", "no-replica"},
-        "aws_instance.lone[*] (2)": {"unproven"},
+        "aws_instance.lone[*] (2)": {"unknown"},
         "aws_lb_target_group.pods": {"unproven"},
     }
 
@@ -403,59 +405,67 @@ def test_workloads_as_people_write_them() -> None:
 @pytest.mark.parametrize(
     ("resources", "codes"),
     [
-        (DATABASE | {"ecs_service__api": service(1)}, (0, 3, 1, 1)),
+        (DATABASE | {"ecs_service__api": service(1)}, (1, 1)),
         (
             DATABASE
             | {"ecs_service__api": service(2) | {"network_configuration": [{"subnets": ["x", "y"]}]}},
-            (0, 3, 3, 3),
+            (3, 3),
         ),
-        (DATABASE | {"ecs_service__api": service(2) | {"desired_count": "2"}}, (0, 3, 3, 3)),
-        (DATABASE | {"instance__web": {}}, (0, 3, 0, 3)),
-        ({"ecs_service__api": service(1)}, (3, 3, 1, 1)),
-        ({"ecs_service__api": service(2)}, (3, 3, 0, 3)),
-        ({"instance__web": {}}, (3, 3, 3, 3)),
+        (DATABASE | {"ecs_service__api": service(2) | {"desired_count": "2"}}, (3, 3)),
+        (DATABASE | {"instance__web": {}}, (3, 3)),
+        ({"ecs_service__api": service(1)}, (1, 1)),
+        ({"ecs_service__api": service(2)}, (0, 3)),
+        ({"instance__web": {}}, (3, 3)),
     ],
 )
-def test_workloads_change_the_exit_code_only_with_strict(resources: dict, codes: tuple[int, ...]) -> None:
+def test_workloads_change_the_exit_code(resources: dict, codes: tuple[int, ...]) -> None:
     options = [(), ("--checklist",), ("--strict",), ("--strict", "--checklist")]
-    assert tuple(audit(encoded(**resources), *some).exit_code for some in options) == codes
+    assert tuple(audit(encoded(**resources), *some).exit_code for some in options) == codes * 2
 
 
 @pytest.mark.parametrize(
     ("resources", "status", "result"),
     [
-        (DATABASE | {"ecs_service__api": service(1)}, "fail", "clean"),
-        (DATABASE | {"instance__web": {}}, "unknown", "clean"),
-        ({"ecs_service__api": service(2)}, "unknown", "not_judged"),
+        (DATABASE | {"ecs_service__api": service(1)}, "fail", "findings"),
+        (DATABASE | {"instance__web": {}}, "unknown", "not_judged"),
+        (DATABASE | {"redshift_cluster__reports": {}}, "unknown", "not_judged"),
+        ({"ecs_service__api": service(2)}, "pass", "clean"),
     ],
 )
-def test_the_checklist_shows_what_does_not_count(resources: dict, status: str, result: str) -> None:
+def test_the_checklist_counts_what_it_shows(resources: dict, status: str, result: str) -> None:
     passed = [Passed("shop", "sound", line.topic) for line in report_of((), (), 0).checklist[1:]]
     report = report_of([*passed, *judge_plan(encoded(**resources))], (), 0)
-    assert (report.checklist[0].status, report.checklist_result) == (status, result)
+    assert (report.checklist[0].status, report.checklist_result, report.result) == (status, result, result)
 
 
-def test_every_output_says_what_counts() -> None:
-    raw = encoded(**DATABASE, ecs_service__api=service(1))
-    for options in ((), ("--markdown",), ("--checklist",), ("--checklist", "--markdown")):
-        assert audit(raw, *options).output.count("only with --strict") == 1
-        assert "advisory" not in audit(raw, *options, "--strict").output
-    for options, counts in (((), False), (("--strict",), True)):
-        (finding,) = json.loads(audit(raw, "--json", *options).stdout)["findings"]
-        assert (finding["open"], finding["counts"], finding["advisory"]) == (True, counts, not counts)
+@pytest.mark.parametrize(
+    ("parts", "year", "result"),
+    [("web jump", 2099, "clean"), ("web", 2099, "not_judged"), ("web jump", 1969, "not_judged")],
+)
+def test_lone_servers_can_be_accepted_one_by_one(parts: str, year: int, result: str) -> None:
+    risks = [
+        AcceptedRisk(part=f"aws_instance.{one}", owner="ann", until=date(year, 1, 1)) for one in parts.split()
+    ]
+    report = report_of(judge_plan(encoded(**DATABASE, instance__web={}, instance__jump={})), risks, 0)
+    assert (report.result, report.findings) == (result, ())
 
 
-def test_scaling_groups_of_one_cluster_count_together_with_strict() -> None:
+def test_the_json_says_that_a_workload_counts() -> None:
+    report = json.loads(audit(encoded(**DATABASE, ecs_service__api=service(1)), "--json").stdout)
+    (finding,) = report["findings"]
+    assert (finding["open"], finding["counts"], finding["advisory"]) == (True, True, False)
+    assert report["checklist"][0]["counts_as"] == "fail"
+
+
+def test_scaling_groups_of_one_cluster_count_together() -> None:
     tags = [{"key": "kubernetes.io/cluster/shop"}]
     groups = {
         f"autoscaling_group__{zone}": {"min_size": 1, "vpc_zone_identifier": [zone], "tag": tags}
         for zone in "ab"
     }
-    done = audit(encoded(**groups))
-    assert (done.exit_code, "or add --strict" in done.output) == (1, True)
-    assert audit(encoded(**groups), "--strict").exit_code == 0
+    assert audit(encoded(**groups)).exit_code == 0
     del groups["autoscaling_group__b"]
-    assert "--strict" not in audit(encoded(**groups)).output
+    assert audit(encoded(**groups)).exit_code == 1
 
 
 def test_a_resource_without_an_arn_may_be_in_any_region() -> None:
@@ -471,7 +481,7 @@ def test_a_resource_without_an_arn_may_be_in_any_region() -> None:
         eks_node_group__a={"cluster_name": "c", "scaling_config": size, "subnet_ids": ["a"], "arn": arn},
         eks_node_group__b={"cluster_name": "c", "scaling_config": size, "subnet_ids": ["b"]},
     )
-    assert verdicts(raw, is_strict=True) == {"aws_ecs_service.api": {"ok"}, "aws_eks_node_group.a": {"ok"}}
+    assert verdicts(raw) == {"aws_ecs_service.api": {"ok"}, "aws_eks_node_group.a": {"ok"}}
 
 
 def test_a_route_that_moves_from_an_instance_to_a_gateway() -> None:
@@ -502,7 +512,7 @@ def test_kinds_without_rules_take_one_line_each() -> None:
     ]
     done = audit(json.dumps(document).encode(), "--json")
     report = json.loads(done.stdout)
-    assert (done.exit_code, report["checklist"][0]["status"]) == (0, "unknown")
+    assert (done.exit_code, report["checklist"][0]["status"]) == (3, "unknown")
     assert {one["subject"]: len(one["resources"]) for one in report["not_checked"]} == {
         f"{kind}.it[*] (100)": 100 for kind in listed
     }
@@ -592,7 +602,7 @@ def test_a_cluster_name_that_waits_for_the_cluster() -> None:
         for address, (path, source) in references.items()
     ]
     document["configuration"] = {"root_module": {"resources": blocks}}
-    assert verdicts(json.dumps(document).encode(), is_strict=True) == {"aws_eks_node_group.a": {"ok"}}
+    assert verdicts(json.dumps(document).encode()) == {"aws_eks_node_group.a": {"ok"}}
 
 
 def test_a_plan_has_one_line_for_its_assumptions() -> None:
