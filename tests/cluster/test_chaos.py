@@ -43,16 +43,19 @@ login: {{url: 'http://127.0.0.1:{login}/', needs: sessions, interval: 3s, timeou
 CHAOS = """
 chaos:
   cache-down:
+    environment: staging
     action: stop process {cache.pid}
     expect: [shop is degraded, login is up, 1 alert about cache]
     for: 15s
     pause: 0s
   sessions-down:
+    environment: staging
     action: kill -STOP {sessions.pid}
     restore: kill -CONT {sessions.pid}
     expect: [login is up, 1 alert about sessions]
     pause: 0s
   by-ssh:
+    environment: staging
     on: ssh://127.0.0.1:{ssh}
     action: stop process {cache.pid}
     expect: [shop is degraded, 1 alert about cache]
@@ -60,6 +63,7 @@ chaos:
     deadline: {deadline_s}s
     pause: 0s
   wrong-restore:
+    environment: staging
     action: kill -STOP {sessions.pid}
     restore: kill -0 {sessions.pid}
     expect: [login is up, 1 alert about sessions]

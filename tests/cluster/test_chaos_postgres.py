@@ -30,6 +30,7 @@ services:
     warn: json.breakers.db == closed
 chaos:
   db-hangs:
+    environment: staging
     action: stop process {db.folder}/data/postmaster.pid
     for: 10s
     expect: [db is down, shop is not down]

@@ -187,7 +187,7 @@ def test_a_peer_and_the_actions(aws: Account, tmp_path: Path) -> None:
         }
 
         def run(name: str) -> tuple[str, str, str]:
-            done = watchtower("chaos", "run", name, "--json", cwd=tmp_path, timeout_s=300, **environ)
+            done = watchtower("chaos", "run", name, "--yes", "--json", cwd=tmp_path, timeout_s=300, **environ)
             assert done.stdout, done.stderr
             found = json.loads(done.stdout)
             assert not found["proves"]

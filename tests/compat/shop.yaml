@@ -54,6 +54,7 @@ prometheus:
 
 chaos:
   cache-off:
+    environment: staging
     action: POST http://127.0.0.1:${SITE}/cache/off
     restore: POST http://127.0.0.1:${SITE}/cache/on
     expect: search is up

@@ -77,9 +77,10 @@ def test_a_guess_is_decided_by_its_experiment_and_then_accepted(tmp_path: Path) 
             await press(tab, "Log in", GUESS, token=ADMIN_TOKEN)
             assert await tab.evaluate(BUTTONS) == 0
             await check_page(tab)
-            await asyncio.to_thread(output, "chaos", "run", "cache-off")
+            await asyncio.to_thread(output, "chaos", "run", "cache-off", "--yes")
             await tab.wait(f"{BUTTONS} === 1", WITHIN_S)
             assert SHOWN in output("audit")
+            assert "not by the map: login" in output("audit", "--without", "cache")
             assert rules() == ["undeclared-dependency", "fail-together"]
             await check_page(tab)
             await press(tab, "Accept: login needs cache", "Not applied yet")

@@ -6,11 +6,16 @@ Each entry is a step under *Upgrading* in the changelog. A file that says what i
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
 
 from watchtower.core.formatting import HIDDEN
+from watchtower.core.model import Level
+from watchtower.core.rules import matching
+from watchtower.core.schema.chaos import BuiltIn
+from watchtower.core.schema.routes import Inhibition
 from watchtower.core.settings import Service, Settings
 from watchtower.outbound.proxies import is_loopback
 
@@ -57,3 +62,27 @@ def _steps(settings: Settings) -> Iterator[ChangedMeaning]:
         "queries and dashboards.",
         services(lambda one: HIDDEN in one.target.instance()),
     )
+    yield ChangedMeaning(
+        "Experiments",
+        "`chaos run` asks for confirmation. Write `environment: staging` if that is where it runs.",
+        [
+            f"chaos.{name}"
+            for name, one in settings.chaos.items()
+            if not (one.environment or isinstance(one.action, BuiltIn))
+        ],
+    )
+    yield ChangedMeaning(
+        "Inhibitions",
+        "A service that lacks a label of `equal` is left out. Add the label if it should take part.",
+        [
+            f"inhibitions[{index}]"
+            for index, rule in enumerate(settings.inhibitions)
+            if rule.probes and services(partial(_lacks_equal_label, rule, settings))
+        ],
+    )
+
+
+def _lacks_equal_label(rule: Inhibition, settings: Settings, service: Service) -> bool:
+    facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
+    is_matched = matching.fits(rule.source, facts) or matching.fits(rule.target, facts)
+    return is_matched and not all(matching.value_of(label, facts) for label in rule.equal)

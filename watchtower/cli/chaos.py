@@ -181,8 +181,11 @@ def _peer_urls(client: Client) -> dict[str, str]:
 
 def _confirmation_text(experiment: Experiment) -> str:
     where = "here" if experiment.on.kind == "local" else f"on {experiment.on.text}"
+    where = (
+        f"In {experiment.environment}, {where}" if experiment.environment else where[0].upper() + where[1:]
+    )
     return (
-        f"In {experiment.environment}, {where}: `{experiment.action.text}`. "
+        f"{where}: `{experiment.action.text}`. "
         f"After {experiment.duration_s:g} s: `{experiment.restore_text}`."
     )
 
@@ -200,7 +203,10 @@ def _confirm(text: str, cluster: str, *, is_needed: bool) -> None:
     if not typed or not sys.stdin.isatty():
         click.echo(err=True)
     if not typed and not sys.stdin.isatty():
-        raise click.UsageError("this needs confirmation and there is no terminal: add --yes")
+        raise click.UsageError(
+            "this needs confirmation and there is no terminal: add --yes, "
+            "or `environment: staging` to an experiment of your own that runs there"
+        )
     if typed.strip() != cluster:
         raise RunRefusedError(f"not confirmed: the cluster's name is {cluster}")
 

@@ -85,9 +85,9 @@ _EXPERIMENT: Final = Section(
     ),
     Key(
         Value(read_name, "name"),
-        "outside `staging`, a run must be confirmed by typing the cluster's name",
+        "unless this is `staging`, a run must be confirmed by typing the cluster's name",
         name="environment",
-        unset="`staging`, if not built in",
+        unset="none",
     ),
     Key(
         duration(1, FAULT_MAX_S),
@@ -150,7 +150,7 @@ def build_experiment(name: str, entry: Keys, settings: Settings, faults: list[Fa
     given = Experiment(name=name, **{"action": BuiltIn(name=name, text=name), "timezone": timezone, **entry})
     window = tuple(replace(hours, timezone=hours.timezone or given.timezone) for hours in given.window)
     if isinstance(given.action, BuiltIn):
-        experiment = replace(given, environment=entry.get("environment", "production"))
+        experiment = given
         problems = [*_built_in_problems(name, given.action, entry, settings)]
     else:
         experiment = _with_defaults(given, entry, settings)

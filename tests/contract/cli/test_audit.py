@@ -213,7 +213,7 @@ def test_breakers_are_read(state: str, expected: tuple) -> None:
         ([FAILED, replace(HELD, experiment="kill-peer")], "failure for login: proven by trial"),
         ([replace(FAILED, fell=())], "trial failed on"),
         ([FAILED, replace(HELD, proves=(), summary=". No mitigation is proven: x failed.")], "but x failed"),
-        ([FAILED, HELD], "pass     experiments in staging"),
+        ([FAILED, HELD], "pass     recent experiments"),
     ],
 )
 def test_runs_count_without_a_peer(tmp_path: Path, runs: list[Run], text: str) -> None:

@@ -316,7 +316,7 @@ class Year:
         return f"on {peer}"
 
     def _chaos_run(self, name: str) -> tuple[str, ...]:
-        return "chaos", "run", name, "--report", str(self.hosts.folder / f"week-{self._week}.md")
+        return "chaos", "run", name, "--yes", "--report", str(self.hosts.folder / f"week-{self._week}.md")
 
     def noise(self) -> str:
         """Alerts from Prometheus push all earlier incidents out of the ledger."""

@@ -81,4 +81,5 @@ def test_defaults(tmp_path: Path) -> None:
     """The fault lasts until a hanging service is confirmed down. Built-in experiments hit the real peers."""
     chaos = shop_settings(tmp_path, "  kill-alerter: {every: month}").chaos
     assert (chaos["trial"].duration_s, chaos["trial"].deadline_s) == (57, 87)
-    assert [one.needs_confirmation for one in chaos.values()] == [False, True]
+    assert [(one.environment, one.needs_confirmation) for one in chaos.values()] == [("", True)] * 2
+    assert not shop_settings(tmp_path, environment="staging").chaos["trial"].needs_confirmation

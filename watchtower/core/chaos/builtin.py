@@ -70,7 +70,7 @@ def plan(name: str, snap: Snapshot, target: str = "") -> BuiltinPlan:
     target = target or _default_target(name, snap)
     if name == BREAK_CHANNEL:
         target = oncall.channel_of(target, snap.settings, snap.state.swaps, snap.now.wall)
-    run = Run(id="", experiment=name, target=target, deadline_s=0.0, environment="production")
+    run = Run(id="", experiment=name, target=target, deadline_s=0.0)
     fault = own_fault(run, snap.settings)
     if name == BREAK_CHANNEL:
         text = f"Channel {target} will be {_fault_text(fault)} for {fault.for_s:g} s. A real alert ends that."

@@ -148,7 +148,7 @@ class Experiment(Struct, frozen=True, kw_only=True):
     on: Place = Place()
     expect: tuple[Expectation, ...] = ()
     breaks: tuple[str, ...] = ()
-    environment: str = STAGING
+    environment: str = ""
     duration_s: float = 30.0
     deadline_s: float = 60.0
     recover_s: float = 120.0
