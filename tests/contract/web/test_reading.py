@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import subprocess
 from pathlib import Path
 
 import aiohttp
@@ -112,6 +114,18 @@ def test_nginx_is_not_the_owner_although_it_adds_no_header(tmp_path: Path) -> No
             return answer.status
 
     assert asyncio.run(main()) == 401
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can connect as another user")
+@pytest.mark.parametrize(("user", "code"), [(0, b"200"), (1000, b"200"), (33, b"401"), (65_534, b"401")])
+def test_a_system_account_is_not_the_owner(tmp_path: Path, user: int, code: bytes) -> None:
+    async def main() -> bytes:
+        async with serving(_world(tmp_path, "")) as (server, _):
+            url = f"http://127.0.0.1:{server.port}/api/v1/status"
+            command = ["curl", "-qs", "--noproxy", "*", "-o", os.devnull, "-w", "%{http_code}", url]
+            return await asyncio.to_thread(subprocess.check_output, command, user=user)
+
+    assert asyncio.run(main()) == code
 
 
 def test_losing_the_last_token_opens_nothing(tmp_path: Path) -> None:
