@@ -72,6 +72,10 @@ class Shop(Cluster):
             **{name: str(port) for name, port in ports.items()},
         }
 
+    def get(self, peer: str, path: str, *, timeout_s: float = 10.0, token: str = ADMIN_TOKEN) -> Any:
+        """The recorded files leave `http.anonymous_read` to its default."""
+        return super().get(peer, path, timeout_s=timeout_s, token=token)
+
     def fails(self, *services: str) -> None:
         """These answer 500 from now on, and no other."""
         self.site.mode_of = dict.fromkeys((f"/{name}" for name in services), "500")

@@ -51,7 +51,7 @@ cluster:
 notify:
   chat: ${{file:{secrets}/chat}}
 watchdog: {{ping: 'https://{watchdog}/ping', every: {ping_every_s}s}}
-http: {{listen: '${{WT_HTTP}}', tokens: {{ops: {{scope: admin, token: {token}}}}}}}
+http: {{listen: '${{WT_HTTP}}', anonymous_read: true, tokens: {{ops: {{scope: admin, token: {token}}}}}}}
 storage: {{path: '${{WT_DISK}}'}}
 services:
   blog: http://{address}/blog

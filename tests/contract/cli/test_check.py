@@ -45,9 +45,9 @@ def test_a_good_file_is_described(folder: Path) -> None:
     assert services["http-1"]["refusal_s"] < services["http-1"]["detection_s"]
     assert set(services) == {"http-1", "peer/a", "peer/b", "peer/c"}
     assert [load["looks_per_s"] for load in doc["load"]] == [{"http": 0.033, "peer": 0.4}] * 3
-    lone, readable = doc["warnings"]
+    (lone,) = doc["warnings"]
     assert lone.startswith("notify.chat is the only channel")
-    assert readable.startswith("the pages and the API on port 8080 can be read without a token")
+    assert doc["changed"] == []
     assert "peer 0.4, http 0.033" in done.stdout
 
 
@@ -266,7 +266,7 @@ def test_settings_without_effect_are_warnings(folder: Path) -> None:
     )
     done = in_process("check", "--json", cwd=folder)
     assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout)["warnings"][:-1] == [
+    assert json.loads(done.stdout)["warnings"] == [
         "services.web: `status == 301` fails while redirects are followed: add `follow_redirects: false`.",
         "no channel is notified when lost is down, although that is critical: see `routes` and `alert`.",
         (
