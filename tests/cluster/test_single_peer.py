@@ -60,8 +60,9 @@ class Single:
 
     def get(self, path: str) -> Any:
         """A JSON answer; None while there is none."""
+        request = urllib.request.Request(self.url + path, headers={"Authorization": f"Bearer {ADMIN_TOKEN}"})  # noqa: S310 - it begins with http
         try:
-            with urllib.request.urlopen(self.url + path, timeout=5) as answer:  # noqa: S310 - it begins with http
+            with urllib.request.urlopen(request, timeout=5) as answer:  # noqa: S310 - it begins with http
                 return json.load(answer)
         except OSError:
             return None

@@ -196,7 +196,8 @@ def config(canaries: Canaries, cluster: Cluster, channels: dict[str, str], watch
     return (
         f"cluster:\n  name: test\n  secret: [{own}]\n  peers:\n{peers}notify:\n{notify}"
         f"services:\n{textwrap.indent(watched, '  ')}"
-        f"http:\n  listen: ${{WT_HTTP}}\n  ping_key: {canaries.new('http.ping_key')}\n  tokens:\n{tokens}"
+        f"http:\n  listen: ${{WT_HTTP}}\n  anonymous_read: true\n"
+        f"  ping_key: {canaries.new('http.ping_key')}\n  tokens:\n{tokens}"
         f"    ops: {{scope: admin, token: {ADMIN_TOKEN}}}\nstorage:\n  path: ${{WT_DISK}}\n"
     )
 
