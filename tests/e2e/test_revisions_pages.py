@@ -125,32 +125,6 @@ def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Ta
     asyncio.run(browse())
 
 
-@pytest.mark.full
-def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Target) -> None:
-    count = "document.body.innerText.split('leave the status unchecked').length - 1"
-
-    async def browse() -> None:
-        async with chromium() as tab:
-            url = await _log_in(tab, cluster)
-            await tab.open(f"{url}/config/service?name=shop")
-            assert await tab.evaluate(count) == 0
-            await press(tab, "Try it now", "HTTP 503 can count as up", expect="not body contains error")
-            await check_page(tab)
-            await press(tab, "Save", "Notified when it is down")
-            for path in ("/services/shop", "/config/service?name=shop"):
-                await tab.open(url + path)
-                assert await tab.evaluate(count) == 1
-                await check_page(tab)
-            for fields, wanted in (({}, 1), ({"title": "Shop"}, 1), ({"expect": "status == 200"}, 0)):
-                await press(tab, "Try it now", "c: up", **fields)
-                assert await tab.evaluate(count) == wanted
-            await tab.open(f"{url}/config/service")
-            await press(tab, "Try it now", "c: up", name="blog", url=target.url)
-            assert await tab.evaluate(count) == 0
-
-    asyncio.run(browse())
-
-
 def test_an_error_names_the_field_by_its_label(cluster: Cluster) -> None:
     async def browse() -> None:
         async with chromium() as tab:

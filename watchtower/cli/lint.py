@@ -31,7 +31,6 @@ from watchtower.core.records.certificates import CERTIFICATE_PREFIX
 from watchtower.core.rules import expiries, matching
 from watchtower.core.rules.channels import misused_switches, read_by_people
 from watchtower.core.rules.reachability import accepts_unreachable
-from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.schema.prometheus import USUAL_LABELS
 from watchtower.core.secret import Secret
 from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Service, Settings
@@ -82,7 +81,6 @@ def warnings(settings: Settings) -> list[str]:
         *_missing_bodies(settings),
         *_kept_values_in_conditions(settings),
         *_needed_responses(settings),
-        *_unchecked_statuses(settings),
         *_trusted_sentinels(settings),
         *_mysql_blocks(settings),
         *_ssh_penalties(settings),
@@ -193,12 +191,6 @@ def _needed_responses(settings: Settings) -> Iterator[str]:
             for line in filterfalse(accepts_unreachable, service.expect):
                 fix = "remove it, or add `or reachable == false`"
                 yield f"services.{service.name}: `{line.text}` fails while it is not reachable: {fix}."
-
-
-def _unchecked_statuses(settings: Settings) -> Iterator[str]:
-    for service in settings.services.values():
-        if warning := unchecked_status_warning(service):
-            yield f"services.{service.name}: {warning}."
 
 
 def _trusted_sentinels(settings: Settings) -> Iterator[str]:

@@ -5,7 +5,7 @@ The target of every other kind is defined with its probe, in probes/kinds.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Annotated, Any, ClassVar, Final, NamedTuple, Self, cast
 from urllib.parse import unquote, urlsplit
@@ -16,7 +16,6 @@ from msgspec.structs import StructConfig, replace
 from watchtower.core.addresses import parse_dns_name
 from watchtower.core.formatting import endpoint_text, without_secrets
 from watchtower.core.keys import Key, Value
-from watchtower.core.probing.conditions import Clause
 from watchtower.core.secret import Secret
 from watchtower.core.values import FLAG, PEM_FILE, TIMEZONE, duration
 
@@ -34,19 +33,6 @@ ServerName = Annotated[
 ]
 
 _DEFAULT_PORTS: Final = {"http": 80, "ws": 80, "https": 443, "wss": 443}
-
-
-class StatusCheck(Struct, frozen=True, kw_only=True):
-    """The default check of the status in a response, which `expect` replaces."""
-
-    condition: str
-    """The check, written as a condition."""
-    is_made_by: Callable[[Clause], bool]
-    """Whether a clause tests the status, or cannot hold without a good one."""
-    error: str
-    """An example of what can pass when no condition makes the check."""
-    other_error: str
-    """An example like `error` that is not a server error."""
 
 
 class Target:
@@ -132,10 +118,6 @@ class Target:
     def shared_login(self) -> str:
         """A text that is the same for services that can share a login, so that one worker probes them."""
         return ""
-
-    def status_check(self) -> StatusCheck | None:
-        """The check that `expect` replaces; None if an error in the response always fails the probe."""
-        return None
 
     def uses_tls(self) -> bool:
         """Whether a probe includes a TLS handshake."""

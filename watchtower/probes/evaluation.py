@@ -16,7 +16,7 @@ from watchtower.core.model import EVIDENCE_TEXT_MAX, OF_THE_PROBE, Basis, Opinio
 from watchtower.core.probing.clauses import AGE_OPS, EXPIRY_FIELDS
 from watchtower.core.probing.conditions import Clause, Condition, Unmet, condition_name
 from watchtower.core.probing.health import is_implied
-from watchtower.core.rules.response_status import fails_on_server_error
+from watchtower.core.rules.response_status import accepting_condition, is_left_to_conditions
 from watchtower.core.settings import Service
 from watchtower.probes.probe import (
     ConditionTimeoutError,
@@ -39,11 +39,8 @@ def failure_of(
     """Why the observation is not a success, or None. Raises ConditionTimeoutError."""
     if observed.failure is not None:
         return observed.failure
-    if observed.default is not None and (
-        not service.expect
-        or (observed.is_server_error and fails_on_server_error(service.expect, service.warn))
-    ):
-        return observed.default
+    if observed.default is not None and not is_left_to_conditions(service, observed.facts):
+        return _default_failure(service, observed, observed.default, now_wall, secrets)
     if not (service.expect or service.warn or observed.warnings):
         return None
     facts = {"now": now_wall, **observed.facts}
@@ -69,6 +66,32 @@ def failure_of(
     places = (one.place for one in warnings if one.is_certain)
     names = {OF_THE_PROBE if place is None else condition_name(place, service.warn) for place in places}
     return replace(failure, conditions=tuple(sorted(names))[:CONDITIONS_MAX])
+
+
+def _default_failure(
+    service: Service, observed: Observation, default: Failure, now_wall: float, secrets: Sequence[str]
+) -> Failure:
+    """The failure for a status that no condition names. It explains an error page better than they do."""
+    if not service.expect or observed.is_server_error:
+        return default
+    facts = {"now": now_wall, **observed.facts}
+    try:
+        failed = unmet(service.expect, facts, secrets)
+    except ConditionTimeoutError:
+        return default
+    if any(one.is_certain for one in failed):
+        if default.opinion is Opinion.DOWN:
+            # The kind tells a Route 53 probe that this is more than a root without a page.
+            return replace(default, kind=ResultKind.CONDITION)
+        return _condition_failure(failed, Opinion.DOWN, _basis(failed, service.expect, facts, secrets))
+    condition = accepting_condition(facts)
+    if failed or not condition or default.opinion is not Opinion.DOWN:
+        return default
+    return replace(default, text=_with_hint(default.text, f"if that is intended, expect `{condition}`"))
+
+
+def _with_hint(text: str, hint: str) -> str:
+    return f"{clean(text, EVIDENCE_TEXT_MAX - len(hint) - 2)}; {hint}"
 
 
 def failure_at_login(

@@ -72,7 +72,7 @@ class ProbeKind(Struct, frozen=True, kw_only=True, eq=False):
     syntax: tuple[str, ...] = ()
     """How a target is written, for the reference. With a selector, the first is an example of it."""
     succeeds: str = ""
-    """What counts as success without `expect`, for the reference."""
+    """What counts as success by default, for the reference."""
     article: str = "a"
     mistaken_schemes: tuple[str, ...] = ()
     """Schemes for which the error suggests this kind."""

@@ -87,9 +87,9 @@ class Observation(Struct, frozen=True, kw_only=True):
     """What a probe function returns.
 
     Conditions are evaluated on `facts`. `kept` are the small facts that are stored in the Result, and `text`
-    describes a success. `failure` always applies, `default` if the service has no `expect`. With
-    `is_server_error`, `default` is the server's own report of failure, which conditions on time, certificate
-    and connection do not replace. `warnings` count like failed `warn` conditions.
+    describes a success. `failure` always applies, and `default` unless a condition names the status
+    (core/rules/response_status.py). With `is_server_error`, `default` is the server's own report of failure.
+    `warnings` count like failed `warn` conditions.
     """
 
     text: str

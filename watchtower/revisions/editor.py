@@ -54,7 +54,6 @@ from watchtower.core.revisions.editing import (
     TextProblem,
     editor_secret,
 )
-from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
@@ -199,7 +198,6 @@ class ConfigEditor:
         warnings += _secret_warnings(settings, answers, kept)
         warnings += _effects(answers, is_return=change.text is None)
         warnings += (f"{key} is not applied: each peer takes it from its local file" for key in local_keys)
-        warnings += await to_thread(_unchecked_statuses, settings, changed)
         warnings += await to_thread(_channel_cautions, settings, changed)
 
         is_needed = any((change.release, lines, runs_files, _is_needed_by_a_peer(answers, old, new)))
@@ -564,17 +562,6 @@ def _uncompared(answers: dict[str, DryRun | None]) -> Iterator[str]:
             f"the secret files on {joined(older)} were not compared (an earlier release): "
             "they are read again only with a new revision or a reload"
         )
-
-
-def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:
-    """Warn of added or changed services whose conditions leave the response status unchecked."""
-    paths = {one.path for one in changed}
-    warnings = [
-        f"{path}: {warning}"
-        for name, service in settings.services.items()
-        if (path := f"{SERVICES}.{name}") in paths and (warning := unchecked_status_warning(service))
-    ]
-    return with_more(warnings[:_WARNINGS_MAX], len(warnings))
 
 
 def _channel_cautions(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:

@@ -23,8 +23,6 @@ from watchtower.revisions.discovered import Discovered
 _CREDENTIALS: Final = frozenset(("auth", "headers", "body", "cert", "send"))
 """The keys with which a probe may send a secret."""
 _REDIRECTS: Final = "follow_redirects"
-_DEFAULT_STATUSES: Final = ("2xx",)
-"""Written for a source that names no status, if conditions by hand would displace the default check."""
 
 
 class _Record(Struct, frozen=True):
@@ -99,8 +97,7 @@ def update(entry: ServiceKeys, found: Discovered) -> ServiceKeys:
     keys = ServiceKeys()
     # The statuses of the source say nothing about a URL that was set by hand.
     if _hash(_url(entry, found)) in (record.url_hash, _hash(found.url)):
-        stands_for_none = not found.statuses and record.statuses == _DEFAULT_STATUSES
-        if found.statuses != record.statuses and not stands_for_none:
+        if found.statuses != record.statuses:
             record, keys = _status_update(entry, found, record)
         keys["url"] = found.url
         record = replace(record, url_hash=_hash(found.url))
@@ -133,9 +130,6 @@ def _status_update(entry: ServiceKeys, found: Discovered, last: _Record) -> tupl
     if any(str(one).removeprefix("not ").startswith("status") for one in by_hand):
         # All conditions must hold, so a second one on the status could make the service fail for ever.
         found = replace(found, statuses=())
-    elif by_hand and last.statuses and not found.statuses:
-        # Any `expect` replaces the default check, so an error page could pass the remaining conditions.
-        found = replace(found, statuses=_DEFAULT_STATUSES)
 
     keys = ServiceKeys()
     wanted = as_list(found.condition) + by_hand

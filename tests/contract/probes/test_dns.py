@@ -113,22 +113,18 @@ def test_nxdomain_can_be_expected() -> None:
 @pytest.mark.parametrize(
     ("name", "text"),
     [
-        ("lame.example", "REFUSED from 127.0.0.1: the server will not answer (expected {} 192.0.2.1)"),
-        ("sick.example", "SERVFAIL from 127.0.0.1: the server failed (expected {} 192.0.2.1)"),
-        ("nobody.example", "name does not exist (NXDOMAIN) (expected {} 192.0.2.1)"),
+        ("lame.example", "REFUSED from 127.0.0.1: the server will not answer"),
+        ("sick.example", "SERVFAIL from 127.0.0.1: the server failed"),
+        ("nobody.example", "name does not exist (NXDOMAIN)"),
     ],
 )
 def test_a_failed_condition_names_the_negative_response(name: str, text: str) -> None:
-    """A refusal says nothing about the records, whereas NXDOMAIN is conclusive."""
+    """That a forbidden record is absent from a name that does not exist is no success."""
     there = condition("answers contains 192.0.2.1", "answers", "contains", "192.0.2.1")
     absent = replace(there, clauses=(replace(there.clauses[0], negated=True),))
-    result = see(name, expect=(there,))[0]
-    assert (result.opinion, result.text.replace('"', "")) == (Opinion.DOWN, text.format("to contain"))
-    result = see(name, expect=(absent,))[0]
-    if "NXDOMAIN" in text:
-        assert result.opinion is Opinion.UP, result.text
-    else:
-        assert (result.opinion, result.text.replace('"', "")) == (Opinion.DOWN, text.format("without"))
+    for line in (there, absent):
+        result = see(name, expect=(line,))[0]
+        assert (result.opinion, result.text.partition("; if that")[0]) == (Opinion.DOWN, text)
 
 
 def test_silence_is_a_timeout_after_a_second_try() -> None:

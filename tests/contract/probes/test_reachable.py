@@ -25,7 +25,6 @@ from support.servers.targets import (
 
 from watchtower.config.loader import service_from_url
 from watchtower.core.model import Basis, Opinion, Result
-from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.probes.net import connection, ping
 
 CLOSED = "reachable == false"
@@ -158,20 +157,19 @@ def test_what_fails_before_the_service_is_tried_proves_nothing(monkeypatch: pyte
 
 
 @pytest.mark.parametrize(
-    ("expect", "closed_200_403_503", "is_warned"),
+    ("expect", "closed_200_403_503"),
     [
-        (CLOSED, "up down down down", False),
-        ("not reachable == true", "up down down down", False),
-        ("reachable != true", "up down down down", False),
-        (f"{CLOSED} or status == 403", "up down up down", False),
-        (f"{CLOSED} or time < 1m", "up up up down", True),
-        ("reachable == true", "down up up down", True),
-        ("reachable == true or not header.x exists", "down up up up", True),
+        (CLOSED, "up down down down"),
+        ("not reachable == true", "up down down down"),
+        ("reachable != true", "up down down down"),
+        (f"{CLOSED} or status == 403", "up down up down"),
+        (f"{CLOSED} or time < 1m", "up up down down"),
+        ("reachable == true", "down up down down"),
+        ("reachable == true or not header.x exists", "down up down down"),
     ],
 )
-def test_with_other_fields(expect: str, closed_200_403_503: str, is_warned: bool) -> None:
+def test_with_other_fields(expect: str, closed_200_403_503: str) -> None:
     url = f"http://127.0.0.1:{free_port()}"
     results = [probe_url(url, expect=expect)]
     results += [served(answers(status), "http://127.0.0.1:{}", expect=expect) for status in (200, 403, 503)]
     assert " ".join(one.opinion for one in results) == closed_200_403_503
-    assert bool(unchecked_status_warning(service_from_url(url, options={"expect": expect}))) is is_warned

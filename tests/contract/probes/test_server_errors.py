@@ -1,4 +1,4 @@
-"""Which conditions replace a server's own report of failure, against real servers of each kind."""
+"""Which conditions replace the default check of the status, against real servers of each kind."""
 
 from __future__ import annotations
 
@@ -35,14 +35,30 @@ def _answering(scheme: str, status: int, authority: Authority | None = None, **k
 
 
 @pytest.mark.parametrize("scheme", ["http", "ws"])
-@pytest.mark.parametrize(
-    ("status", "opinion"), [(401, UP), (404, UP), (499, UP), (500, DOWN), (503, DOWN), (599, DOWN)]
-)
-def test_a_time_limit_accepts_every_status_but_5xx(scheme: str, status: int, opinion: Opinion) -> None:
-    """The failure is reported as it is without conditions."""
+@pytest.mark.parametrize(("status", "has_hint"), [(401, True), (404, True), (500, False), (503, False)])
+def test_a_time_limit_accepts_no_error_status(scheme: str, status: int, has_hint: bool) -> None:
+    """Somebody may expect a client error, so its reason has the condition for that."""
     result = _answering(scheme, status, expect=FAST)
-    assert (result.opinion, result.kind) == (opinion, ResultKind.OK if opinion is UP else ResultKind.STATUS)
+    assert (result.opinion, result.kind) == (DOWN, ResultKind.STATUS)
     assert f"HTTP {status}" in result.text
+    assert result.text.endswith(f"; if that is intended, expect `status == {status}`") is has_hint
+    assert _answering(scheme, status, expect=[FAST, f"status == {status}"]).opinion is UP
+
+
+@pytest.mark.parametrize("status", [404, 503])
+def test_the_reason_of_an_error_page_is_its_status(status: int) -> None:
+    assert _answering("http", status, expect="body contains Welcome").text == f"HTTP {status}"
+
+
+def test_the_status_of_a_step_counts() -> None:
+    async def run(*expect: str) -> Result:
+        async with HttpServer({"/": http(200, b"ok"), "/login": http(403, b"ok")}) as server:
+            url = f"http://127.0.0.1:{server.port}/"
+            return await _probe(url, before=[{"url": f"{url}login", "expect": list(expect)}])
+
+    hint = "if that is intended, expect `status == 403`"
+    assert asyncio.run(run("body == ok")).text == f"step 1, GET /login: HTTP 403; {hint}"
+    assert asyncio.run(run("body == ok", "status == 403")).opinion is UP
 
 
 @pytest.mark.parametrize(
@@ -53,20 +69,19 @@ def test_a_time_limit_accepts_every_status_but_5xx(scheme: str, status: int, opi
         ({"warn": "status == 200"}, DOWN),
         ({"expect": FAST, "warn": "status == 200"}, DEGRADED),
         ({"expect": [FAST, "status == 503"]}, UP),
-        ({"expect": [FAST, "body == ok"]}, UP),
-        ({"expect": "header.content-length exists"}, UP),
+        ({"expect": [FAST, "body == ok"]}, DOWN),
+        ({"expect": "header.content-length exists"}, DOWN),
         ({"expect": f"status == 200 or {FAST}"}, UP),
     ],
 )
-def test_conditions_on_the_response_decide_alone(keys: dict[str, Any], opinion: Opinion) -> None:
+def test_only_a_condition_on_the_status_replaces_its_check(keys: dict[str, Any], opinion: Opinion) -> None:
     """The server answers 503."""
     assert _answering("http", 503, **keys).opinion is opinion
 
 
 def test_a_condition_on_the_certificate(tmp_path: Path) -> None:
-    """A page behind a login stays up."""
     authority, keys = Authority(tmp_path), {"verify": "false", "expect": "cert.expires > 1s"}
-    assert [_answering("https", status, authority, **keys).opinion for status in (401, 502)] == [UP, DOWN]
+    assert [_answering("https", status, authority, **keys).opinion for status in (200, 401)] == [UP, DOWN]
 
 
 @pytest.mark.parametrize(
@@ -75,14 +90,16 @@ def test_a_condition_on_the_certificate(tmp_path: Path) -> None:
         ("SERVFAIL", FAST, DOWN),
         ("REFUSED", FAST, DOWN),
         ("NOTIMP", FAST, DOWN),
-        ("NXDOMAIN", FAST, UP),
-        ("NOERROR", FAST, UP),
+        ("NXDOMAIN", FAST, DOWN),
+        ("NXDOMAIN", "not answers contains 192.0.2.1", DOWN),
+        ("NXDOMAIN", "not answers exists", UP),
+        ("NXDOMAIN", "dns.rcode == NXDOMAIN", UP),
+        ("NOERROR", FAST, DOWN),
+        ("NOERROR", "dns.rcode == NOERROR", UP),
         ("REFUSED", "dns.rcode == REFUSED", UP),
     ],
 )
 def test_dns_response_codes(rcode: str, expect: str, opinion: Opinion) -> None:
-    """That a name has no record is an answer, and no failure of the server."""
-
     async def run() -> Result:
         async with DnsServer({"a.example": dns.rcode.from_text(rcode)}) as server:
             return await _probe(f"dns://{server.address}/a.example", expect=expect)
@@ -92,23 +109,21 @@ def test_dns_response_codes(rcode: str, expect: str, opinion: Opinion) -> None:
 
 
 def test_grpc_statuses() -> None:
-    """A service that the server does not know is like HTTP 404."""
-    wanted = {"SERVING": UP, "NOT_SERVING": DOWN, "UNKNOWN": DOWN, "SERVICE_UNKNOWN": UP}
+    """NOT_SERVING comes with the code OK, so a condition on the code does not accept it."""
+    wanted = {"SERVING": UP, "NOT_SERVING": DOWN, "UNKNOWN": DOWN, "SERVICE_UNKNOWN": DOWN}
     with grpc_server({status: status for status in wanted}) as port:
         url = f"grpc://127.0.0.1:{port}"
         assert {name: probe_url(f"{url}/{name}", expect=FAST).opinion for name in wanted} == wanted
-        assert probe_url(f"{url}/NOT_SERVING", expect="grpc.code == OK").opinion is UP
+        assert probe_url(f"{url}/NOT_SERVING", expect="grpc.code in OK UNIMPLEMENTED").opinion is DOWN
+        assert probe_url(f"{url}/NOT_SERVING", expect="grpc.status != UNKNOWN").opinion is UP
 
 
-@pytest.mark.parametrize(
-    ("code", "opinion"),
-    [("UNAVAILABLE", DOWN), ("INTERNAL", DOWN), ("UNIMPLEMENTED", UP), ("UNAUTHENTICATED", UP)],
-)
-def test_grpc_codes(code: str, opinion: Opinion) -> None:
-    """A server that has no health service, or wants a login for it, may work well."""
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "UNIMPLEMENTED"])
+def test_grpc_codes(code: str) -> None:
     with grpc_server(servicer=Aborting(grpc.StatusCode[code], "no")) as port:
-        result = probe_url(f"grpc://127.0.0.1:{port}", expect=FAST)
-    assert (result.opinion, result.facts["grpc.code"]) == (opinion, code)
+        url = f"grpc://127.0.0.1:{port}"
+        assert probe_url(url, expect=FAST).opinion is DOWN
+        assert probe_url(url, expect=f"grpc.code in OK {code}").opinion is UP
 
 
 def test_a_program_that_reports_a_failure() -> None:

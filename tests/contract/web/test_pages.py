@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from support.web.fleet import break_redis, fleet
 from support.web.world import NOW, World, http_service, serving, settings, world
 
-from watchtower.config.conditions import parse_condition
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
@@ -111,14 +110,6 @@ def test_a_service_has_uptime_latency_certificate_and_recipients() -> None:
     drawn = {attrs.get("class"): attrs for tag, attrs in page.tags if tag in ("rect", "path")}
     assert (drawn["band down"]["x"], drawn["band down"]["width"]) == ("652.8", "13.9")
     assert {"line line-0", "line line-1", "line line-2"} <= drawn.keys()
-
-
-def test_a_service_says_when_its_status_is_unchecked() -> None:
-    body, status = (parse_condition(text, "http") for text in ("body contains ok", "status == 200"))
-    made = world(http_service("blog", expect=(body,)), http_service("shop", expect=(body, status)))
-    warning = "The conditions leave the status unchecked: HTTP 503 can count as up. Add status < 400,"
-    assert warning in _page(made, "/services/blog").words
-    assert "unchecked" not in _page(made, "/services/shop").words
 
 
 def test_a_new_service_has_a_short_bar_and_a_percentage_so_far() -> None:

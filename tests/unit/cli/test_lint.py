@@ -82,41 +82,6 @@ def test_a_service_that_follows_its_own_failover() -> None:
     assert warnings(tidy(pair, service("side", stays), route53=("side",))) == []
 
 
-@pytest.mark.parametrize(
-    ("url", "keys", "passes"),
-    [
-        ("https://a.test", {"expect": "body contains ok"}, "HTTP 503"),
-        ("https://a.test", {"expect": "status == 200 or time < 2s"}, "HTTP 503"),
-        ("https://a.test", {"expect": "time < 2s"}, "a server error is down, but HTTP 404"),
-        ("https://a.test", {"expect": ["status >= 100", "time < 2s"]}, ""),
-        ("https://a.test", {"expect": "json.db == up", "warn": "status == 200"}, ""),
-        ("https://a.test", {"warn": "time < 2s"}, ""),
-        ("route53:a.test", {"expect": "json.db == up"}, "HTTP 503"),
-        ("route53:a.test", {"expect": "time < 2s", "check": "tcp://a.test:1"}, ""),
-        ("wss://a.test", {"expect": "cert.expires > 1d"}, "a server error is down, but HTTP 404"),
-        ("wss://a.test", {"expect": "not message contains error"}, ""),
-        ("grpc://a.test:1", {"expect": "grpc.code == OK"}, "NOT_SERVING"),
-        ("grpc://a.test:1", {"expect": "grpc.status == SERVING or grpc.code == UNIMPLEMENTED"}, ""),
-        ("dns:a.test", {"expect": "time < 2s"}, "a server error is down, but NXDOMAIN"),
-        ("dns:a.test", {"expect": "not answers contains 192.0.2.1"}, "NXDOMAIN"),
-        ("dns:a.test", {"expect": "answers contains 192.0.2.1"}, ""),
-        ("dns:a.test", {"expect": "not answers exists"}, ""),
-        ("smtp://a.test", {"expect": "time < 2s"}, ""),
-        ("exec:/bin/true", {"expect": "time < 2s"}, ""),
-    ],
-)
-def test_conditions_that_leave_the_status_unchecked(url: str, keys: dict[str, Any], passes: str) -> None:
-    """The warning names what can count as up, and the condition that it suggests ends it."""
-    if url.startswith("route53:"):
-        keys = {"primary": ["192.0.2.1"], "secondary": ["192.0.2.2"], **keys}
-    found = warnings(tidy(service_from_url(url, "shop", keys)))
-    begin = f"services.shop: the conditions leave the status unchecked: {passes} can count as up"
-    assert [one.partition(". Add `")[0] for one in found] == [begin] * bool(passes)
-    for warning in found:
-        mended = keys | {"expect": [keys["expect"], warning.split("`")[1]]}
-        assert warnings(tidy(service_from_url(url, "shop", mended))) == []
-
-
 def token(name: str, value: str) -> Token:
     """A token that allows changes."""
     return Token(name=name, scope="admin", token=Secret(value))

@@ -13,7 +13,7 @@ from watchtower.config.loader import load
 from watchtower.config.sources import expanded
 from watchtower.core.probing.conditions import judge
 from watchtower.core.rules.reachability import accepts_unreachable
-from watchtower.core.rules.response_status import fails_on_server_error
+from watchtower.core.rules.response_status import is_left_to_conditions
 from watchtower.importers import gatus
 from watchtower.importers.gatus.conditions import translate
 from watchtower.importers.result import CannotImport, Result
@@ -183,7 +183,15 @@ NOT_SERVING = {"grpc.code": "OK", "grpc.status": "NOT_SERVING"}
         ("url: https://a.test", [FAST, "[STATUS] == [BODY].code"], {"status": 503}, False),
         ("url: ws://a.test", [FAST], {"status": 503}, True),
         ("url: ws://a.test", [FAST, CONNECTED], {"status": 503}, False),
+        (
+            "url: https://a.test",
+            ["[BODY] == ok", "[BODY].a == [BODY].b"],
+            {"status": 503, "body": "ok"},
+            False,
+        ),
         (DNS, [FAST], {"dns.rcode": "SERVFAIL"}, True),
+        (DNS, ["[BODY] != 192.0.2.9"], {"dns.rcode": "NXDOMAIN", "answers": ()}, True),
+        ("url: 'grpc://a.test:1'", [FAST], NOT_SERVING, True),
         (DNS, [CONNECTED], {"dns.rcode": "REFUSED"}, True),
         ("url: 'grpc://a.test:1'", [FAST], {"grpc.code": "UNAVAILABLE"}, True),
         ("url: 'grpc://a.test:1'", [FAST, CONNECTED], NOT_SERVING, True),
@@ -198,7 +206,7 @@ def test_a_server_error_counts_as_in_gatus(
     service = load(tmp_path / "written", peer=None, environ={}, is_peer=False).services["a"]
     facts = {"time": 0.1, "cert.expires": 1e7, **error}
     are_met = all(judge(one, facts) is None for one in service.expect)
-    assert (are_met and not fails_on_server_error(service.expect, service.warn)) == is_up
+    assert (are_met and is_left_to_conditions(service, facts)) == is_up
 
 
 @pytest.mark.parametrize(
@@ -481,8 +489,8 @@ def test_a_suite_that_logs_in_becomes_one_service(tmp_path: Path) -> None:
     }
     assert [line.text for line in (*step.expect, *service.expect)] == ["status == 200", "json.user == probe"]
     assert [one.text.partition(":")[0] for one in result.lost if one.name == "checkout"] == [
-        "the logout `leave`",
         "`[BODY].id == pat(*[CONTEXT].id*)` is not checked",
+        "the logout `leave`",
     ]
 
 

@@ -84,13 +84,13 @@ def test_a_url_by_hand_stays_until_the_source_agrees():
         assert services(text)["a"]["url"] == url
 
 
-def test_the_status_stays_checked_beside_conditions_by_hand():
+def test_the_status_of_a_source_comes_and_goes_beside_conditions_by_hand():
     text = with_services(
         sync(FILE, {"a": URL})[0], {"a": {"expect": "body contains ok", "follow_redirects": "0"}}
     )
-    for given_status, checked in (("status == 302", "302"), (None, "2xx"), (None, "2xx")):
+    for given_status, checked in (("status == 302", ["status == 302"]), (None, [])):
         text, _ = sync(text, {"a": {"url": URL, "expect": given_status}})
-        assert services(text)["a"]["expect"] == [f"status == {checked}", "body contains ok"]
+        assert services(text)["a"]["expect"] == [*checked, "body contains ok"]
         assert services(text)["a"]["follow_redirects"] == 0
     text = with_services(text, {"a": {"expect": "body contains ok"}})
     assert sync(text, {"a": URL})[0] == text

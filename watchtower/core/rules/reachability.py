@@ -15,7 +15,7 @@ def is_tested(service: Service) -> bool:
     return any(clause.field == FIELD for line in service.expect + service.warn for clause in line.clauses)
 
 
-def demands_unreachable(clause: Clause) -> bool:
+def _demands_unreachable(clause: Clause) -> bool:
     """Whether the clause means `reachable == false`, however it is written."""
     return clause.field == FIELD and not _holds(clause, is_reachable=True)
 
@@ -34,7 +34,7 @@ def may_be_unreachable(service: Service) -> bool:
 
 def must_be_unreachable(service: Service) -> bool:
     """Whether the service is down once it can be reached, whatever it answers."""
-    return any(all(map(demands_unreachable, line.clauses)) for line in service.expect)
+    return any(all(map(_demands_unreachable, line.clauses)) for line in service.expect)
 
 
 def _holds(clause: Clause, *, is_reachable: bool) -> bool:

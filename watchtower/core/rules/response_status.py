@@ -1,50 +1,48 @@
-"""How the conditions of a service affect the default check of the response status.
+"""When conditions replace the default check of a response's status.
 
-`expect` replaces the default check of an HTTP status, a gRPC status or a DNS response code. Conditions on
-time, certificate, connection and redirects say nothing about the last response, so with those alone a server
-error still fails the probe.
+Invariant: an error status fails the probe unless a condition names the status. So with `body contains Acme`
+a branded 503 page is down, and with `status == 401` a 401 is up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping
 from typing import Final
 
-from watchtower.core.probing.conditions import Condition
-from watchtower.core.rules.reachability import demands_unreachable
+from watchtower.core.probing.conditions import Clause
 from watchtower.core.settings import Service
 
-_CONNECTION_FAMILIES: Final = frozenset(
-    {"time", "cert", "ip", "nameservers", "reachable", "url", "redirects"}
-)
-_STATUS_FIELDS: Final = frozenset({"status", "dns.rcode", "grpc.status", "grpc.code"})
+_NAMED_BY: Final = {
+    "status": ("status",),
+    # This comes before the code, because NOT_SERVING has the code OK.
+    "grpc.status": ("grpc.status",),
+    "grpc.code": ("grpc.code", "grpc.status"),
+    "dns.rcode": ("dns.rcode",),
+    "exit": ("exit",),
+}
+"""The facts that hold a status, each with the fields that name it. The first that a response has counts."""
+_CONNECTION_FAMILIES: Final = frozenset({"time", "cert", "ip", "reachable"})
 
 
-def fails_on_server_error(expect: Sequence[Condition], warn: Sequence[Condition]) -> bool:
-    """Whether a server error fails the probe even if the conditions hold.
-
-    A status in `warn` is the user's choice that an error is only degraded.
-    """
-    is_about_connection = all(field.partition(".")[0] in _CONNECTION_FAMILIES for field in _fields(expect))
-    return is_about_connection and _STATUS_FIELDS.isdisjoint(_fields(warn))
+def is_left_to_conditions(service: Service, facts: Mapping[str, object]) -> bool:
+    """Whether the conditions alone judge the status among `facts`. Without `expect`, `warn` only adds."""
+    status = _status_field(facts)
+    lines = (*service.expect, *service.warn) if service.expect else ()
+    return any(_names(clause, status) for line in lines for clause in line.clauses)
 
 
-def unchecked_status_warning(service: Service) -> str:
-    """What can count as up because no condition checks the status, and the fix; "" if one does."""
-    check = service.target.status_check()
-    if check is None or not service.expect:
-        return ""
-    # One alternative that ignores the status is enough to let any status pass its line.
-    lines = (line.clauses for line in (*service.expect, *service.warn))
-    if any(all(check.is_made_by(one) or demands_unreachable(one) for one in line) for line in lines):
-        return ""
-    if fails_on_server_error(service.expect, service.warn):
-        passes = f"a server error is down, but {check.other_error} can count as up"
-    else:
-        passes = f"{check.error} can count as up"
-    fix = f"Add `{check.condition}`, or a condition with the statuses that you accept"
-    return f"the conditions leave the status unchecked: {passes}. {fix}"
+def accepting_condition(facts: Mapping[str, object]) -> str:
+    """The condition that accepts the status among `facts`, such as `status == 401`; "" without a status."""
+    status = _status_field(facts)
+    return f"{status} == {facts[status]}" if status else ""
 
 
-def _fields(conditions: Sequence[Condition]) -> Iterable[str]:
-    return (clause.field for condition in conditions for clause in condition.clauses)
+def _status_field(facts: Mapping[str, object]) -> str:
+    return next((field for field in _NAMED_BY if field in facts), "")
+
+
+def _names(clause: Clause, status: str) -> bool:
+    if not status:  # a kind from another package may have its status in any field of the response
+        return clause.field.partition(".")[0] not in _CONNECTION_FAMILIES
+    expects_no_record = (clause.field, clause.op, clause.negated) == ("answers", "exists", True)
+    return clause.field in _NAMED_BY[status] or expects_no_record

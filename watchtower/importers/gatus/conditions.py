@@ -25,13 +25,14 @@ _FIELDS: Final = {
     "DOMAIN_EXPIRATION": "domain.expires",
 }
 _BODIES: Final = {"tcp": "banner", "udp": "banner", "ws": "message", "dns": "answers"}
+_ANY_SERVING_STATUS: Final = "grpc.status in SERVING NOT_SERVING SERVICE_UNKNOWN UNKNOWN"
 _ANY_STATUS: Final = {
     "http": "status >= 100",
     "ws": "status >= 100",
     "dns": "dns.rcode == NOERROR or dns.rcode != NOERROR",
-    "grpc": "grpc.code == OK or grpc.code != OK",
+    "grpc": f"grpc.code != OK or {_ANY_SERVING_STATUS}",
 }
-_CONNECTED: Final = {"ws": "status == 101", "grpc": "grpc.code == OK"}
+_CONNECTED: Final = {"ws": "status == 101", "grpc": _ANY_SERVING_STATUS}
 """The kinds for which `[CONNECTED]` means more than a response."""
 _PLACEHOLDER: Final = re.compile(
     rf"(?:(?P<function>len|has)\()?\[(?P<name>{'|'.join(_FIELDS)}|BODY|CONNECTED|CONTEXT)\]"
@@ -51,6 +52,8 @@ def translate(condition: str, kind: str, differences: list[str]) -> list[str]:
 
     What the lines may judge otherwise than Gatus is added to `differences`.
     """
+    if "[CONTEXT]" in condition:
+        raise CannotImport("conditions cannot use stored values")
     subject, op, value = _parts(condition)
     name, function = subject["name"].upper(), (subject["function"] or "").lower()
     if name == "CONNECTED" and not subject["path"]:
@@ -75,13 +78,18 @@ def translate(condition: str, kind: str, differences: list[str]) -> list[str]:
     return lines
 
 
-def status_lines(conditions: Sequence[str], kind: str) -> list[str]:
-    """The line that accepts the statuses that Gatus accepts when no condition is about the response.
+def status_lines(conditions: Sequence[str], kind: str, *, is_complete: bool) -> list[str]:
+    """The line that accepts the statuses that Gatus accepts when no condition is about the status.
 
-    Without it a server error would fail the probe, whereas Gatus checks nothing by default.
+    Without it an error status would fail the probe, whereas Gatus checks nothing by default. Unless the
+    conversion `is_complete`, the condition on the body that told an error page apart may be missing.
     """
     text = " ".join(conditions).upper()
-    if not conditions or kind not in _ANY_STATUS or re.search(r"\[(?:STATUS|BODY|DNS_RCODE)\]", text):
+    if not conditions or kind not in _ANY_STATUS or re.search(r"\[(?:STATUS|DNS_RCODE)\]", text):
+        return []
+    # Of the other kinds, an error has no body, and meets only a condition that forbids a DNS record.
+    may_be_error = kind == "http" or (kind == "dns" and not re.search(r"\[BODY\]\s*==", text))
+    if "[BODY]" in text and not (is_complete and may_be_error):
         return []
     return [_CONNECTED.get(kind, _ANY_STATUS[kind]) if "[CONNECTED]" in text else _ANY_STATUS[kind]]
 

@@ -197,8 +197,10 @@ class Endpoint:
             self._expect(conditions, kind)
 
     def _expect(self, conditions: list[str], kind: str) -> None:
+        lost_before = len(self.lost)
         try:
-            lines = self._translated(conditions, kind) + status_lines(conditions, kind)
+            lines = self._translated(conditions, kind)
+            lines += status_lines(conditions, kind, is_complete=len(self.lost) == lost_before)
         except Inverted:
             if kind == "dns":
                 raise CannotImport("it expects no answer, but a silent DNS server is always down") from None

@@ -109,12 +109,10 @@ class Suite:
         done["headers"] = {
             name: self._filled(string(one)) for name, one in mapping(step.get("headers")).items()
         }
-        done["conditions"] = []
-        for condition in map(string, items(step.get("conditions"))):
-            if self._stored.intersection(_REFERENCE.findall(condition)):
-                self._lost.append(f"`{condition[:100]}` is not checked: conditions cannot use stored values")
-            else:
-                done["conditions"].append(self._filled(condition))
+        done["conditions"] = [
+            one if self._stored.intersection(_REFERENCE.findall(one)) else self._filled(one)
+            for one in map(string, items(step.get("conditions")))
+        ]
         self._stored.update(mapping(step.get("store")))
         return done
 

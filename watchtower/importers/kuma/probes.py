@@ -90,7 +90,7 @@ def _upside_down(probe: Probe, lost: list[str]) -> list[str]:
         raise CannotImport("it is upside down, and silence cannot count as up")
     if "dns" in probe:
         lost.append("it is down if the server fails or does not answer, whereas in Kuma it was up")
-        return negated(expect or ["answers exists"])
+        return negated(["answers exists", *(expect or ())])
     if expect:
         return either([UNREACHABLE], negated(expect))
     if probe.get("query") or probe["url"].startswith("grpc"):

@@ -41,7 +41,6 @@ from watchtower.core.revisions.editing import (
     ServiceDraft,
 )
 from watchtower.core.rules.access import Knowledge
-from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.core.versions import SHARED_REVISIONS_SINCE
 from watchtower.errors import ConfigError, UnconfirmedError
@@ -292,10 +291,6 @@ def _fail(batch: list[_Drafted], error: HttpError) -> None:
 
 
 def _success(one: _Drafted, snap: Snapshot, revision: Revision, warnings: tuple[str, ...]) -> web.Response:
-    if (service := snap.settings.services.get(one.waiting.edit.service)) and (
-        warning := unchecked_status_warning(service)
-    ):
-        warnings += (warning,)
     if revision.shares:
         revision = replace(revision, by=one.share.by, summary=one.share.summary)
     return one.waiting.edit.response(one.draft, warnings, revision_doc(snap, revision))

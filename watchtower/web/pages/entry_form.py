@@ -118,11 +118,6 @@ class EntryForm(ABC):
         return [key for key in self._written if key not in shown]
 
     @property
-    def is_edited(self) -> bool:
-        """True if any field differs from its original text."""
-        return any(map(self._is_changed, self.kind.keys.values()))
-
-    @property
     def _typed_name(self) -> str:
         return " ".join(self._sent.get("name", "").split())
 

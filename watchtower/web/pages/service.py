@@ -16,7 +16,6 @@ from watchtower.core.dependencies import risk
 from watchtower.core.formatting import to_datetime
 from watchtower.core.records.chaos import deciding_runs
 from watchtower.core.rules import heartbeat
-from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.rules.urgency import flattened
 from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
@@ -94,7 +93,6 @@ class ServicePage:
             by_name={one.name: one for one in status.services},
             by_number=by_number,
             job=_job(snap, configured, is_admin=self._templates.allows(request, Scope.ADMIN)),
-            status_warning=unchecked_status_warning(configured),
             run=deciding_runs(snap.state.runs or (), snap.settings.chaos).get(name),
             risk=risk.risk_of(snap.state, snap.settings) if risk.has_map(snap.settings) else None,
             threats=tuple(one for one in risk.threats_of(snap.state, snap.settings) if name in one.down),

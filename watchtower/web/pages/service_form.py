@@ -11,7 +11,6 @@ from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import SERVICES, Editor, FormKey, KindForm, ServiceKeys
 from watchtower.core.revisions.service_keys import SWITCHES, removal_refusal
 from watchtower.core.revisions.typed_targets import carried_host, target_for
-from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.web.pages import page_contains
 from watchtower.web.pages.entry_form import NOBODY, PICKED, EntryForm, Field, lines_of, literal
@@ -72,12 +71,6 @@ class ServiceForm(EntryForm):
         running = self._settings.services.get(name) or self._settings.paused_services.get(name)
         fitting = [one for one in forms if one.selector in self._written] or forms
         return next((one for one in fitting if running and one.kind == running.kind), fitting[0])
-
-    @property
-    def status_warning(self) -> str:
-        """The warning about the service as it runs. Once a field is changed, it comes from the plan."""
-        running = None if self.is_edited else self._settings.services.get(self.name)
-        return unchecked_status_warning(running) if running else ""
 
     @property
     def dropped(self) -> list[str]:

@@ -31,8 +31,8 @@ services:
   job: {heartbeat: 1d, grace: 1h, needed_by: db}
   www: dns:www.test
   api: https://api.test/health?page=hunter4&format=json
-  blog: {url: 'https://blog.test', expect: [status < 400, body contains Welcome]}
-  wiki: {url: 'https://wiki.test', expect: body contains Denied}
+  blog: {url: 'https://blog.test', expect: [body contains Welcome]}
+  wiki: {url: 'https://wiki.test', expect: [status == 401, body contains Denied]}
   shop:
     url: https://shop.test
     method: post
@@ -239,10 +239,10 @@ def test_page_contains_takes_any_text_and_reads_it_back(tmp_path: Path, text: st
     loaded, entry = load_text(tmp_path, file, peer=None), service_entry(file, "api", "")
     assert entry
 
-    def holds(status: int, body: str) -> bool:
-        return not any(judge(one, {"status": status, "body": body}) for one in loaded.services["api"].expect)
+    def holds(body: str) -> bool:
+        return not any(judge(one, {"body": body}) for one in loaded.services["api"].expect)
 
-    assert (holds(200, f"<p>{text}</p>"), holds(200, text[1:]), holds(404, text)) == (True, False, False)
+    assert (holds(f"<p>{text}</p>"), holds(text[1:])) == (True, False)
     fields = _fields(ServiceForm(kind_forms(file), loaded, "api", entry.keys, {}))
     assert (fields["contains"].text, fields["expect"].text) == (text, "")
 
@@ -251,8 +251,8 @@ def test_page_contains_takes_any_text_and_reads_it_back(tmp_path: Path, text: st
     ("typed", "wanted"),
     [
         ({"contains": ""}, None),
-        ({"contains": "Hello"}, ["status < 400", 'body contains "Hello"']),
-        ({"expect": "time < 2s"}, ["status < 400", "time < 2s", 'body contains "Welcome"']),
+        ({"contains": "Hello"}, ['body contains "Hello"']),
+        ({"expect": "time < 2s"}, ["time < 2s", 'body contains "Welcome"']),
         ({"expect": "status == 401"}, ["status == 401", 'body contains "Welcome"']),
     ],
 )
@@ -260,10 +260,9 @@ def test_page_contains_is_changed_and_cleared(tmp_path: Path, typed: dict[str, s
     assert _saved(tmp_path, "blog", typed).get("expect") == wanted
 
 
-def test_conditions_that_accept_any_status_stay_conditions(tmp_path: Path) -> None:
-    """In the field they would gain a check that their author has left out."""
+def test_other_conditions_stay_beside_page_contains(tmp_path: Path) -> None:
     fields = _fields(_form(tmp_path, "wiki", {}))
-    assert (fields["contains"].text, fields["expect"].text) == ("", "body contains Denied")
+    assert (fields["contains"].text, fields["expect"].text) == ("Denied", "status == 401")
     posted_by_script = _form(tmp_path, "blog", {"expect": "status == 200"})
     assert posted_by_script.changes() == {"expect": ["status == 200"]}
 

@@ -15,9 +15,8 @@ from msgspec import Struct
 
 from watchtower.core.addresses import is_address, parse_dns_name, parse_server
 from watchtower.core.keys import InvalidValue, Key, ListOf, Value
-from watchtower.core.probing.conditions import Clause, is_negative
 from watchtower.core.settings import DnsSettings
-from watchtower.core.targets import Conflict, Keys, StatusCheck, Target
+from watchtower.core.targets import Conflict, Keys, Target
 from watchtower.core.values import DNS_SERVER, FLAG, duration
 from watchtower.probes.kind import Field, ProbeKind, times
 
@@ -86,22 +85,6 @@ class DnsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
     def instance(self) -> str:
         """The name that is queried."""
         return self.name
-
-    def status_check(self) -> StatusCheck:
-        """The default check, which requires at least one record."""
-        return StatusCheck(
-            condition="answers exists", is_made_by=_checks_status, error="NXDOMAIN", other_error="NXDOMAIN"
-        )
-
-
-def _checks_status(clause: Clause) -> bool:
-    """Whether `clause` tests that the name exists.
-
-    A missing name satisfies `not answers contains ...` by accident, but `not answers exists` by intent.
-    """
-    if clause.field == "answers":
-        return clause.op == "exists" or not is_negative(clause)
-    return clause.field in ("dns.rcode", "ttl")
 
 
 def parse_dns_target(text: str) -> DnsTarget:

@@ -67,7 +67,7 @@ class SourcedAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def probe(target: DnsTarget, tools: Tools, run: ProbeRun) -> Observation:
-    """Send the query. Without `expect`, NOERROR with at least one record succeeds."""
+    """Send the query. By default, NOERROR with at least one record succeeds."""
     try:
         query = question(target.name, target.type)
     except (dns.exception.DNSException, UnicodeError) as error:

@@ -12,8 +12,7 @@ from urllib.parse import unquote
 from watchtower.core.addresses import checked_host, split_url
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
-from watchtower.core.probing.conditions import Clause, Condition, judge
-from watchtower.core.targets import ServerName, StatusCheck, Trusting
+from watchtower.core.targets import ServerName, Trusting
 from watchtower.probes.kind import CERTIFICATE, IP, REACHABLE, TLS_TIMES, Field, ProbeKind
 
 SERVICE_NAME_MAX: Final = 200
@@ -37,25 +36,6 @@ class GrpcTarget(Trusting, frozen=True, kw_only=True, tag="grpc"):
     server_name: ServerName = ""
 
     tls_hint = "write grpcs://"
-
-    def status_check(self) -> StatusCheck:
-        """The default check, which requires SERVING."""
-        return StatusCheck(
-            condition="grpc.status == SERVING",
-            is_made_by=_checks_status,
-            error="NOT_SERVING",
-            other_error="NOT_FOUND",
-        )
-
-
-def _checks_status(clause: Clause) -> bool:
-    """Whether `clause` tests the serving status.
-
-    NOT_SERVING comes with the code OK, so a clause on the code counts only if OK fails it.
-    """
-    if clause.field == "grpc.code":
-        return judge(Condition(text="", clauses=(clause,)), {"grpc.code": "OK"}) is not None
-    return clause.field == "grpc.status"
 
 
 def parse_grpc_target(text: str) -> GrpcTarget:

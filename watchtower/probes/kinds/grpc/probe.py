@@ -52,7 +52,7 @@ a health service may work well."""
 
 
 async def probe(target: GrpcTarget, tools: Tools, run: ProbeRun) -> Observation:
-    """Call Check. Without `expect`, SERVING succeeds."""
+    """Call Check. By default, SERVING succeeds."""
     name = target.server_name or target.host
     server = tls.TlsEndpoint(
         host=target.host, port=target.port, name=name, pems=pems_of(target), alpn=("h2",)

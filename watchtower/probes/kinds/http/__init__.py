@@ -22,7 +22,7 @@ from watchtower.core.model import Opinion
 from watchtower.core.probing.conditions import Clause
 from watchtower.core.probing.health import component_name
 from watchtower.core.secret import Secret
-from watchtower.core.targets import Conflict, Keys, PemFiles, StatusCheck, Trusting, url_endpoint
+from watchtower.core.targets import Conflict, Keys, PemFiles, Trusting, url_endpoint
 from watchtower.core.values import (
     DNS_SERVER,
     HEADER_VALUE,
@@ -69,12 +69,6 @@ _PASSWORD: Final = Key(HEADER_VALUE, "never shown", name="password", required=Tr
 NO_BODY: Final = "a response to HEAD has no body"
 SYSTEM_CA: Final = "system"
 SERVER_ERRORS: Final = range(500, 600)
-STATUS_CHECK: Final = StatusCheck(
-    condition="status < 400",
-    is_made_by=lambda clause: clause.field == "status",
-    error="HTTP 503",
-    other_error="HTTP 404",
-)
 
 
 class OAuth2(Struct, frozen=True, kw_only=True):
@@ -306,10 +300,6 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http", cache_hash=Tru
     def token_file(self) -> str:
         """The value of `auth.bearer_file`."""
         return self.bearer_file
-
-    def status_check(self) -> StatusCheck:
-        """The default check, which requires a status of 2xx or 3xx."""
-        return STATUS_CHECK
 
     def uses_tls(self) -> bool:
         """Whether the scheme is https."""

@@ -114,7 +114,7 @@ _VERSIONS: Final = {
 
 
 async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
-    """Request the URL. Without `expect`, a status of 2xx or 3xx succeeds."""
+    """Request the URL. By default, a status of 2xx or 3xx succeeds."""
     if target.before:
         from watchtower.probes.kinds.http import sessions  # noqa: PLC0415 - few services have steps
 
@@ -143,7 +143,7 @@ async def observe(
     """Await a `fetch` of the target, and describe its response.
 
     No response is judged here. The caller checks the conditions against the facts, and `default` is the
-    failure that applies without any.
+    failure that applies unless one names the status.
     """
     try:
         answer = await fetching

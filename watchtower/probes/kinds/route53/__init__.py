@@ -15,7 +15,7 @@ from watchtower.core.addresses import host_and_port, parse_dns_name, parse_http_
 from watchtower.core.keys import InvalidValue, Key, ListOf, Value
 from watchtower.core.model import Layout
 from watchtower.core.settings import DnsSettings
-from watchtower.core.targets import Conflict, Keys, StatusCheck, Trusting
+from watchtower.core.targets import Conflict, Keys, Trusting
 from watchtower.core.values import DNS_SERVER, duration, one_of
 from watchtower.probes.kind import REACHABLE, ProbeKind
 from watchtower.probes.kinds import http
@@ -116,10 +116,6 @@ class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
     def instance(self) -> str:
         """The name that fails over."""
         return self.name
-
-    def status_check(self) -> StatusCheck | None:
-        """The default check of HTTP, which applies to each side."""
-        return None if self.check.startswith("tcp:") else http.STATUS_CHECK
 
     def secrets(self) -> Iterator[str]:
         """Header values."""

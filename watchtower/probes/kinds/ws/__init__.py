@@ -11,18 +11,11 @@ from typing import Annotated, Final, Self
 from watchtower.core.addresses import parse_http_url
 from watchtower.core.keys import InvalidValue, Key, Value
 from watchtower.core.secret import Secret
-from watchtower.core.targets import Conflict, Keys, StatusCheck, Trusting
+from watchtower.core.targets import Conflict, Keys, Trusting
 from watchtower.probes.kind import CERTIFICATE, IP, JSON, REACHABLE, STATUS, TLS_TIMES, Field, ProbeKind
 from watchtower.probes.kinds.http import Headers, authorization_conflicts, header_secrets
 
 MESSAGE_MAX: Final = 4_096
-_STATUS_CHECK: Final = StatusCheck(
-    condition="status == 101",
-    # Without a handshake there is no message, and then even a negated clause on it fails.
-    is_made_by=lambda clause: clause.field.startswith(("status", "message", "json")),
-    error="HTTP 503",
-    other_error="HTTP 404",
-)
 
 
 class WsTarget(Trusting, frozen=True, kw_only=True, tag="ws"):
@@ -56,10 +49,6 @@ class WsTarget(Trusting, frozen=True, kw_only=True, tag="ws"):
         yield from header_secrets(self.headers)
         if self.send is not None:
             yield self.send.reveal()
-
-    def status_check(self) -> StatusCheck:
-        """The default check, which requires a successful handshake."""
-        return _STATUS_CHECK
 
     def uses_tls(self) -> bool:
         """Whether the scheme is wss."""
