@@ -155,8 +155,8 @@ def condition_list(kind: str) -> keys.ListOf:
 def parse_condition(text: str, kind: str, *, is_strict: bool = False) -> Condition:
     """Parse a condition for a probe of `kind`. Raises InvalidValue with the offset of the error.
 
-    `is_strict` also refuses text values that are probably a mistake. Files only get a warning for those,
-    because release 0.1.0 accepted them.
+    `is_strict` also refuses text values that are probably a mistake. A text in force may have those, so
+    the loader asks for them separately.
     """
     if len(text) > LENGTH_MAX:
         raise InvalidValue(f"longer than {LENGTH_MAX} characters", "split it into several lines")
@@ -428,10 +428,11 @@ def _check_value(text: str, start: int, op: str, stems: set[str]) -> None:
                 width=end - begin,
             )
     what, fix = "", ""
-    if _CURLY.match(text) and _CURLY.search(text[-1:]):
+    if _CURLY.match(text) and (_CURLY.match(text[-1]) or text[-1] in "\"'"):
         what, fix = "these quotes are read as part of the text", 'use straight quotes, as in "text"'
     elif op == "~" and re.fullmatch(r"/.+/[a-z]*", text, re.DOTALL):
-        what, fix = "the slashes are read as part of the expression", "leave them out; (?i) ignores case"
+        what = "the slashes are read as part of the expression"
+        fix = "leave them out; (?i) ignores case; quote it if they are meant"
     elif op in ("==", "!=") and text in _NULLS:
         what, fix = f"`{text}` is read as text", "write `null` for JSON's null; quote it if it is text"
     elif op in ("==", "!=") and text.endswith((",", ";")):

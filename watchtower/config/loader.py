@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -21,7 +21,6 @@ from watchtower.config import tolerated
 from watchtower.config.allow import SECRET_NOT_ALLOWED, Allowance, Use, uses
 from watchtower.config.capacity import capacity_faults
 from watchtower.config.chaos import build_experiment, with_variables
-from watchtower.config.conditions import parse_condition
 from watchtower.config.document import (
     Problem,
     Scalar,
@@ -58,6 +57,8 @@ PEER_VARIABLE: Final = "WATCHTOWER_PEER"
 INVALID_SERVICES_MAX: Final = 500
 _OUTLINED_MAX: Final = 1_000
 _REFERENCE: Final = re.compile(r"\$\{[^{}]*\}")
+
+_Refusals = Callable[[list[Problem], set[Problem]], list[Problem]]
 
 
 def load(
@@ -174,18 +175,15 @@ class Loader:
         *,
         is_in_force: bool = False,
         running: Mapping[str, str] | None = None,
-        keeps_placeholders: bool = False,
+        running_errors: Collection[str] = (),
     ) -> tuple[Settings, tuple[Source, ...]]:
         """Like the function `load`; also returns the texts that were read, without their large trees.
 
-        `running` has the values that stand in for empty or unreadable secret files. With
-        `keeps_placeholders`, a new text may lack secrets as one in force may.
+        `running` has the values that stand in for empty or unreadable secret files. A new text may keep
+        those of the `running_errors` that are tolerated.
         """
-
-        def is_excused(problem: Problem) -> bool:
-            return is_in_force or (keeps_placeholders and problem.what == tolerated.IS_PLACEHOLDER)
-
-        valid, sources = self._unchanged(revision, running) or self._read(revision, running, is_excused)
+        refusals = partial(tolerated.refusals, is_in_force=is_in_force, running_errors=running_errors)
+        valid, sources = self._unchanged(revision, running) or self._read(revision, running, refusals)
         files = tuple(replace(one, tree=None) for one in sources.files)
         return _with_logos(valid.settings, sources, self._path.parent), files
 
@@ -216,7 +214,7 @@ class Loader:
         return None if allowance and allowance.faults(valid.uses, self._uses_of) else (valid, sources)
 
     def _read(
-        self, revision: str | None, running: Mapping[str, str] | None, is_excused: Callable[[Problem], bool]
+        self, revision: str | None, running: Mapping[str, str] | None, refusals: _Refusals
     ) -> tuple[_Valid, Sources]:
         # A folded service has no positions, so the text is read again if one of them has to be pointed at.
         unfolded = self._unfolded
@@ -227,13 +225,13 @@ class Loader:
             is_same = last and last.inputs == inputs and not (sources.problems or expansion.problems)
             if last and is_same and not self._forbidden(last.uses, allowance):
                 return last, sources
-            checked = self._validate(sources, tree, expansion, allowance, is_excused)
+            checked = self._validate(sources, tree, expansion, allowance, refusals)
             named = frozenset(str(at[1]) for at in checked.paths if at[1:] and at[0] == "services")
             if self._parser is None or named <= unfolded:
                 break
             unfolded |= named
         if checked.settings is None:
-            raise InvalidConfig(sources.files, tolerated.to_report(checked.problems, is_excused))
+            raise InvalidConfig(sources.files, checked.problems)
         paths = [*(at for at, _ in expansion.values), *(use.at for use in checked.uses)]
         valid = _Valid(inputs, checked.settings, checked.uses, _outlines(sources.files, paths))
         self._last, self._unfolded = None if checked.settings.errors else valid, named
@@ -253,7 +251,7 @@ class Loader:
         tree: Table,
         expansion: Expansion,
         allowance: Allowance | None,
-        is_excused: Callable[[Problem], bool],
+        refusals: _Refusals,
     ) -> _Checked:
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
@@ -282,16 +280,18 @@ class Loader:
             return faults.tolerated.issuperset(problems())
 
         if values is None or forbidden or not is_runnable():
-            return _Checked(None, used, problems(), [*faults.paths, *expansion.failed])
+            refused = refusals(problems(), faults.tolerated) or problems()
+            return _Checked(None, used, refused, [*faults.paths, *expansion.failed])
         settings = _settings(values, me, sources, tree, expansion, faults=faults, builder=self._builder)
         settings = tolerated.with_missing_secrets(settings, needed)
         lacking = {at[:2] for at in faults.paths}  # a URL with a placeholder cannot be validated
-        for fault in (*capacity_faults(settings), *self._inspect(settings)):
+        mistakes = tolerated.mistaken_conditions(content, settings)
+        for fault in (*capacity_faults(settings), *mistakes, *self._inspect(settings)):
             if fault.path not in lacking:
                 faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
-        if not (is_runnable() and all(map(is_excused, problems()))):
-            return _Checked(None, used, problems(), faults.paths)
-        warnings = _warnings(content, settings, expansion)
+        if refused := refusals(problems(), faults.tolerated):
+            return _Checked(None, used, refused, faults.paths)
+        warnings = _warnings(settings, expansion)
         settings = _with_errors(replace(settings, cautions=_cautions(sources, warnings)), sources, problems())
         return _Checked(settings, used, problems(), [*faults.paths, *(at for at, _ in warnings)])
 
@@ -399,11 +399,8 @@ def _settings(
     )
 
 
-def _warnings(
-    content: Mapping[str, Any], settings: Settings, expansion: Expansion
-) -> list[tuple[KeyPath, str]]:
+def _warnings(settings: Settings, expansion: Expansion) -> list[tuple[KeyPath, str]]:
     return [
-        *_ineffective_conditions(content, settings),
         *_other_prefix(settings),
         *((at, f"{written} is empty") for at, written in expansion.empty),
         *(
@@ -451,7 +448,7 @@ def _with_errors(settings: Settings, sources: Sources, problems: list[Problem]) 
     cautions = (
         f"{sources.files[problem.file].name}:{problem.line}: {problem.summary}" for problem in problems
     )
-    errors = tuple(f"{problem.path}: {problem.what}" for problem in problems)
+    errors = tuple(map(tolerated.error_text, problems))
     return replace(settings, errors=errors, cautions=(*cautions, *settings.cautions))
 
 
@@ -530,29 +527,3 @@ def _unexpanded(conditions: tuple[Condition, ...], tree: Tree, path: KeyPath) ->
         replace(condition, text=(node.written or "").strip()) if isinstance(node, Scalar) else condition
         for condition, node in zip(conditions, nodes, strict=True)
     )
-
-
-def _ineffective_conditions(content: Mapping[str, Any], settings: Settings) -> Iterator[tuple[KeyPath, str]]:
-    """Conditions whose text value is probably a mistake. They only warn, since 0.1.0 accepted them."""
-    strict_error = cache(_strict_error)
-    for service in settings.watched:
-        for key, conditions in (("expect", service.expect), ("warn", service.warn)):
-            for index, condition in enumerate(conditions):
-                if not any(isinstance(one.value, (str, tuple)) for one in condition.clauses):
-                    continue
-                written = content["services"][service.name][key]
-                if error := strict_error(
-                    written if isinstance(written, str) else written[index], service.kind
-                ):
-                    yield (
-                        ("services", service.name, key, index),
-                        f"this condition is probably a mistake: {error}",
-                    )
-
-
-def _strict_error(text: str, kind: str) -> str:
-    try:
-        parse_condition(text, kind, is_strict=True)
-    except InvalidValue as error:
-        return f"{error.what}; {error.fix}"
-    return ""

@@ -2,16 +2,21 @@
 
 Such a text was accepted by an earlier release, names a peer that has left since, or comes from a backup
 without its secrets. Monitoring nothing, or what an old file says, would be worse than running the rest of it.
+A new revision may keep the errors of the running text, so that they block no unrelated change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from functools import cache
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.document import Problem, Table, as_keys
+from watchtower.config.conditions import parse_condition
+from watchtower.config.document import Problem, Table, as_keys, as_list
 from watchtower.config.placeholders import PLACEHOLDER, PLACEHOLDER_START
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
@@ -19,8 +24,9 @@ from watchtower.config.schema import FILE, file_content
 from watchtower.config.services import ServiceType, forms
 from watchtower.config.sources import LOCAL_KEYS, Expansion, Faults, Sources, is_local
 from watchtower.core.keys import Fault, InvalidValue, KeyPath, path_text
+from watchtower.core.probing.conditions import Condition
 from watchtower.core.rules.channels import with_disabled
-from watchtower.core.settings import PLACEHOLDER_SCHEMA, HttpSettings, Settings
+from watchtower.core.settings import PLACEHOLDER_SCHEMA, HttpSettings, Service, Settings
 
 IS_PLACEHOLDER: Final = "this is a placeholder, not the secret"
 _NOWHERE: Final = "missing-secret.invalid:1"
@@ -121,14 +127,62 @@ def with_missing_secrets(settings: Settings, needed: Collection[KeyPath]) -> Set
     return with_disabled(replace(settings, missing_secrets=missing), channels)
 
 
-def to_report(problems: list[Problem], is_excused: Callable[[Problem], bool]) -> list[Problem]:
-    """The problems of a refused text, without placeholders that may stay: they would hide the cause."""
-    return [one for one in problems if one.what != IS_PLACEHOLDER or not is_excused(one)] or problems
+def error_text(problem: Problem) -> str:
+    """A problem as `Settings.errors` has it."""
+    return f"{problem.path}: {problem.what}"
 
 
-def has_placeholders(settings: Settings) -> bool:
-    """Whether the text of these settings lacks a secret."""
-    return any(error.endswith(IS_PLACEHOLDER) for error in settings.errors)
+def refusals(
+    problems: list[Problem], tolerated: set[Problem], *, is_in_force: bool, running_errors: Collection[str]
+) -> list[Problem]:
+    """The problems for which a text is refused. Those that may stay would hide them in a report.
+
+    An error of the running text may have moved within its list. While that text lacks secrets, the next may
+    lack any: the forms fill in one at a time.
+    """
+    lacks_secrets = any(error.endswith(IS_PLACEHOLDER) for error in running_errors)
+    left, refused = Counter(map(_without_positions, running_errors)), []
+    for problem in problems:
+        error = _without_positions(error_text(problem))
+        left[error] -= 1
+        is_old = is_in_force or left[error] >= 0 or (lacks_secrets and problem.what == IS_PLACEHOLDER)
+        if not (is_old and problem in tolerated):
+            refused.append(problem)
+    return refused
+
+
+def _without_positions(error: str) -> str:
+    return re.sub(r"\[\d+\]", "", error)
+
+
+def mistaken_conditions(content: Mapping[str, Any], settings: Settings) -> Iterator[Fault]:
+    """Conditions whose text value is probably a mistake, such as one in curly quotes."""
+    strict_error = cache(_strict_error)
+    for service in (*settings.watched, *settings.paused_services.values()):
+        for path, conditions in _condition_lists(service):
+            for index, condition in enumerate(conditions):
+                if not any(isinstance(one.value, (str, tuple)) for one in condition.clauses):
+                    continue
+                written = content["services"][service.name]
+                for key in path:
+                    written = written[key]
+                if error := strict_error(as_list(written)[index], service.kind):
+                    yield Fault(("services", service.name, *path, index), error)
+
+
+def _condition_lists(service: Service) -> Iterator[tuple[KeyPath, tuple[Condition, ...]]]:
+    yield ("expect",), service.expect
+    yield ("warn",), service.warn
+    for index, step in enumerate(getattr(service.target, "before", ())):
+        yield ("before", index, "expect"), step.expect
+
+
+def _strict_error(text: str, kind: str) -> InvalidValue | None:
+    try:
+        parse_condition(text, kind, is_strict=True)
+    except InvalidValue as error:
+        return error
+    return None
 
 
 def without_placeholders(http: HttpSettings) -> HttpSettings:

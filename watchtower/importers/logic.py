@@ -30,6 +30,15 @@ def negated(lines: list[str]) -> list[str]:
     return either(*([_opposite(clause) for clause in _CLAUSE.findall(line)] for line in lines))
 
 
+def matching(field: str, pattern: str) -> str:
+    """The line for a pattern without quotes of its own. It is quoted if it would look like a mistake."""
+    try:
+        parse_condition(f"body ~ {pattern}", "http", is_strict=True)
+    except InvalidValue:
+        return f"{field} ~ '{pattern}'"
+    return f"{field} ~ {pattern}"
+
+
 def scalar(field: str) -> str:
     """The line that keeps `contains` and `~` from finding their text inside an object or list."""
     return f"not {field}[*] exists"

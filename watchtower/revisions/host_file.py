@@ -23,7 +23,6 @@ from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.config.access import load_rules
 from watchtower.config.loader import Loader, Parser
 from watchtower.config.sources import Source
-from watchtower.config.tolerated import has_placeholders
 from watchtower.core.formatting import clean
 from watchtower.core.keys import Fault, InvalidValue
 from watchtower.core.records.revisions import LACKS_MAX
@@ -99,15 +98,15 @@ class HostFile:
         """The settings of a revision's text on this host, or with None those of the local file.
 
         In a text that is in force, the errors that can be tolerated become `Settings.errors`. An empty or
-        unreadable secret file keeps the value that it has in `running`. While that lacks secrets, so may a
-        new revision: the forms fill in one at a time.
+        unreadable secret file keeps the value that it has in `running`. A new revision may keep the errors
+        of `running`.
         """
         kept = running.secret_files() if running else None
-        is_incomplete = text is not None and running is not None and has_placeholders(running)
+        errors = running.errors if running and text is not None else ()
         try:
             with self._loading:
                 loaded, files = self._loader.load(
-                    text, is_in_force=is_in_force, running=kept, keeps_placeholders=is_incomplete
+                    text, is_in_force=is_in_force, running=kept, running_errors=errors
                 )
         except ConfigError:
             raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -116,6 +117,7 @@ def test_titles_in_every_language(tmp_path: Path, title: str, is_fine: bool) -> 
     [
         ("json.state != \u201cfailed\u201d", "these quotes are read as part of the text"),
         ("not body contains `failed`", "these quotes"),
+        ('not body contains \u201cfailed"', "these quotes"),
         (
             "json.state != failed, status == 200",
             "a second condition is read as part of the value of the first",
@@ -132,17 +134,34 @@ def test_titles_in_every_language(tmp_path: Path, title: str, is_fine: bool) -> 
     ],
 )
 def test_conditions_that_check_nothing(tmp_path: Path, condition: str, why: str) -> None:
-    """They always or never hold. Such a file keeps working, and gets a warning with the line."""
-    settings = load_text(
-        tmp_path, f"services:\n  shop:\n    url: https://127.0.0.1/\n    expect: [{json.dumps(condition)}]\n"
+    """They always or never hold. A new text is refused, and one in force gets a warning with the line."""
+    path = tmp_path / "watchtower.yaml"
+    path.write_text(
+        f"services:\n  shop:\n    url: https://127.0.0.1/\n    expect: [{json.dumps(condition)}]\n"
     )
-    assert len(settings.cautions) == bool(why)
-    if why:
-        (caution,) = settings.cautions
-        assert caution.startswith(
-            f"{tmp_path}/watchtower.yaml:4: services.shop.expect[0]: this condition is probably a mistake"
-        )
-        assert why in caution
+    cautions = load(path, peer=None, environ={}, is_in_force=True).cautions
+    assert [one.startswith(f"{path}:4: services.shop.expect[0]: {why}") for one in cautions] == [True] * bool(
+        why
+    )
+    with pytest.raises(ConfigError, match=why) if why else nullcontext():
+        load(path, peer=None, environ={})
+
+
+@pytest.mark.parametrize(
+    ("keys", "path"),
+    [
+        ("warn: body != None", "warn"),
+        ("expect: body != None, enabled: false", "expect"),
+        (
+            "before: [{url: 'https://127.0.0.1/', expect: [status == 200, body != None]}]",
+            "before[0].expect[1]",
+        ),
+    ],
+)
+def test_a_mistake_is_refused_wherever_conditions_stand(tmp_path: Path, keys: str, path: str) -> None:
+    with pytest.raises(ConfigError) as refused:
+        load_text(tmp_path, f"services:\n  shop: {{url: 'https://127.0.0.1/', {keys}}}\n")
+    assert f"services.shop.{path}: `None` is read as text" in str(refused.value)
 
 
 @pytest.mark.parametrize(

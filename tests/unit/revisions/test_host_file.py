@@ -6,7 +6,7 @@ import pytest
 from support.cli.commands import in_process
 
 from watchtower.cluster.storage.revisions import Current
-from watchtower.config.masking import parsed
+from watchtower.config.masking import InvalidConfig, parsed
 from watchtower.config.placeholders import (
     PLACEHOLDER,
     mask,
@@ -230,3 +230,28 @@ def test_check_takes_what_config_show_prints(host, more, code) -> None:
     host.path.write_text(mask(LOCAL) + more)
     done = in_process("check", cwd=host.path.parent)
     assert (done.returncode, "a peer must not start with it" in done.stdout) == (code, not code)
+
+
+MISTAKE = "  old: {url: 'http://127.0.0.1/', expect: [body != None]}\n"
+
+
+@pytest.mark.parametrize(
+    ("services", "refusal"),
+    [
+        (MISTAKE + "  new: tcp://127.0.0.1:7\n", ""),
+        (MISTAKE.replace("]}", "], enabled: false}"), ""),
+        (MISTAKE.replace("[", "[status == 200, "), ""),
+        (MISTAKE.replace("[", "[json.a != None, "), "services.old.expect[1]"),
+        (MISTAKE + MISTAKE.replace("old", "new"), "services.new.expect[0]"),
+        (MISTAKE + "  new: nonsense\n", "services.new"),
+    ],
+)
+def test_an_error_of_the_running_text_blocks_no_other_change(host, services, refusal) -> None:
+    running = started(host, LOCAL + MISTAKE).settings
+    assert len(running.errors) == 1
+    if refusal:
+        with pytest.raises(InvalidConfig) as refused:
+            host.load(LOCAL + services, running=running)
+        assert [one.path for one in refused.value.problems] == [refusal]
+    else:
+        assert len(host.load(LOCAL + services, running=running).errors) == 1

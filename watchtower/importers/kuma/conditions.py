@@ -12,7 +12,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.core.probing.conditions import PATTERN_MAX
 from watchtower.importers.kuma.database import Row
 from watchtower.importers.kuma.jsonata import NUMBER, Choice, Query
-from watchtower.importers.logic import UNREACHABLE, either, http_clauses, negated, scalar
+from watchtower.importers.logic import UNREACHABLE, either, http_clauses, matching, negated, scalar
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import literal_pattern, operand
 
@@ -81,7 +81,7 @@ def _keyword(monitor: Row, lost: list[str]) -> str:
     if pattern != escaped:
         ignored = "escapes" if pattern == spaced else "whitespace and escapes"
         lost.append(f"the keyword is too long to ignore {ignored} in a JSON body, as Kuma did")
-    line = f"body contains {operand(word)}" if pattern == exact else f"body ~ {pattern}"
+    line = f"body contains {operand(word)}" if pattern == exact else matching("body", pattern)
     return f"not {line}" if is_forbidden else line
 
 
@@ -142,7 +142,7 @@ def _on_json(field: str, operator: str, value: str, condition: str) -> list[str]
     is_boolean = value in ("true", "false")
     if operator == "contains":
         is_text = not is_boolean and not _NUMBER.fullmatch(value)
-        return [condition if is_text else f"{field} ~ {literal_pattern(value)}", scalar(field)]
+        return [condition if is_text else matching(field, literal_pattern(value)), scalar(field)]
     if operator == "!=":
         conditions = [condition, f"{field} != null"]
         return [*conditions, f'{field} != "{value}"'] if is_boolean else conditions
@@ -244,7 +244,7 @@ def _clause(entry: Row, field: str, record_type: str) -> str:
     if field == "answers" and record_type in ("MX", "SRV", "SOA", "CAA"):
         # Kuma compares one part of these records, such as the host without its priority.
         pattern = pattern.replace("^", r"(^|[\s\x22])").replace("$", r"\.?($|[\s\x22])")
-    return f"{negation}{field} ~ {pattern.format(literal_pattern(value))}"
+    return negation + matching(field, pattern.format(literal_pattern(value)))
 
 
 def _comparison(field: str, operator: str, value: str) -> str:

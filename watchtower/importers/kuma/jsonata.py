@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from watchtower.importers.logic import either, http_clauses, negated, scalar
+from watchtower.importers.logic import either, http_clauses, matching, negated, scalar
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import literal_pattern, operand
 
@@ -158,7 +158,7 @@ class Query:
         if function == "$contains":
             self._need(",")
             pattern = literal_pattern(self._need(_TEXT)[1:-1])
-            found = Choice([f"{value.field} ~ {pattern}"], defined=(f"{value.field} != null",))
+            found = Choice([matching(value.field, pattern)], defined=(f"{value.field} != null",))
             return found.only_if(scalar(value.field))
         if function == "$count":
             if selectors not in ([], [len(steps) - 1]):

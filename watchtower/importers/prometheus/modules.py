@@ -9,6 +9,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from watchtower.importers.http_differences import OAUTH2_IN_HEADER, REDIRECTS
+from watchtower.importers.logic import matching
 from watchtower.importers.prometheus.patterns import python_pattern
 from watchtower.importers.prometheus.values import authorization, bearer_file, header_values, secret
 from watchtower.importers.result import CannotImport
@@ -70,7 +71,7 @@ def _matches(name: str, pattern: str) -> str:
     if re.search(r"\\[dDwWbBsS]", pattern) and (pattern.isascii() or "(?i" not in pattern):
         pattern = f"(?a){pattern}"  # In Go these classes have only ASCII.
     if re.fullmatch(r"[^'\",/&|]*", pattern) and not re.search(r"(?i)^\s|\s$|\s(or|and)\b", pattern):
-        return f"{name} ~ {pattern}"
+        return matching(name, pattern)
     quoted = re.sub(r"\\.|'", lambda found: r"\x27" if found[0][-1] == "'" else found[0], pattern)
     return f"{name} ~ '{quoted}'"
 
