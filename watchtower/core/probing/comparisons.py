@@ -39,8 +39,14 @@ def value_outcome(clause: Clause, actual: object, facts: Mapping[str, object]) -
         return age_outcome(clause, actual, facts)
     if clause.op in SEARCH_OPS:
         match = find_match(clause, actual)
-        return Outcome((match is not None) != clause.negated, actual, match=match)
+        is_cut = match is None and clause.field == "answers" and _is_inside_word(clause, actual)
+        remark = ", which has it only within a word; `~` finds that" if is_cut else ""
+        return Outcome((match is not None) != clause.negated, actual, remark=remark, match=match)
     return Outcome(_compare(clause, actual) != clause.negated, actual)
+
+
+def _is_inside_word(clause: Clause, records: object) -> bool:
+    return clause.op == "contains" and any(plain(clause.value) in plain(one) for one in as_tuple(records))
 
 
 def _compare(clause: Clause, actual: object) -> bool:

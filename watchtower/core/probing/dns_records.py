@@ -13,6 +13,12 @@ from watchtower.core.probing.scalars import as_tuple, plain
 _Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 _SERVICE_PARAMETER: Final = re.compile(r"(?:alpn|port|ipv[46]hint|mandatory|ech|dohpath|key\d+)=")
 """A parameter of HTTPS and SVCB records (RFC 9460). Its key and each value are parts of the record."""
+_TOKEN: Final = re.compile(
+    r"(?:[0-9a-f]{1,4}(?=:[0-9a-f]{0,4}:)|(?=::[0-9a-f]))[0-9a-f:.]+"  # an IPv6 address
+    r"|[~?]?[\w.*-]+"  # a word, name or IPv4 address, with the qualifier of SPF unless that is the default
+    r"|(?<==);"  # an empty value
+    r'|[^\s;,"]'
+)
 _KEY: Final = re.compile(r"[A-Za-z0-9+/=]{200,}")
 _KEY_PIECE_MIN: Final = 16
 """A shorter text could be in a key by chance."""
@@ -51,12 +57,16 @@ def are_among(actual: tuple[object, ...], wanted: tuple[object, ...]) -> bool:
 
 
 def has_part(record: object, wanted: object) -> bool:
-    """Whether `wanted` is the record, some of its parts in a row, or a piece of a record with a key."""
+    """Whether `wanted` is in the record without cutting a word, name or address, or is a piece of a key.
+
+    `p=none` is in `v=DMARC1;p=none`, but not in `sp=none`. Blanks, quotes and the separators `;` and `,` do
+    not count.
+    """
     text, piece = plain(record), plain(wanted)
     if len(piece) >= _KEY_PIECE_MIN and piece in text and _KEY.search(text):
         return True
-    part = _tags(wanted)
-    return _find(_tags(record), part) is not None if part else piece in text.split()
+    part = _tokens(piece)
+    return _find(_tokens(f"{text};"), part) is not None if part else piece in text.split()
 
 
 def is_in_network(actual: object, networks: Sequence[_Network]) -> bool:
@@ -103,9 +113,8 @@ def _parts(item: object) -> list[str]:
     return [part for word in plain(item).split() for part in normalized(word).split()]
 
 
-def _tags(item: object) -> list[str]:
-    """The parts of a record, of which some end in a semicolon: `v=DMARC1; p=reject`."""
-    return [part.rstrip(";") for part in _parts(item)]
+def _tokens(text: str) -> list[str]:
+    return list(filter(None, map(normalized, _TOKEN.findall(text.casefold()))))
 
 
 def _find(parts: list[str], wanted: list[str]) -> int | None:

@@ -409,3 +409,33 @@ def test_the_parameters_of_an_https_record(line: str, holds: bool) -> None:
     """Zone files leave out the quotes that dig prints."""
     facts = {"answers": ('1 . alpn="h2,h3" port="8443" ipv6hint="2001:db8::1"',)}
     assert (judge(parse_condition(line, "dns"), facts) is None) == holds
+
+
+SPF = "v=spf1 +ip4:192.0.2.100/32 ip6:2001:db8::1:5 include:_spf.login.mail.example -all"
+DMARC = "v=DMARC1;p=none;sp=reject;rua=mailto:a@shop.example,mailto:b@shop.example"
+
+
+@pytest.mark.parametrize(
+    ("record", "found", "missing"),
+    [
+        (DMARC, ["p=none", "P=None;", "v=DMARC1; p=none", "a@shop.example", "rua="], ["p=reject", "p=no"]),
+        ("v=DMARC1; p = none", ["p=none", "v=DMARC1;p=none"], []),
+        (SPF, ["_spf.login.mail.example", "-all"], ["in.mail.example", "mail.example", "~all", "all"]),
+        (SPF, ["192.0.2.100", "ip4:192.0.2.100/32"], ["192.0.2.10", "2.100", "192.0.2.100/3"]),
+        (SPF, ["2001:db8::1:5", "ip6:2001:DB8:0::1:5"], ["2001:db8::1", "db8"]),
+        ("site-verification=Ab_3-x", ["Ab_3-x", "site-verification"], ["Ab_3", "verification"]),
+        ("v=DKIM1; p=", ["p=;"], []),
+        ("v=DKIM1; p=MIGf", ["p="], ["p=;"]),
+    ],
+)
+def test_a_part_of_a_record_cuts_no_word(record: str, found: list[str], missing: list[str]) -> None:
+    def holds(part: str) -> bool:
+        return judge(parse_condition(f'answers contains "{part}"', "dns"), {"answers": (record,)}) is None
+
+    assert list(filter(holds, found + missing)) == found
+
+
+def test_the_reason_says_when_a_part_is_only_within_a_word() -> None:
+    unmet = judge(parse_condition("answers contains p=reject", "dns"), {"answers": ("sp=reject",)})
+    assert unmet is not None
+    assert "only within a word; `~` finds that" in unmet
