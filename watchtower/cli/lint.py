@@ -172,7 +172,7 @@ def _missing_bodies(settings: Settings) -> Iterator[str]:
             fields = {clause.field: None for line in lines for clause in line.clauses if reads_body(clause)}
             if fields:
                 what = f"{listed(list(fields), _NAMES_SHOWN_MAX)} cannot be tested, because {NO_BODY}"
-                yield f"services.{service.name}: {what}: remove `method`, or the condition."
+                yield f"services.{service.name}: {what}: write `method: GET`."
 
 
 def _kept_values_in_conditions(settings: Settings) -> Iterator[str]:

@@ -50,6 +50,27 @@ _RESERVED_KEYS: Final = (
     "profile",
 )
 _PROBED_ONLY: Final = ("interval", "timeout", "jitter", "confirm", "recover", "certificate_warning")
+_COUNTERPARTS: Final = {
+    "resolver": ("servers",),
+    "servers": ("resolver",),
+    "nameservers": ("servers", "resolver"),
+    "body": ("send",),
+    "send": ("body", "query"),
+    "query": ("send",),
+    "user": ("auth", "headers"),
+    "password": ("auth", "headers"),
+    "auth": ("password", "headers"),
+    "queue": ("topic",),
+    "topic": ("queue",),
+    "starttls": ("tls",),
+    "interval": ("heartbeat",),
+    "timeout": ("grace",),
+}
+"""For a key of some kinds, the keys that have its job in others."""
+_OF_TLS: Final = ("tls", "starttls", "verify", "ca", "cert", "key")
+_TLS_SCHEMES: Final = {"tcp": "tls"} | {
+    name: f"{name}s" for name in ("http", "ws", "grpc", "smtp", "imap", "redis", "amqp", "mqtt")
+}
 _STORED_INTERVAL_S: Final = 60.0
 _KINDS_NAMED_MAX: Final = 3
 _URL_DOC: Final = (
@@ -262,15 +283,26 @@ class Form(Section):
             return InvalidValue(what, f"write {{{kind.name}: ..., {name}: ...}} instead")
         if owners:
             which = "all other" if len(owners) == len(kinds.REGISTRY) - 1 else ", ".join(owners)
-            return InvalidValue(
-                f"`{name}` belongs to {which} services, but this one is {kind.name}", "remove it"
-            )
+            what = f"`{name}` belongs to {which} services, but this one is {kind.name}"
+            return InvalidValue(what, self._instead_of(name))
         error = super().unknown(name)
         if kinds.is_built_in(kind.name) and INSTALLED.has(kind.name):
             return InvalidValue(
                 f"{error.what}; the built-in kind {kind.name} hides that of a package", error.fix
             )
         return _exclusion([self.selector, name]) if name != kind.name and INSTALLED.has(name) else error
+
+    def _instead_of(self, name: str) -> str:
+        """What does here what `name` does for another kind. Only removing it would probe something else."""
+        if other := next((one for one in _COUNTERPARTS.get(name, ()) if one in self.keys), None):
+            return f"use `{other}` here"
+        if name == "server_name" and "address" in self.keys:
+            return "write that name in the URL, and the host to connect to in `address`"
+        if name == "address" and "server_name" in self.keys:
+            return "write that address in the URL, and the name in `server_name`"
+        if name in _OF_TLS and (scheme := _TLS_SCHEMES.get(self.kind.name)):
+            return f"for TLS, write {scheme}://"
+        return "choose such a kind; or remove the key, and the probe does without it"
 
 
 class PackageForm(Form):

@@ -140,9 +140,8 @@ def test_conditions_that_check_nothing(tmp_path: Path, condition: str, why: str)
         f"services:\n  shop:\n    url: https://127.0.0.1/\n    expect: [{json.dumps(condition)}]\n"
     )
     cautions = load(path, peer=None, environ={}, is_in_force=True).cautions
-    assert [one.startswith(f"{path}:4: services.shop.expect[0]: {why}") for one in cautions] == [True] * bool(
-        why
-    )
+    assert len(cautions) == bool(why)
+    assert all(one.startswith(f"{path}:4: services.shop.expect[0]: {why}") for one in cautions)
     with pytest.raises(ConfigError, match=why) if why else nullcontext():
         load(path, peer=None, environ={})
 
@@ -153,7 +152,7 @@ def test_conditions_that_check_nothing(tmp_path: Path, condition: str, why: str)
         ("warn: body != None", "warn"),
         ("expect: body != None, enabled: false", "expect"),
         (
-            "before: [{url: 'https://127.0.0.1/', expect: [status == 200, body != None]}]",
+            "before: [{url: 'https://a.test/', expect: [status == 200, body != None]}]",
             "before[0].expect[1]",
         ),
     ],
@@ -310,3 +309,21 @@ class TestSeveralFiles:
         path = self.write(tmp_path, more="services: {}\n")
         with pytest.raises(ConfigError, match="there is no such file"):
             load(path, peer=None, environ={})
+
+
+@pytest.mark.parametrize(
+    ("entry", "advice"),
+    [
+        ("dns: a.test, resolver: 192.0.2.1", "use `servers` here"),
+        ("dns_zone: a.test, resolver: 192.0.2.1", "use `servers` here"),
+        ("url: 'https://a.test', servers: [192.0.2.1]", "use `resolver` here"),
+        ("url: 'https://a.test', user: ann", "use `auth` here"),
+        ("url: 'wss://a.test', body: ping", "use `send` here"),
+        ("url: 'tcp://a.test:1', tls: true", "for TLS, write tls://"),
+        ("url: 'tls://a.test', address: 192.0.2.1", "write that address in the URL"),
+    ],
+)
+def test_a_key_of_another_kind_points_to_its_counterpart(tmp_path: Path, entry: str, advice: str) -> None:
+    """Without the key the file would be valid, and probe something else."""
+    with pytest.raises(ConfigError, match=advice):
+        load_text(tmp_path, f"services:\n  shop: {{{entry}}}\n")
