@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -125,7 +126,8 @@ def test_a_broker_that_blocks_publishers_is_down(broker: RabbitMq) -> None:
     """During a disk alarm logins still succeed; only publishers are blocked."""
     broker.control("set_disk_free_limit", str(10**15))
     try:
-        result, without = see(broker, publish=True), see(broker)
+        result = see(broker, publish=True)
+        without = [see(broker, **keys) for keys in ({}, {"queue": "jobs"}, {"vhost": "closed"})]
         alarms = [
             monitored(broker, "^publishing is blocked: .* low on disk$", warn=warn)
             for warn in ([], "replicas == 0")
@@ -135,7 +137,16 @@ def test_a_broker_that_blocks_publishers_is_down(broker: RabbitMq) -> None:
     monitored(broker, "^logged in", warn=[])
     assert [one.opinion for one in alarms] == [Opinion.DEGRADED] * 2
     assert (result.kind, result.text) == (ResultKind.STATUS, "publishing is blocked: low on disk")
-    assert without.opinion is Opinion.UP
+    assert {(one.opinion, one.text) for one in without} == {(Opinion.DEGRADED, result.text)}
+
+
+def test_asking_about_alarms_needs_no_permission_and_logs_no_error(broker: RabbitMq) -> None:
+    log = broker.folder / "log"
+    before = log.stat().st_size
+    assert [see(broker, vhost="closed", tls=tls).opinion for tls in (False, True)] == [Opinion.UP] * 2
+    closed = re.compile(rb"\[info\].* closing AMQP connection .* vhost: 'closed'")
+    wait_for(lambda: len(closed.findall(log.read_bytes()[before:])) == 2, 40, "the broker logs both ends")
+    assert b"[error]" not in log.read_bytes()[before:]
 
 
 def test_timeouts_name_their_phase(broker: RabbitMq) -> None:

@@ -49,6 +49,10 @@ class _ForbiddenError(RefusalError):
     """The broker has answered ACCESS_REFUSED."""
 
 
+class _BlockedError(RefusalError):
+    """The broker has stopped reading from this connection."""
+
+
 class _Declare(commands.Queue.Declare):
     def validate(self) -> None:
         """RabbitMQ allows any UTF-8 in a name; pamqp allows only what the specification does."""
@@ -61,7 +65,7 @@ class _Open(commands.Connection.Open):
 
 async def probe(target: AmqpTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Log in, then inspect the queue and publish if configured."""
-    node = target
+    node, blocked = target, ""
 
     async def enter(connection: Connection, _greeting: str) -> str:
         connection.begin("login")
@@ -69,18 +73,23 @@ async def probe(target: AmqpTarget, tools: Tools, run: ProbeRun) -> Observation:
         return await log_in(connection, target.user, password, target.vhost)
 
     async def dialogue(session: Session) -> DialogueResult:
-        nonlocal node
+        nonlocal node, blocked
         connection, node = session.connection, replace(target, host=session.endpoint[0])
         if target.queue or target.publish:
             connection.begin("query")
             await _open_channel(connection)
         facts = await _declare(connection, target.queue) if target.queue else {}
+        has_channel = bool(target.queue or target.publish) and facts is not None
         if target.publish:
-            if facts is None:
+            if not has_channel:
                 await _open_channel(connection)
             await publish(connection)
         if facts is None:
             facts = await read_counts(node, tools, run)
+        sees_alarms = target.publish or target.management or is_wanted(run)
+        if session.server.startswith("RabbitMQ") and not sees_alarms:
+            ask = partial(_why_publishing_is_blocked, connection, has_channel=has_channel)
+            blocked = await tools.memory(node, WriteCheck).why_blocked(ask, run)
         if "messages" not in facts:
             return DialogueResult(text="logged in", facts=facts)
         return DialogueResult(
@@ -88,7 +97,9 @@ async def probe(target: AmqpTarget, tools: Tools, run: ProbeRun) -> Observation:
         )
 
     observed = await run_dialogue(target, tools, run, Login(enter, goodbye(), awaits_reply=True), dialogue)
-    return observed if observed.failure else await _with_management(observed, node, tools, run)
+    if observed.failure:
+        return observed
+    return await _with_management(with_blocked_writes(observed, blocked), node, tools, run)
 
 
 async def _with_management(
@@ -159,6 +170,23 @@ async def publish(connection: Connection) -> None:
     await _expect(connection, commands.Channel.CloseOk)
 
 
+async def _why_publishing_is_blocked(connection: Connection, *, has_channel: bool) -> str:
+    """Begin a message, and log out instead of sending its body. Returns the broker's objection, or "".
+
+    RabbitMQ blocks a publisher at the header, and checks permissions only once the message is complete. So
+    this needs none, and publishes nothing. The reply to the logout shows that the broker has read on.
+    """
+    if not has_channel:
+        await _open_channel(connection)
+    beginning = commands.Basic.Publish(routing_key=_NOWHERE), header.ContentHeader(body_size=1)
+    await connection.send(b"".join(frame.marshal(one, 1) for one in beginning) + goodbye())
+    try:
+        await _expect(connection, commands.Connection.CloseOk)
+    except _BlockedError as error:
+        return str(error)
+    return ""
+
+
 def goodbye() -> bytes:
     """The frame that closes the connection."""
     return frame.marshal(commands.Connection.Close(200, "done", 0, 0), 0)
@@ -178,7 +206,7 @@ async def _expect(connection: Connection, wanted: type[Any], *, otherwise: str =
         if isinstance(method, commands.Connection.Close | commands.Channel.Close):
             raise _refusal(int(method.reply_code or 0), str(method.reply_text), otherwise)
         if isinstance(method, commands.Connection.Blocked):
-            raise RefusalError(f"publishing is blocked: {method.reason}")
+            raise _BlockedError(f"publishing is blocked: {method.reason}")
     raise ProtocolError("too many frames without the expected reply")
 
 
