@@ -22,7 +22,7 @@ from support.servers.targets import Authority, Handler, Listener, after_words, e
 from watchtower.config.loader import service_from_url
 from watchtower.core.model import Result
 from watchtower.errors import ConfigError
-from watchtower.probes.kinds.mqtt import client
+from watchtower.probes.kinds.mqtt import ANY_MESSAGE, client
 from watchtower.probes.kinds.mqtt import probe as mqtt
 
 SHORT = "1.5s"
@@ -164,10 +164,29 @@ def test_a_later_message_does_not_turn_a_warning_into_an_outage(broker: Mosquitt
         )
 
 
+@pytest.mark.parametrize("keys", [{}, {"expect": "json.celsius < 30"}, {"expect": "not json.error exists"}])
+def test_a_retained_message_keeps_no_dead_device_up(broker: Mosquitto, device: Device, keys: Any) -> None:
+    device.retain("sensor", '{"celsius": 21}')
+    dead = probe_url(broker.url(), topic="sensor", timeout=SHORT, **keys)
+    check(dead, "down", f"only a retained message on sensor, .*; to accept it, expect `{ANY_MESSAGE}`")
+    with device.repeating("sensor", '{"celsius": 22}'):
+        check(probe_url(broker.url(), topic="sensor", **keys), "up", "message on sensor .*")
+
+
+@pytest.mark.parametrize(
+    "expect", ["json.state == online", "json.state != Offline", "json.connected == true"]
+)
+def test_the_retained_state_of_a_last_will_counts(broker: Mosquitto, device: Device, expect: str) -> None:
+    device.retain("door/availability", '{"state": "online", "connected": true}')
+    check(probe_url(broker.url(), topic="door/availability", expect=expect), "up", "retained message .*")
+
+
 def test_time_ends_with_the_message(broker: Mosquitto, device: Device) -> None:
     device.retain("lamp", "dim")
-    result = probe_url(broker.url(), topic="lamp", expect="time < 1s", warn="body == on", timeout=SHORT)
-    check(result, "degraded", 'retained message on lamp: body is "dim".*')
+    result = probe_url(
+        broker.url(), topic="lamp", expect=["time < 1s", ANY_MESSAGE], warn="body == on", timeout=SHORT
+    )
+    check(result, "degraded", '.*retained message on lamp: body is "dim".*')
     assert result.duration_ms > 1000, "the next probe would seem overdue"
 
 
@@ -194,15 +213,15 @@ def test_a_negative_condition_applies_to_every_retained_message(broker: Mosquitt
 @pytest.mark.parametrize("size_bytes", [1, 121, 122, 16_377, 16_378, 2_100_000])
 def test_sizes_around_each_length_of_the_header(broker: Mosquitto, device: Device, size_bytes: int) -> None:
     device.retain("blob", b"\xff" * size_bytes)
-    result = probe_url(broker.url(), topic="blob")
+    result = probe_url(broker.url(), topic="blob", expect=ANY_MESSAGE)
     assert f"({size_bytes}" in result.text.replace(",", ""), result.text
 
 
 def test_a_large_message_is_cut_and_skipped(broker: Mosquitto, device: Device) -> None:
     device.retain("map", f'{{"tiles": "{"x" * 600_000}", "ok": true}}')
-    check(probe_url(broker.url(), topic="map", expect="body contains tiles"), "up", ".*")
+    check(probe_url(broker.url(), topic="map", expect=["body contains tiles", ANY_MESSAGE]), "up", ".*")
     check(
-        probe_url(broker.url(), topic="map", expect="json.ok == true", timeout=SHORT),
+        probe_url(broker.url(), topic="map", expect=["json.ok == true", ANY_MESSAGE], timeout=SHORT),
         "unknown",
         ".*256 KiB.*",
     )
@@ -284,7 +303,7 @@ def test_a_broker_that_hangs_after_the_login() -> None:
 
 
 def test_a_message_before_the_acknowledgement() -> None:
-    check(scripted(subscribed(say(b"\x33\6\0\1a\0\7x")), topic="a", expect="body == x"), "up", ".*")
+    check(scripted(subscribed(say(b"\x32\6\0\1a\0\7x")), topic="a", expect="body == x"), "up", ".*")
 
 
 def test_a_flood_ends_at_the_limits(monkeypatch: pytest.MonkeyPatch) -> None:

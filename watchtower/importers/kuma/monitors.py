@@ -151,7 +151,9 @@ def _notes(monitor: Row, probe: Probe) -> Iterator[str]:
         yield _JSONATA
     if monitor["type"] == "snmp":
         yield "install snmpget on each peer; Debian's package is `snmp`"
-    if "topic" in probe and probe["expect"]:
+    if "topic" in probe:
+        yield "a retained message counts, as in Kuma; `retained == false` requires a live one"
+    if "topic" in probe and probe["expect"][1:]:
         yield "any message within the timeout may meet the conditions; Kuma tested only the first"
     if probe.get("url", "").startswith("mongodb") and "@" not in probe["url"]:
         yield "if the server requires a login, add `user` and `password`; Kuma's ping needed none"

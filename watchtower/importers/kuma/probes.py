@@ -19,6 +19,7 @@ from watchtower.importers.limits import DURATIONS_S, TIMEOUT_S, changed
 from watchtower.importers.logic import UNREACHABLE, either, negated
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import host_port, slug, user_info
+from watchtower.probes.kinds.mqtt import ANY_MESSAGE
 
 Probe = dict[str, Any]
 
@@ -407,7 +408,9 @@ def _mqtt(monitor: Row, lost: list[str]) -> Probe:
         return {"url": url, **login}
     if topic != monitor["mqtt_topic"]:
         lost.append("its subscription is not shared, so that it takes no message from other subscribers")
-    return {"url": url, **login, "topic": topic, "expect": conditions.mqtt_conditions(monitor, lost)}
+    # Kuma does not tell a retained message from a live one.
+    expect = [*(conditions.mqtt_conditions(monitor, lost) or ()), ANY_MESSAGE]
+    return {"url": url, **login, "topic": topic, "expect": expect}
 
 
 def _is_valid(url: str, keys: Probe) -> bool:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from typing import Annotated, Final
 
 from watchtower.core.keys import InvalidValue, Key, Value
+from watchtower.core.probing.conditions import AGE_OPS, Condition
 from watchtower.core.targets import Conflict, Keys
 from watchtower.core.values import FLAG, parse_flag
 from watchtower.probes.kind import BODY, CERTIFICATE, IP, JSON, REACHABLE, Field, ProbeKind, times
@@ -15,6 +17,9 @@ from watchtower.probes.kinds.login_urls import parse_login_url
 _TOPIC_BYTES_MAX: Final = 1_024
 _SHARED: Final = ("$share/", "$queue/")
 _EXAMPLE: Final = "mqtt://host, with the topic in `topic:`"
+ANY_MESSAGE: Final = "retained in true false"
+_PRESENCE: Final = re.compile(r"o(?:n|ff)line|connected|\b(?:alive|dead|lost|ready)\b", re.IGNORECASE)
+"""The usual words of a last will, which the broker publishes when a device is gone, and their opposites."""
 
 
 def _read_topic(text: str) -> str:
@@ -34,6 +39,21 @@ def _read_topic(text: str) -> str:
 def has_wildcard(topic: str) -> bool:
     """Whether it stands for several topics."""
     return "+" in topic or "#" in topic
+
+
+def accepts_retained(topic: str, conditions: Iterable[Condition]) -> bool:
+    """Whether a retained message is enough, although it outlives the device that has published it.
+
+    It is if a condition says so, or would notice a dead device: by its last will, or by the age of a time.
+    The topics with `$` are the broker's own.
+    """
+    return topic.startswith("$") or any(
+        clause.field == "retained"
+        or clause.op in AGE_OPS
+        or _PRESENCE.search(f"{clause.field} {clause.value}")
+        for line in conditions
+        for clause in line.clauses
+    )
 
 
 class MqttTarget(LoginTarget, frozen=True, kw_only=True, tag="mqtt"):
@@ -87,6 +107,6 @@ KIND: Final = ProbeKind(
     ),
     cost_ms=0.45,
     syntax=("mqtt://[user[:password]@]host[:1883]", "mqtts://...[:8883]"),
-    succeeds="a login; with `topic` or `publish`, a message",
+    succeeds="a login; with `topic` or `publish`, a [live message](probes.md#mqtt)",
     article="an",
 )

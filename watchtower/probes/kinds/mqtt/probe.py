@@ -21,7 +21,7 @@ from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Condition, is_negative
 from watchtower.probes.failures import LocalError
 from watchtower.probes.kinds.login import DialogueResult, has_condition
-from watchtower.probes.kinds.mqtt import MqttTarget, has_wildcard
+from watchtower.probes.kinds.mqtt import ANY_MESSAGE, MqttTarget, accepts_retained, has_wildcard
 from watchtower.probes.kinds.mqtt.client import DISCONNECT, Client, Message, log_in
 from watchtower.probes.kinds.sessions import Login, Session, run_dialogue
 from watchtower.probes.net.connection import ANSWER_BYTES_MAX, Connection, excerpt, read_unless_idle
@@ -70,7 +70,7 @@ class _Dialogue:
         self._run = run
         self._client_id = _NAME + secrets.token_hex(_RANDOM_BYTES)
         self._rating_s = 0.0
-        self._has_seen_live = False
+        self._has_seen_live = self._skips_retained = self._has_skipped = False
         self.failure: Failure | None = None
         self.source = ""
 
@@ -120,18 +120,39 @@ class _Dialogue:
     async def _listen(self, client: Client) -> DialogueResult:
         run = self._run
         await client.subscribe(self._target.topic)
-        first = await self._next(client)
-        if first is None:
+        chosen = await self._choose(client)
+        if chosen is None:
+            topic = _shown(self._target.topic)
+            if self._has_skipped:
+                text = f"only a retained message on {topic}, which outlives its device"
+                return self._fail(
+                    Opinion.DOWN, ResultKind.TIMEOUT, f"{text}; to accept it, expect `{ANY_MESSAGE}`"
+                )
             hint = "none was published, or the user may not read it"
-            return self._time_out(client, f"no message on {_shown(self._target.topic)}", hint)
-        choose = self._worst if _forbids_only(run) else self._best
-        chosen = await choose(client, self._rated(first))
+            return self._time_out(client, f"no message on {topic}", hint)
         message = chosen.message
         what = f"{'retained message' if message.is_retained else 'message'} on {_shown(message.topic)}"
         if chosen.fit is not _Fit.MEETS:
             lacks_live = has_condition(run, "retained") and not self._has_seen_live
             self.source = f"no live message within the timeout; {what}" if lacks_live else what
         return DialogueResult(text=f"{what} ({plural(message.size_bytes, 'byte')})", facts=chosen.facts)
+
+    async def _choose(self, client: Client) -> _Candidate | None:
+        """The message that decides, or None if none arrives that counts."""
+        needs_live = not accepts_retained(self._target.topic, self._run.conditions)
+        forbids_only = _forbids_only(self._run)
+        self._skips_retained = needs_live and not forbids_only
+        if (first := await self._next(client)) is None:
+            return None
+        if not forbids_only:
+            return await self._best(client, self._rated(first))
+        worst = await self._worst(client, self._rated(first))
+        if not needs_live or self._has_seen_live or worst.fit is _Fit.EXPECT_FAILS:
+            return worst
+        self._skips_retained = self._has_skipped = True
+        if (live := await self._next(client)) is None:
+            return None
+        return max(self._rated(live), worst, key=lambda candidate: candidate.fit)
 
     async def _best(self, client: Client, best: _Candidate) -> _Candidate:
         """The first message that meets the conditions, or else the latest of those that come closest."""
@@ -169,8 +190,8 @@ class _Dialogue:
         async def message() -> Message:
             # One chunk can hold hundreds of messages, whose conditions must not starve other probes.
             await asyncio.sleep(0)  # noqa: TID251 - yields to the event loop
-            while (packet := await client.receive()) is None:
-                pass
+            while (packet := await client.receive()) is None or (packet.is_retained and self._skips_retained):
+                self._has_skipped |= packet is not None
             return packet
 
         if self._rating_s > _RATING_MAX_S:
