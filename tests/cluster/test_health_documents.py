@@ -13,7 +13,7 @@ def _document(failing):
     return {"status": "DOWN", "components": states}
 
 
-def test_the_reason_follows_the_components_and_one_alert_is_sent(tmp_path):
+def test_the_reason_follows_the_components_and_their_change_sends_no_alert(tmp_path):
     with HttpSink() as sink, contextlib.closing(Target()) as shop:
         services = f"shop: {{url: '{shop.url}', interval: 1s}}"
         cluster = Cluster(tmp_path, services=services, notify=f"hook: json://127.0.0.1:{sink.port}/")
@@ -27,12 +27,11 @@ def test_the_reason_follows_the_components_and_one_alert_is_sent(tmp_path):
         with running(cluster):
             cluster.wait_verdict("shop", "up")
             shop.document = _document("redis")
-            warning = wait_for(lambda: (detail()["result"] or {}).get("warning"), 30, "the warning")
-            assert warning.endswith("add `expect: [status < 400, health != down]`")
-            assert detail()["verdict"] == "up"
+            assert "says down: redis is down" in wait_for(titles, 60, "the warning")[0]
+            assert detail()["verdict"] == "degraded"
 
             shop.status = 503
-            assert "(HTTP 503: redis is down)" in wait_for(titles, 60, "the alert")[0]
+            assert "HTTP 503: redis is down" in wait_for(lambda: titles()[1:], 60, "the alert")[0]
             shop.document = _document("<b>orders")
             wait_for(
                 lambda: all("orders is down" in one["text"] for one in detail()["votes"]), 30, "the votes"
@@ -42,6 +41,6 @@ def test_the_reason_follows_the_components_and_one_alert_is_sent(tmp_path):
                 {"name": "redis", "state": "up"},
             ]
 
-            shop.status = 200
+            shop.status, shop.document = 200, {"status": "UP"}
             wait_for(lambda: "RECOVERED" in titles()[-1], 60, "the recovery")
-            assert len(titles()) == 2
+            assert len(titles()) == 3

@@ -19,7 +19,7 @@ from watchtower.cli.revisions_stored import note_only_file
 from watchtower.clock import SystemClock
 from watchtower.core.formatting import clean, listed, redact
 from watchtower.importers import coverage, gatus, ingress, kuma, route53, targets
-from watchtower.importers.http_differences import note_http_differences
+from watchtower.importers.http_differences import ignore_health_documents, note_http_differences
 from watchtower.importers.inventory import hints_for_sync
 from watchtower.importers.prometheus import alertmanager, blackbox
 from watchtower.importers.result import Result
@@ -137,6 +137,7 @@ def _from_files(source: str, files: Sequence[str]) -> Result:
         click.Path(exists=True).convert(file, argument, context)
     result = SOURCES[source]([Path(file) for file in files])
     remove_invalid(result)
+    ignore_health_documents(result)
     note_http_differences(result)
     if result.services or result.channels:
         result.note("Passwords and tokens are copied as they are: keep the file private, or use ${VAR}.")

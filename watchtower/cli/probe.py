@@ -134,7 +134,7 @@ def probe(
         print_json(_document(service, result, health))
     else:
         click.echo(nagios_line(service.kind.upper(), health, result.text, _measures(service, result)))
-        for text in _details(service, result):
+        for text in _details(result):
             click.echo(text)
     raise click.exceptions.Exit(health.value)
 
@@ -257,11 +257,11 @@ def _document(service: Service, result: Result, health: Health) -> dict[str, Any
         "phases_ms": result.phases_ms,
         "facts": shown_facts(result),
         "components": [{"name": one.name, "state": one.state.value} for one in components_of(result.facts)],
-        "warning": ignored_health_warning(result, has_expect=bool(service.expect)),
+        "warning": ignored_health_warning(result),
     }
 
 
-def _details(service: Service, result: Result) -> list[str]:
+def _details(result: Result) -> list[str]:
     """A warning, the components, a waterfall chart of the phases, then the facts."""
     lines = []
     start_ms = 0.0
@@ -277,7 +277,7 @@ def _details(service: Service, result: Result) -> list[str]:
         for name, value in shown_facts(result).items()
         if value != ""
     ]
-    warning = ignored_health_warning(result, has_expect=bool(service.expect))
+    warning = ignored_health_warning(result)
     warnings = [f"warning: {warning}."] if warning else []
     components = [f"  {one.state:<12}{one.name}" for one in components_of(result.facts)]
     # Nagios takes what follows a bar for performance data.

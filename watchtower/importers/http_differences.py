@@ -1,10 +1,13 @@
-"""Reports how imported probes, mostly of HTTP, behave differently than in the monitor that they came from."""
+"""How imported probes, mostly of HTTP, would behave differently than in the monitor that they came from."""
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
+from watchtower.config.document import as_list
 from watchtower.core.formatting import listed
+from watchtower.core.probing.health import is_health_url
 from watchtower.importers.logic import UNREACHABLE
 from watchtower.importers.result import Result
 
@@ -14,6 +17,25 @@ OAUTH2_IN_HEADER: Final = (
     "the OAuth2 secret is sent only in a header; if that is refused, set `auth_method: client_secret_post`"
 )
 """Go's library tries the header, and then the body."""
+_ANY_HEALTH: Final = "health == down or time >= 0s"
+"""It names `health` and always holds, even if the response is no health document."""
+_READS_BODY: Final = re.compile(r"\b(?:body|json)\b")
+
+
+def ignore_health_documents(result: Result) -> None:
+    """Keep a health document from degrading a service, because the other monitors read none."""
+    names = []
+    for name, one in result.services.items():
+        url = str(one.get("url"))
+        is_read = url.startswith(("http", "${")) and one.get("method") != "HEAD"
+        if is_read and is_health_url(url) and not _READS_BODY.search(str(one.get("expect"))):
+            one["warn"] = [*as_list(one.get("warn")), _ANY_HEALTH]
+            names.append(name)
+    if names:
+        result.note(
+            f"{listed(names, 10)}: `{_ANY_HEALTH}` ignores the health document, as before. "
+            "Remove it to be warned when that says down."
+        )
 
 
 def note_http_differences(result: Result) -> None:

@@ -29,7 +29,7 @@ UNMET_MAX: Final = 2_000
 CONDITIONS_MAX: Final = 16
 """The limit of failing conditions that a vote names."""
 LOGIN_FACT: Final = "login.host"
-"""Marks a result that is unknown because of a login."""
+"""Marks a result that is unknown because of a login, or up although only that was seen."""
 _HOST_MAX: Final = 40
 
 
@@ -111,6 +111,16 @@ def failure_at_login(
         "set a path without one in watchtower/path or `url`, or else `login_page: up`"
     )
     return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, text)
+
+
+def success_at_login(observed: Observation, host: str) -> Failure:
+    """The outcome of a probe that has succeeded at the login of `host`, and has seen nothing behind it."""
+    status = observed.text.partition(" in ")[0]
+    text = (
+        f"{status}, but only the login at {clean(host, _HOST_MAX)} was seen: "
+        "probe a path without a login, or set `login_page: up`"
+    )
+    return Failure(Opinion.UP, ResultKind.OK, text)
 
 
 def _with_error_status(failed: list[Unmet], service: Service, observed: Observation) -> list[Unmet]:

@@ -122,7 +122,7 @@ class ProbeRun:
     redirect_note = ""
     """`after a redirect to https://...` once a redirect was followed."""
     login_host = ""
-    """The host whose login page the redirects have led to, if the service asks about that."""
+    """The host whose login page the redirects have led to, unless the service accepts that."""
     alpn: tuple[str, ...] = ("http/1.1",)
     """Protocols that the next handshake offers. Strict mail servers reject clients that offer HTTP."""
 

@@ -28,7 +28,13 @@ from watchtower.core.status import Clock
 from watchtower.core.targets import Target
 from watchtower.outbound.threads import NoThreadError, Threads
 from watchtower.probes import kinds, redundancy
-from watchtower.probes.evaluation import LOGIN_FACT, failure_at_login, failure_of, with_cause
+from watchtower.probes.evaluation import (
+    LOGIN_FACT,
+    failure_at_login,
+    failure_of,
+    success_at_login,
+    with_cause,
+)
 from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kind import Probe
 from watchtower.probes.kinds.packages import IMPORT_MAX_S, PackedTarget
@@ -232,18 +238,20 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
     """Check an observation against the conditions, choose the facts to keep, and mask the secrets."""
     secrets = run.secrets
     kept = observed.kept
+    is_login_unknown = run.login_host and getattr(service.target, "login_page", "") == "unknown"
     reason: Failure | None
     try:
         if "replicas" in observed.facts or "failover" in observed.facts or "lag" in observed.facts:
             kept = redundancy.merged(redundancy.kept_facts(run.conditions, observed.facts), kept)
-        if run.login_host:
+        if is_login_unknown:
             reason = failure_at_login(service, run.login_host, observed, run.begun.wall, secrets)
         else:
             reason = failure_of(service, observed, run.begun.wall, secrets)
     except ConditionTimeoutError as error:
         reason = _timed_out(error)
-    if run.login_host and reason is not None and reason.opinion is Opinion.UNKNOWN:
+    if run.login_host and (reason is None or (is_login_unknown and reason.opinion is Opinion.UNKNOWN)):
         kept = {**kept, LOGIN_FACT: clean(run.login_host)}
+        reason = reason or success_at_login(observed, run.login_host)
     if reason is None:
         reason = Failure(Opinion.UP, ResultKind.OK, observed.text)
     if observed.cause is not None and reason.opinion in (Opinion.DOWN, Opinion.DEGRADED):

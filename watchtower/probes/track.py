@@ -119,6 +119,11 @@ class Track:
         return self.opinion is Opinion.UP and not (is_suspect or self.voided)
 
     @property
+    def saw_only_login(self) -> bool:
+        """Whether the latest probe has succeeded, but at another host's login."""
+        return self._last is not None and LOGIN_FACT in self._last.facts
+
+    @property
     def explanations(self) -> frozenset[Cause]:
         """The kinds of local problems that could have caused the failure that the vote shows."""
         seen = self._shown()
@@ -283,7 +288,7 @@ class Track:
         shows_result = self.opinion is Opinion.DEGRADED or not self._unanswered
         return Vote(
             opinion=self.opinion,
-            kind=seen.kind,
+            kind=ResultKind.STATUS if self.saw_only_login and seen.opinion is Opinion.UP else seen.kind,
             text=seen.text if shows_result else self._unanswered,
             latency_ms=round(seen.latency_ms, 1),
             since_wall=self._bad.began_wall if is_worse else self._settled_wall,
@@ -320,6 +325,9 @@ class Track:
         """An explicit up vote with the latest result as evidence."""
         seen = self._last
         text, latency_ms = (seen.text, round(seen.latency_ms, 1)) if seen else ("", 0.0)
-        vote = Vote(opinion=Opinion.UP, text=text, latency_ms=latency_ms, since_wall=self._settled_wall)
+        kind = ResultKind.STATUS if self.saw_only_login else ResultKind.OK
+        vote = Vote(
+            opinion=Opinion.UP, kind=kind, text=text, latency_ms=latency_ms, since_wall=self._settled_wall
+        )
         meaning = _FAILED_BACK if seen and seen.has_failed_back else msgspec.UNSET
         return replace(vote, failed_probes=self._failed_probes(), stored_meaning=meaning)

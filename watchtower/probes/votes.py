@@ -190,11 +190,12 @@ class Vantage:
         track = self._tracks.get(name)
         if track is None:
             return None
-        was_failing = track.is_failing
+        was_failing, was_at_login = track.is_failing, track.saw_only_login
         recheck_s = self._record(result, track, now)
         track = self._tracks[name]  # `_record` may have replaced it
         is_counted = name in self._listed and self._listed[name].failed_probes
-        if name in self._notable or name in self._compared or is_counted or not track.is_plain:
+        is_unusual = is_counted or not track.is_plain or track.saw_only_login is not was_at_login
+        if name in self._notable or name in self._compared or is_unusual:
             self._notable[name] = self._touched[name] = None
         if track.is_failing is not was_failing:
             self._others.suspects.discard(name)
@@ -216,7 +217,7 @@ class Vantage:
             # The peer is alive again. A down vote that remained until it is ready would then count against
             # it.
             track = self._tracks[result.service] = Track(track.service, now.boot)
-        if LOGIN_FACT in result.facts:
+        if LOGIN_FACT in result.facts and result.opinion is Opinion.UNKNOWN:
             # No success will ever end a streak or a down vote, so single failures would add up to an outage.
             track = self._tracks[result.service] = Track(track.service, now.boot)
         result, awaits_check = self._discount_lookup(result, track, now)
@@ -617,7 +618,11 @@ class Vantage:
             vote = vote or self._vote(track, now)
             return self._listable(vote) if absent and vote.kind is not ResultKind.PENDING else None
         if self._default is Opinion.UP and name not in self._exceptions:
-            if self._others.is_in_trouble(name) or self._may_be_placed_otherwise(name):
+            if (
+                track.saw_only_login
+                or self._others.is_in_trouble(name)
+                or self._may_be_placed_otherwise(name)
+            ):
                 return self._listable(track.latest_good())
             answer = track.steady_answer() if name in self._compared else None
             return answer and self._listable(answer)

@@ -279,8 +279,8 @@ def test_conditions(body, condition, opinion):
 )
 def test_the_state_is_read_with_and_without_a_condition(body, state):
     plain = _probe(200, body)
-    assert (plain.opinion, plain.facts["health"]) == ("up", state)
-    assert bool(health.ignored_health_warning(plain, has_expect=False)) is (state in ("down", "degraded"))
+    assert (plain.opinion, plain.facts["health"]) == ("degraded" if state == "down" else "up", state)
+    assert bool(health.ignored_health_warning(plain)) is (state == "degraded")
     assert _probe(200, body, expect=f"health == {state}").opinion == "up"
 
 
@@ -320,7 +320,7 @@ def test_only_the_named_component_of_a_status_page_counts(name, reason):
     assert result.opinion == ("down" if reason else "up")
     assert result.text == reason or not reason
     assert "Dashboard" not in result.text
-    assert not health.ignored_health_warning(result, has_expect=True)
+    assert not health.ignored_health_warning(result)
     assert ("Dashboard" in result.facts[health.LIST_FACT]) is ("missing" in reason)
 
 
@@ -520,18 +520,84 @@ def test_the_failing_component_is_found_among_many():
 
 
 @pytest.mark.parametrize(
+    ("path", "body", "opinion"),
+    [
+        ("/", {"status": "DOWN"}, "degraded"),
+        ("/", {"status": "DOWN", "groups": ["liveness"]}, "degraded"),
+        ("/", {"cluster_name": "logs", "status": "red", "number_of_nodes": 3}, "degraded"),
+        ("/", "Unhealthy", "degraded"),
+        ("/healthz", {"status": "error", "db": "refused"}, "degraded"),
+        ("/api/health?full=1", {"healthy": False}, "degraded"),
+        ("/health/ready", "DOWN\n", "degraded"),
+        ("/health", {"status": "starting"}, "up"),
+        ("/health", "<h1>Down</h1>", "up"),
+        ("/health/claims/7", {"status": "failed"}, "up"),
+        ("/ports/1", {"name": "eth0", "status": "down"}, "up"),
+        ("/ports/1", {"id": 1, "status": "down", "link": {"status": "down"}}, "up"),
+        ("/builds/7", {"status": "failed", "checks": [{"name": "lint", "status": "failed"}]}, "up"),
+        ("/search", {"status": "fail", "message": "the query is missing"}, "up"),
+        ("/orders/7", {"status": "error"}, "up"),
+    ],
+)
+def test_a_health_document_that_says_down_degrades_and_another_api_does_not(path, body, opinion):
+    assert _probes([(200, body)], path=path)[0].opinion == opinion
+
+
+@pytest.mark.parametrize(
+    ("keys", "opinion"),
+    [
+        ({"expect": ["status == 200", "time < 1m"]}, "degraded"),
+        ({"warn": "time < 1m"}, "degraded"),
+        ({"warn": "health.db == up"}, "up"),
+        ({"warn": "health in up degraded down unknown"}, "up"),
+        ({"expect": "json.components.db.status == UP"}, "up"),
+        ({"expect": "body contains db"}, "up"),
+    ],
+)
+def test_only_a_condition_on_the_document_overrules_it(keys, opinion):
+    result = _probe(200, _spring("DOWN", db="UP", mail="DOWN"), **keys)
+    assert result.opinion == opinion
+    reason = "its health document says down: mail is down (1 other component is up)"
+    assert (result.text == reason) is (opinion == "degraded")
+
+
+@pytest.mark.parametrize(
+    ("good", "bad"),
+    [
+        ({"health": "true"}, {"health": "false"}),
+        ({"padding": "x" * 2_000, "status": "UP"}, {"padding": "x" * 2_000, "status": "DOWN"}),
+    ],
+)
+def test_the_first_document_that_says_down_is_noticed(good, bad):
+    """The request ids make the probe compare only the states."""
+    answers = [
+        (200, one | {"request": name}) for name, one in zip("abcd", (good, good, good, bad), strict=True)
+    ]
+    assert [one.opinion for one in _probes(answers, path="/health")] == ["up", "up", "up", "degraded"]
+
+
+def test_the_health_document_of_a_step_does_not_fail_the_login():
+    async def run():
+        async with HttpServer({"/": http(200), "/health": http(200, b"Unhealthy")}) as server:
+            service = service_from_url(server.url(), options={"before": [{"url": server.url("/health")}]})
+            return await probe_once(service.target)
+
+    assert asyncio.run(run()).opinion == "up"
+
+
+@pytest.mark.parametrize(
     ("body", "key", "line", "opinion"),
     [
         ("Degraded", "warn", "health == up", "degraded"),
-        ({"cluster_name": "logs", "status": "red"}, "expect", "health != down", "down"),
+        ({"id": "eth0", "status": "down"}, "expect", "health != down", "down"),
         (_spring("UP", **{"mail server": "DOWN"}), "warn", 'health["mail server"] == up', "degraded"),
     ],
 )
 def test_a_service_keeps_its_status_until_the_suggested_line_is_added(body, key, line, opinion):
     before, after = _probe(200, body), _probe(200, body, **{key: line})
     assert (before.opinion, after.opinion) == ("up", opinion)
-    assert health.ignored_health_warning(before, has_expect=True).endswith(f"add `{line}` to `{key}`")
-    assert not health.ignored_health_warning(after, has_expect=True)
+    assert health.ignored_health_warning(before).endswith(f"add `{line}` to `{key}`")
+    assert not health.ignored_health_warning(after)
 
 
 @pytest.mark.parametrize(
@@ -539,7 +605,7 @@ def test_a_service_keeps_its_status_until_the_suggested_line_is_added(body, key,
 )
 def test_the_suggested_line_works_for_any_name(name):
     broken, healthy = (_spring("UP", **{name: state}) for state in ("DOWN", "UP"))
-    line = health.ignored_health_warning(_probe(200, broken), has_expect=True).split("`")[1]
+    line = health.ignored_health_warning(_probe(200, broken)).split("`")[1]
     assert [one.opinion for one in _probes([(200, broken), (200, healthy)], warn=line)] == ["degraded", "up"]
 
 

@@ -14,7 +14,7 @@ from support.probes.probing import probe_until, probe_url
 from support.servers.databases import downloaded
 from support.servers.kubernetes import control_plane
 
-from watchtower.core.probing.health import components_of, ignored_health_warning
+from watchtower.core.probing.health import components_of
 
 pytestmark = pytest.mark.full
 
@@ -117,6 +117,4 @@ def test_consul_with_a_failing_check(tmp_path):
         assert probe_url(f"{api}/health/service/shop?passing", **keys).text.startswith(
             "Consul lists no instance"
         )
-        assert "redis is down" in ignored_health_warning(
-            probe_url(f"{api}/health/state/any"), has_expect=False
-        )
+        assert "says down: redis is down" in probe_url(f"{api}/health/state/any").text

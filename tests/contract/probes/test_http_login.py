@@ -1,4 +1,4 @@
-"""`login_page: unknown`, with an application at 127.0.0.1 that redirects to a server at localhost."""
+"""Logins of another host, with an application at 127.0.0.1 that redirects to a server at localhost."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from yarl import URL
 
 from watchtower.config.loader import service_from_url
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result
+from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.kinds.http.login import LoginWatch
 
 FORM = http(200, b"<form><INPUT name=p type='password'>")
@@ -19,12 +20,13 @@ FORM = http(200, b"<form><INPUT name=p type='password'>")
 
 def see(status: int, path: str, answers: dict[str, bytes], **keys: object) -> Result:
     """In an answer of the other server, `HOME` is the address of the application."""
+    options = {key: one for key, one in ({"login_page": "unknown"} | keys).items() if one is not None}
 
     async def run() -> Result:
         async with HttpServer({}) as other, HttpServer({"/login": FORM, "/back": http(200)}) as home:
             other.answers = {at: one.replace(b"HOME", home.url("").encode()) for at, one in answers.items()}
             home.answers["/"] = http(status, Location=path if "//" in path else other.url(path, "localhost"))
-            service = service_from_url(home.url(), options={"login_page": "unknown"} | keys)
+            service = service_from_url(home.url(), options=options)
             return await probe_once(service.target, expect=service.expect, warn=service.warn)
 
     return asyncio.run(run())
@@ -86,6 +88,31 @@ def test_what_was_written_by_hand_keeps_its_result():
     assert see(302, "/login", answers, login_page="up").opinion is Opinion.UP
     assert see(302, "/login", answers, expect="body contains Wiki").opinion is Opinion.DOWN
     assert see(302, "/login", answers, expect="status == 302", follow_redirects="0").opinion is Opinion.UP
+
+
+@pytest.mark.parametrize(
+    ("path", "answer", "keys", "is_said"),
+    [
+        ("/o/v2?client_id=hunter2", http(200), {}, True),
+        ("/start", FORM, {}, True),
+        ("/start", FORM, {"expect": "body contains form"}, True),
+        ("/sso", http(200), {"follow_redirects": "0"}, True),
+        ("/sso", http(200), {"login_page": "up"}, False),
+        ("/sso", http(302, Location="HOME/back"), {}, False),
+        ("/en/", http(200, b"<title>Shop</title>"), {}, False),
+    ],
+)
+def test_by_default_a_success_says_if_only_a_login_was_seen(path, answer, keys, is_said):
+    result = see(302, path, {path: answer}, **{"login_page": None} | keys)
+    assert result.opinion is Opinion.UP
+    advice = "only the login at localhost was seen: probe a path without a login, or set `login_page: up`"
+    assert (result.text.endswith(advice), LOGIN_FACT in result.facts) == (is_said, is_said)
+    assert "hunter2" not in repr(result)
+
+
+def test_by_default_a_login_that_fails_is_down():
+    result = see(302, "/sso", {"/sso": http(503)}, login_page=None)
+    assert (result.opinion, LOGIN_FACT in result.facts) == (Opinion.DOWN, False)
 
 
 def test_only_a_failing_condition_on_more_than_the_status_counts() -> None:

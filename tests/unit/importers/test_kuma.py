@@ -14,10 +14,12 @@ from support.cli.kuma import imported
 
 from watchtower.cli.main import main
 from watchtower.config.conditions import parse_condition
-from watchtower.config.loader import load
+from watchtower.config.loader import load, service_from_url
+from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import judge
 from watchtower.probes.evaluation import failure_of
-from watchtower.probes.probe import Observation
+from watchtower.probes.kinds.mqtt import accepts_retained
+from watchtower.probes.probe import Failure, Observation
 
 HOOK = {"name": "hook", "config": json.dumps({"type": "webhook", "webhookURL": "https://hook.test/"})}
 
@@ -95,6 +97,7 @@ def test_conditions_keep_their_meaning(tmp_path: Path, monitor: Any, field: str,
         ("a != down", '{"a": "up"}', '{"a": null}'),
         ("a contains 20", '{"a": 200}', '{"a": 500}'),
         ("a contains true", '{"a": true}', '{"a": false}'),
+        ("$contains(a, '/v2/') == true", '{"a": "/v2/x"}', '{"a": "v2"}'),
         ("a[n='x or y'].s == 1", '{"a": [{"s": 2}, {"n": "x or y", "s": 1}]}', '{"a": [{"s": 1}]}'),
         ("$[n='a/b'].stars >= 500", '[{"n": "a/b", "stars": 500}]', '[{"n": "a/b", "stars": 4}]'),
         ("$[n=1].[s='up'] == true", '[{"n": 1, "s": "up"}]', '[{"n": 1, "s": "down"}]'),
@@ -520,3 +523,22 @@ def test_the_states_of_a_container(tmp_path: Path, state: dict[str, Any], opinio
         return failure.opinion if failure else "up"
 
     assert (opinion_of("shop"), opinion_of("gone")) == (opinion, "up" if opinion == "down" else "down")
+
+
+def test_what_kuma_accepts_stays_up(tmp_path: Path) -> None:
+    """Kuma reads no health document, takes a retained message, and upside down accepts a missing name."""
+    monitors = [
+        {"url": "https://a.test/actuator/health"},
+        {"url": "https://a.test/"},
+        {"type": "mqtt", "hostname": "a.test", "mqtt_topic": "a"},
+        dns("A", "192.0.2.1") | {"upside_down": 1},
+    ]
+    health, page, device, name = imported(tmp_path, monitors)[0]["services"].values()
+    for facts in ({"health": "down"}, {"health.error": "no document"}):
+        assert judge(parse_condition(health["warn"][-1], "http"), {"time": 0.1, **facts}) is None
+    assert "warn" not in page
+    assert accepts_retained("a", [parse_condition(one, "mqtt") for one in device["expect"]])
+    service = service_from_url("dns:a.test", options={"expect": name["expect"]})
+    missing = Failure(Opinion.DOWN, ResultKind.DNS, "NXDOMAIN")
+    observed = Observation(text="", facts={"dns.rcode": "NXDOMAIN", "answers": ()}, default=missing)
+    assert failure_of(service, observed, 0.0, ()) is None

@@ -11,7 +11,7 @@ from watchtower.core.model import EVIDENCE_TEXT_MAX, ResultKind, Vote
 from watchtower.core.records.revisions import Revision
 from watchtower.core.settings import ProbeSettings, Service
 from watchtower.core.targets import PeerTarget
-from watchtower.core.verdicts.quorum import is_at_login
+from watchtower.core.verdicts.quorum import is_at_login, judge
 from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.track import Track
@@ -90,6 +90,22 @@ def test_an_outage_that_ends_at_a_login_page_leaves_no_failing_vote() -> None:
     assert not is_at_login(watch.vote("web"))
     watch.see("web", DOWN, DOWN, kind=ResultKind.STATUS)
     assert watch.vote("web").opinion is DOWN
+
+
+def test_the_status_says_for_as_long_as_only_a_login_is_seen() -> None:
+    watch = Watch("web")
+    watch.all_up()
+
+    def reason(facts: dict[str, float | str]) -> str:
+        watch.vantage.take(replace(result("web", UP), facts=facts), watch.now)
+        for _ in range(6):
+            watch.pass_s(1)
+            watch.report()
+        vote = watch.book.state.row(watch.settings.me).vote("web")
+        return judge([vote], 1, now_wall=0.0, partial_after_s=60.0).reason
+
+    assert reason({LOGIN_FACT: "sso.test"}) == "1 of 1 peers see it up, but only a login was seen"
+    assert reason({}) == "1 of 1 peers see it up"
 
 
 def test_another_membership_is_confirmed_at_once() -> None:

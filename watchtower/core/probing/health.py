@@ -28,6 +28,10 @@ _ERROR_STATUS: Final = re.compile(r"^HTTP \d+: (?=.* (?:is|are) (?:down|degraded
 _BARE_NAME: Final = r"[^\s\[\]\"'=!<>~,*]+"
 _FIELD: Final = re.compile(rf"health(?:\.({_BARE_NAME})|\[\"([^\"]+)\"\])")
 _FAILING_FIELD: Final = re.compile(rf"{_FIELD.pattern} is (?:down|degraded) \([^()]*\)")
+_HEALTH_PATH: Final = re.compile(
+    r"[/_.-](?:health(?:z|[_-]?check)?|ready|readyz|readiness|livez|liveness)(?:\.\w+|/[\w.-]*)?/?$",
+    re.IGNORECASE,
+)
 
 
 class Component(Struct, frozen=True, gc=False):
@@ -45,6 +49,8 @@ class HealthDocument(Struct, frozen=True):
     components: tuple[Component, ...] = ()
     is_status_page: bool = False
     """The components are the products of a provider, of which a customer may use only some."""
+    may_be_other_api: bool = False
+    """It may also describe some object, such as a device that is `down`, and not the service."""
 
     def state_of(self, field: str) -> Opinion | None:
         """The value of `health` or `health.NAME`: the worst of that name, or None if there is none."""
@@ -83,6 +89,12 @@ class HealthDocument(Struct, frozen=True):
         for one in sorted(self.components, key=lambda one: (_WORST_FIRST.index(one.state), one.name)):
             by_name.setdefault(one.name, one)
         return list(by_name.values())
+
+
+def is_health_url(url: str) -> bool:
+    """Whether the path names a health endpoint, as `/healthz` and `/actuator/health/db` do."""
+    path = re.sub(r"^\w+://[^/]*", "", url.partition("?")[0])
+    return _HEALTH_PATH.search(path) is not None
 
 
 def worst(components: Iterable[Component]) -> Opinion:
@@ -168,15 +180,14 @@ def shown_facts(result: Result) -> dict[str, float | str]:
     return {name: fact for name, fact in result.facts.items() if name not in encoded}
 
 
-def ignored_health_warning(result: Result, *, has_expect: bool) -> str:
+def ignored_health_warning(result: Result) -> str:
     """The warning for a result that is up although its document reports a failure, with the fix; else ""."""
     state, components = result.facts.get("health"), components_of(result.facts)
     failing = [one for one in components if one.state in _FAILING]
     if result.opinion is not Opinion.UP or not (failing or state in _FAILING):
         return ""
     if state == Opinion.DOWN:
-        # A first `expect` replaces the check of the status.
-        fix = "`health != down` to `expect`" if has_expect else "`expect: [status < 400, health != down]`"
+        fix = "`health != down` to `expect`"
     elif state == Opinion.UP:
         name = _quotable(failing[0].name)
         field = f"health.{name}" if re.fullmatch(_BARE_NAME, name) else f'health["{name}"]'

@@ -69,6 +69,13 @@ _SHAPES: Final = {
 }
 _KEYS_WITH_ANY_STATUS: Final = ("components", "checks")
 """Spring lets an application invent statuses, and health+json has aliases."""
+_OWN_KEYS: Final = frozenset(
+    (
+        "status", "outcome", "components", "checks", "details", "groups", "description", "message", "output",
+        "notes", "links", "version", "releaseid", "serviceid", "timestamp", "uptime",
+    )
+)  # fmt: skip
+"""What a health document without components says about its service."""
 _FREE_FORM_KEYS: Final = ("details", "data")
 """What a single check says about itself. It may have a `status`, but is not a component."""
 
@@ -76,7 +83,7 @@ _FREE_FORM_KEYS: Final = ("details", "data")
 def of_json(value: object, *, is_declared: bool) -> HealthDocument | None:
     """The health document in a JSON value, if it is one.
 
-    `is_declared`: the content type or a condition says that it is, so a status alone is enough.
+    `is_declared`: the URL, the content type or a condition says that it is, so a status alone is enough.
     """
     if checks := list(_consul_checks(value)):
         return _without_own_state(_consul_components(checks))
@@ -110,8 +117,19 @@ def _with_status(value: dict[str, Any], word: str, *, is_declared: bool) -> Heal
         components = tuple(_components(value, key, "", DEPTH_MAX if has_groups else 1))
         is_certain = is_document and key in _KEYS_WITH_ANY_STATUS
         if any(is_certain or one.state is not Opinion.UNKNOWN for one in components):
-            return HealthDocument(_state(value), components)
-    return HealthDocument(_state(value)) if is_document else None
+            may_be_other = not is_declared and (is_other_api or not shapes or "id" in value)
+            return HealthDocument(_state(value), components, may_be_other_api=may_be_other)
+    if not is_document:
+        return None
+    return HealthDocument(_state(value), may_be_other_api=not (is_declared or _is_unmistakable(value, word)))
+
+
+def _is_unmistakable(value: dict[str, Any], word: str) -> bool:
+    """Whether a status without components is that of the service. Many APIs refuse a request with `fail`."""
+    if any(word in shape.words and shape.marker in value for shape in _SHAPES.values() if shape.marker):
+        return True
+    is_refusal = word == "fail" and "message" in value
+    return not is_refusal and _OWN_KEYS.issuperset(map(str.lower, value))
 
 
 def of_text(text: str, *, is_declared: bool) -> HealthDocument | None:

@@ -207,7 +207,7 @@ def _flaw(request: CheckRequest, seen: CheckResponse) -> tuple[Flaw | None, str]
         return Flaw.SEARCH, f"does not find its search string (HTTP {response.status})"
     if (slowest_s := max(seen.status_s, seen.body_s if request.search else 0)) > STEP_MAX_S:
         return Flaw.SLOW, f"is too slow: {slowest_s:.1f} s, and Route 53 allows {STEP_MAX_S:g} s"
-    if response.opinion is Opinion.UP:
+    if response.opinion in (Opinion.UP, Opinion.DEGRADED):  # Route 53 reads no health document
         return None, f"gets HTTP {response.status}" if response.status else "connects"
     if response.kind is ResultKind.TLS and not request.has_sni:
         return Flaw.SNI, "sends no SNI, and its TLS handshake fails"

@@ -48,6 +48,7 @@ from watchtower.core.view import STILL_S, View, is_clock_off
 _NONE: Final = dict.fromkeys(Opinion, 0)
 _UNANSWERED: Final = (ResultKind.TIMEOUT, ResultKind.UNREACHABLE, ResultKind.DNS)
 FRESH_S: Final = 15.0
+ONLY_LOGIN: Final = "only a login was seen"
 NO_QUORUM: Final = "no majority"
 RESUMING: Final = "the majority has just returned, waiting for reports"
 
@@ -92,12 +93,17 @@ def judge(
     # One peer may have seen it down for days before a majority does.
     down_walls = sorted(vote.since_wall for vote in failing if vote.opinion is Opinion.DOWN)[: n // 2 + 1]
     counted = failed_probes(votes) if level is Level.PARTIAL else None
+    reason, meaning = reason_for(level, counts, n), PLAIN
+    if counted:
+        reason = f"some requests fail: {failed_probes_text(counted)}"
+    elif level is Level.UP and 2 * sum(map(saw_only_login, votes)) > counts[Opinion.UP]:
+        reason += f", but {ONLY_LOGIN}"
+    elif level not in (None, Level.UNKNOWN):
+        meaning = VOTE_COUNT
     return Verdict(
         level=level,
-        reason=f"some requests fail: {failed_probes_text(counted)}"
-        if counted
-        else reason_for(level, counts, n),
-        meaning=PLAIN if counted or level in (None, Level.UNKNOWN) else VOTE_COUNT,
+        reason=reason,
+        meaning=meaning,
         since_wall=since_wall,
         counts=counts,
         awaits=Awaited.OPEN_PATH if level is None and sum(map(is_at_login, votes)) > n // 2 else None,
@@ -109,6 +115,11 @@ def judge(
 def is_at_login(vote: Vote) -> bool:
     """Only such a probe has a response and yet no opinion. A first, unconfirmed failure is suspect."""
     return vote.opinion is Opinion.UNKNOWN and vote.kind is ResultKind.STATUS and not vote.suspect
+
+
+def saw_only_login(vote: Vote) -> bool:
+    """Whether it is up because another host's login has answered. Any other success has the kind OK."""
+    return vote.opinion is Opinion.UP and vote.kind is ResultKind.STATUS and not vote.suspect
 
 
 def failed_probes(votes: Sequence[Vote]) -> tuple[int, int] | None:

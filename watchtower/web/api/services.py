@@ -495,7 +495,7 @@ def service_detail(snap: Snapshot, name: str) -> ServiceDetail | None:
         next_beat_due_at=to_datetime(_next_due_wall(service.target, heartbeat)),
         running_since=to_datetime(heartbeat.started_wall) if heartbeat else None,
         last_words=heartbeat.text if heartbeat else "",
-        result=result_doc(result, service) if result else None,
+        result=result_doc(result) if result else None,
         route53=_reading_doc(reading) if (reading := reading_of(snap.state, service)) else None,
         at_risk_from=risk.single_points_of(snap.state, snap.settings, name),
         unconfirmed=unconfirmed_doc(snap, name) if name in snap.unconfirmed else None,
@@ -595,7 +595,7 @@ def _vote_doc(snap: Snapshot, peer: str, service: Service, reason: str, unknown:
     )
 
 
-def result_doc(result: Result, service: Service) -> ResultDoc:
+def result_doc(result: Result) -> ResultDoc:
     """A probe result as the API and the pages show it."""
     return ResultDoc(
         opinion=result.opinion,
@@ -606,7 +606,7 @@ def result_doc(result: Result, service: Service) -> ResultDoc:
         phases_ms=result.phases_ms,
         facts=health.shown_facts(result),
         components=[HealthComponentDoc(one.name, one.state) for one in health.components_of(result.facts)],
-        warning=health.ignored_health_warning(result, has_expect=bool(service.expect)),
+        warning=health.ignored_health_warning(result),
     )
 
 

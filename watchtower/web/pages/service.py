@@ -82,7 +82,7 @@ class ServicePage:
         prober = snap.settings.me
         if detail.result is None and latencies.latest:
             prober, result = max(latencies.latest.items(), key=lambda pair: pair[1].at_wall)
-            detail = replace(detail, result=result_doc(result, configured))
+            detail = replace(detail, result=result_doc(result))
         _, status = await self._templates.status(request)
         by_number = {one.number: one for one in status.incidents}
         return await page(

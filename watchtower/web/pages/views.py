@@ -39,6 +39,7 @@ from watchtower.core.formatting import (
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
 from watchtower.core.rules import urgency
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts.quorum import ONLY_LOGIN
 from watchtower.web.api.incidents import (
     IncidentsApi,
     incident_detail,
@@ -372,6 +373,7 @@ class Templates:
             is_mail_id=is_mail_id,
             service_path=self._service_path,
             cause=urgency.symptom,
+            only_login=ONLY_LOGIN,
             is_disputed=urgency.is_disputed,
             urgency_of=urgency.urgency_of,
             end_due_text=urgency.end_due_text,

@@ -152,8 +152,8 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http", cache_hash=Tru
         str,
         Key(
             one_of("up", "unknown"),
-            "result at [another host's login](import.md#logins)",
-            unset="`unknown` if synced, else `up`",
+            "result at [another host's login](probes.md#logins)",
+            unset="`unknown` if synced, else up, but saying that only a login was seen",
         ),
     ] = ""
     connection: Annotated[
@@ -534,6 +534,6 @@ KIND: Final = ProbeKind(
     cost_ms=0.25,
     tls_cost=("https", 0.81),
     syntax=("http://host/path", "https://host/path"),
-    succeeds="status 2xx or 3xx, and a valid certificate",
+    succeeds="status 2xx or 3xx, a valid certificate, and no health document that says down",
     article="an",
 )

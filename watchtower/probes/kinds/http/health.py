@@ -14,6 +14,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing import health, health_formats
@@ -21,7 +22,7 @@ from watchtower.core.probing.conditions import Clause, Condition, is_negative
 from watchtower.core.probing.excerpts import masked_name
 from watchtower.core.probing.health import Component, HealthDocument
 from watchtower.core.settings import SERVICES_MAX
-from watchtower.probes.kinds.http import NO_BODY, HttpTarget
+from watchtower.probes.kinds.http import NO_BODY, HttpTarget, reads_body
 from watchtower.probes.net.body import Body
 from watchtower.probes.net.charsets import text_of
 from watchtower.probes.net.curl import Headers
@@ -36,19 +37,24 @@ _START_BYTES: Final = 16
 _POSSIBLE_START: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s{0,64}(?:[{\[]|(?i:healthy|degraded|unhealthy))")
 _STATE_WORDS: Final = re.compile(rb'tat(?:us|e)"\s*:\s*"(\w+)')
 _INDICATORS: Final = re.compile(rb'indicator"\s*:\s*"(\w+)')
-_FLAGS: Final = re.compile(rb'healthy"\s*:\s*(\w+)')
+_FLAGS: Final = re.compile(rb'healthy?"\s*:\s*"?(\w+)')
 """Three patterns that begin with a literal are faster than one with alternatives."""
 _CONSUL_HEALTH: Final = re.compile(r"/v1/health/(?:(?P<failing>state/(?:critical|warning)/?$)|\w+/)")
 _CONSUL_TOKEN_HEADERS: Final = ("authorization", "x-consul-token")
+_SAYS_DOWN: Final = "its health document says down"
 _MEDIA_TYPES: Final = ("application/health+json", "application/vnd.spring-boot.actuator")
 
 
 class Reading(Struct, frozen=True):
-    """What a response adds to an Observation. `cause` names the failing components."""
+    """What a response adds to an Observation. `cause` names the failing components.
+
+    `warnings` has one if the document says that the service is down, and no condition decides.
+    """
 
     facts: Mapping[str, str] = {}
     kept: Mapping[str, float | str] = {}
     cause: Failure | None = None
+    warnings: tuple[str, ...] = ()
 
 
 _NOTHING: Final = Reading()
@@ -86,7 +92,11 @@ def read(target: HttpTarget, status: int, headers: Headers, body: Body, run: Pro
         and (empty := _empty_list(target, headers, clauses))
     ):
         return empty
-    reading = _parse(status, headers, body, clauses, run.secrets)
+    reading = _parse(
+        status, headers, body, clauses, run.secrets, is_health_url=health.is_health_url(target.url)
+    )
+    if any(reads_body(one) for line in run.conditions for one in line.clauses):
+        reading = replace(reading, warnings=())
     was_in_vain = bool(may_reuse) and reading == previous.reading
     previous.reading, previous.conditions = reading, run.conditions
     previous.uses_left = REUSED_MAX if is_sound and not reading.cause else 0
@@ -106,7 +116,7 @@ def _fingerprint_for(
         return _without_digits if all(one.field == "health" for one in clauses) else hash
     if not _POSSIBLE_START.match(raw):
         return _first_bytes
-    if health.LIST_FACT not in reading.kept and len(raw) > _BEGINNING_BYTES:
+    if not reading.kept and len(raw) > _BEGINNING_BYTES:
         return _first_states
     return _states if was_in_vain and raw.startswith((b"{", b"[{")) else _without_digits
 
@@ -121,7 +131,7 @@ def _states(raw: bytes) -> int:
 
 
 def _first_states(raw: bytes) -> int:
-    """JSON without components may be the answer of any API, in any size."""
+    """JSON that is no health document may be the answer of any API, in any size."""
     return _states(raw[:_BEGINNING_BYTES])
 
 
@@ -130,17 +140,24 @@ def _first_bytes(raw: bytes) -> int:
 
 
 def _parse(
-    status: int, headers: Headers, body: Body, clauses: Sequence[Clause], secrets: Sequence[str]
+    status: int,
+    headers: Headers,
+    body: Body,
+    clauses: Sequence[Clause],
+    secrets: Sequence[str],
+    *,
+    is_health_url: bool,
 ) -> Reading:
     # After an error status, a state that cannot be read fails: an unknown result would hide the outage.
     unreadable = "error" if status >= 400 else "unclear"
-    if not clauses and not _POSSIBLE_START.match(body.raw):
+    may_be_word = is_health_url and len(body.raw) < _START_BYTES
+    if not (clauses or may_be_word or _POSSIBLE_START.match(body.raw)):
         return _NOTHING
     if _POSSIBLE_START.match(body.raw) and (problem := body.cut or _excess(body.raw)):
         return Reading({f"{one.field}.{unreadable}": problem for one in clauses})
     content_type = headers.get("content-type").lower()
     text = text_of(body.raw, content_type)
-    is_declared = bool(clauses) or content_type.startswith(_MEDIA_TYPES)
+    is_declared = bool(clauses) or is_health_url or content_type.startswith(_MEDIA_TYPES)
     value = json_facts(text).get("json", text)
     if isinstance(value, str):
         document = health_formats.of_text(value, is_declared=is_declared)
@@ -164,10 +181,12 @@ def _reading(
     # A provider's other products do not explain why a name is missing.
     is_unrelated = shown.is_status_page and fields and "health" not in fields
     summary = "" if is_unrelated else health.summary(components)
+    is_down = document.state is Opinion.DOWN and not document.may_be_other_api
     return Reading(
         dict(_fact(document, one, unreadable) for one in clauses),
         health.kept_facts(shown.state, components),
         Failure(shown.state, ResultKind.CONDITION, summary) if summary else None,
+        (_SAYS_DOWN + (f": {summary}" if summary else ""),) if is_down else (),
     )
 
 

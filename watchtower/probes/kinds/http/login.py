@@ -2,7 +2,7 @@
 
 A proxy sends visitors to the login before it asks the application, so that page says nothing about it.
 No list knows every login. So a temporary redirect to another host counts as one too, unless it keeps the
-path and query. If only that speaks for a login, an error there remains an error.
+path and query. If only that speaks for a login, an error there remains an error, and the login is a guess.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ class LoginWatch:
     def __init__(self, url: URL) -> None:
         self.host = ""
         """The host of the login that the probe is at, or ""."""
+        self.is_guess = False
         self._home = self._url = url
         """Where the application is, as far as the redirects show, and where the probe is."""
         self._has_moved = False
@@ -67,7 +68,9 @@ class LoginWatch:
             return
         is_refused = status == 401 or (status == 403 and not self._has_moved)
         is_unexplained = self._is_sent_away and status < 400
-        if is_refused or is_unexplained or _PASSWORD_FIELD.search(body) or _HEADING.search(body):
+        is_shown = is_refused or _PASSWORD_FIELD.search(body) or _HEADING.search(body)
+        if is_shown or is_unexplained:
+            self.is_guess = not (is_shown or self.host)
             self.host = self._url.raw_host or ""
 
 

@@ -119,7 +119,8 @@ async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
         from watchtower.probes.kinds.http import sessions  # noqa: PLC0415 - few services have steps
 
         return await sessions.probe(target, tools, run, _visit)
-    return await observe(fetch(target, tools, run), target, tools, run)
+    fetching = fetch(target, tools, run, watches_login=target.login_page != "up")
+    return await observe(fetching, target, tools, run)
 
 
 async def _visit(
@@ -170,6 +171,7 @@ async def observe(
         kept={**_kept(answer, run), **reading.kept},
         default=None if is_success else _status_failure(status + login_note, reading.cause, run),
         cause=reading.cause,
+        warnings=reading.warnings,
         is_server_error=answer.status in SERVER_ERRORS,
     )
 
@@ -221,12 +223,13 @@ async def fetch(
     *,
     body_max: int = BODY_BYTES_MAX,
     stays_on_host: bool = False,
+    watches_login: bool = False,
     visit: Visit | None = None,
 ) -> HttpResponse:
     """Follow redirects and return the last response. Raises FAILURES.
 
     With `stays_on_host`, a redirect to another host is the last response. A `visit` brings the first
-    request, and keeps the cookies.
+    request, and keeps the cookies. `watches_login` sets the `login_host` of the run.
     """
     first = visit.request if visit else first_request(target, tools.roots, tools.user_agent)
     # The cookies are added to a copy for each hop, so that one which a redirect has deleted is not sent on.
@@ -234,7 +237,7 @@ async def fetch(
     cookies = visit.cookies if visit else Cookies()
     request = bare.with_cookies(cookies) if visit else bare
     shown = None
-    login = LoginWatch(request.url) if target.login_page == "unknown" else None
+    login = LoginWatch(request.url) if watches_login else None
     for _ in range(target.follow_redirects + 1):
         if request.is_tls and target.verify and not target.ca:
             tools.system_trust()
@@ -257,9 +260,8 @@ async def fetch(
             step = redirected(bare, status, location, stays_on_host=stays_on_host)
             if step is None:
                 answer = _answer(request, easy, status, shown, is_whole=is_whole)
-                if login:
-                    login.answered(status, answer.body.raw)
-                    run.login_host = login.host
+                if login and (request.hops or status in REDIRECTS):
+                    run.login_host = _login_host(login, answer)
                 return answer
         finally:
             tools.engine().release(easy)
@@ -275,6 +277,18 @@ async def fetch(
         run.redirect_note = f"after {count} to {clean(last, _HOP_MAX)}"
     run.redirect_note = ""
     raise ProtocolError(f"more than {target.follow_redirects} redirects, the last one to {last}")
+
+
+def _login_host(login: LoginWatch, answer: HttpResponse) -> str:
+    """The host of the login that the last response comes from, or that it redirects to; else ""."""
+    request = answer.request
+    login.answered(answer.status, answer.body.raw)
+    if request.target.login_page == "unknown":
+        return login.host
+    with contextlib.suppress(ProtocolError):
+        if unfollowed := redirected(request, answer.status, answer.headers.location()):
+            login.redirected(answer.status, unfollowed.url)
+    return "" if login.is_guess else login.host
 
 
 async def _exchange(

@@ -195,7 +195,7 @@ class _Probe:
         run.mask(session.spellings())
         try:
             if target not in session.requests:
-                session.requests[target] = self._request(replace(target, login_page="up"), (), session)
+                session.requests[target] = self._request(target, (), session)
             visit = self._visit(session.requests[target], session)
             observed, answer = await self._exchange(visit, self._tools, run, BODY_BYTES_MAX)
         except FAILURES as error:
@@ -366,7 +366,8 @@ class _Probe:
                 return observed.failure, None, dict(observed.kept)
             # The values come first, so that a failed condition cannot show them.
             missing = _keep(step, answer, session, run)
-            reason = _judged(replace(self._service, expect=step.expect, warn=()), observed, run)
+            of_step = replace(self._service, expect=step.expect, warn=())
+            reason = _judged(of_step, replace(observed, warnings=()), run)
         except FAILURES as error:
             reason = failure(error, run)
         except ConditionTimeoutError:
