@@ -100,7 +100,15 @@ def of_json(value: object, *, is_declared: bool) -> HealthDocument | None:
         or _airflow(value)
         or _laravel(value, is_declared=is_declared)
         or _dropwizard_map(value, is_declared=is_declared)
+        or (_flag(value) if is_declared else None)
     )
+
+
+def _flag(value: dict[str, Any]) -> HealthDocument | None:
+    """`{"healthy": false}`, as Laravel and Zammad write it. A member's own flag may contradict `true`."""
+    if not _has_flag(value) or (value["healthy"] and any(map(_has_flag, value.values()))):
+        return None
+    return HealthDocument(_flag_state(value))
 
 
 def _with_status(value: dict[str, Any], word: str, *, is_declared: bool) -> HealthDocument | None:
@@ -245,8 +253,6 @@ def _airflow(value: dict[str, Any]) -> HealthDocument | None:
 
 def _laravel(value: dict[str, Any], *, is_declared: bool) -> HealthDocument | None:
     """A check is skipped whenever its schedule is not due, which says nothing about the service."""
-    if len(value) == 1 and _has_flag(value):  # the simple endpoint
-        return HealthDocument(_flag_state(value)) if is_declared else None
     results = value.get("checkResults")
     if not isinstance(results, (dict, list)) or not (is_declared or "finishedAt" in value):
         return None

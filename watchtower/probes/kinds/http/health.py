@@ -39,7 +39,9 @@ _STATE_WORDS: Final = re.compile(rb'tat(?:us|e)"\s*:\s*"(\w+)')
 _INDICATORS: Final = re.compile(rb'indicator"\s*:\s*"(\w+)')
 _FLAGS: Final = re.compile(rb'healthy?"\s*:\s*"?(\w+)')
 """Three patterns that begin with a literal are faster than one with alternatives."""
-_CONSUL_HEALTH: Final = re.compile(r"/v1/health/(?:(?P<failing>state/(?:critical|warning)/?$)|\w+/)")
+_CONSUL_HEALTH: Final = re.compile(
+    r"/v1/health/(?:(?P<failing>state/(?:critical|warning)/?$)|(?P<instances>service/)|\w+/)"
+)
 _CONSUL_TOKEN_HEADERS: Final = ("authorization", "x-consul-token")
 _SAYS_DOWN: Final = "its health document says down"
 _MEDIA_TYPES: Final = ("application/health+json", "application/vnd.spring-boot.actuator")
@@ -85,18 +87,12 @@ def read(target: HttpTarget, status: int, headers: Headers, body: Body, run: Pro
     clauses = [one for line in run.conditions for one in line.clauses if one.field.startswith("health")]
     if clauses and target.method == "HEAD":
         return _no_document(NO_BODY, clauses)
-    if (
-        clauses
-        and is_sound
-        and body.raw.strip() == b"[]"
-        and (empty := _empty_list(target, headers, clauses))
-    ):
-        return empty
-    reading = _parse(
-        status, headers, body, clauses, run.secrets, is_health_url=health.is_health_url(target.url)
-    )
+    of_consul = _empty_list(target, headers, clauses) if is_sound and body.raw.strip() == b"[]" else None
+    reading = of_consul or _parse(target, status, headers, body, clauses=clauses, secrets=run.secrets)
     if any(reads_body(one) for line in run.conditions for one in line.clauses):
         reading = replace(reading, warnings=())
+    if of_consul:  # its meaning depends on headers, which the fingerprint does not cover
+        return reading
     was_in_vain = bool(may_reuse) and reading == previous.reading
     previous.reading, previous.conditions = reading, run.conditions
     previous.uses_left = REUSED_MAX if is_sound and not reading.cause else 0
@@ -140,16 +136,17 @@ def _first_bytes(raw: bytes) -> int:
 
 
 def _parse(
+    target: HttpTarget,
     status: int,
     headers: Headers,
     body: Body,
+    *,
     clauses: Sequence[Clause],
     secrets: Sequence[str],
-    *,
-    is_health_url: bool,
 ) -> Reading:
     # After an error status, a state that cannot be read fails: an unknown result would hide the outage.
     unreadable = "error" if status >= 400 else "unclear"
+    is_health_url = health.is_health_url(target.url)
     may_be_word = is_health_url and len(body.raw) < _START_BYTES
     if not (clauses or may_be_word or _POSSIBLE_START.match(body.raw)):
         return _NOTHING
@@ -209,7 +206,8 @@ def _empty_list(target: HttpTarget, headers: Headers, clauses: Sequence[Clause])
     if (asked := _CONSUL_HEALTH.search(url.path)) is None:
         return None
     if not asked["failing"]:
-        return _no_document("Consul lists no instance or check", clauses)
+        why = "Consul lists no instance or check"
+        return replace(_no_document(why, clauses), warnings=(why,) if asked["instances"] else ())
     has_token = target.bearer_file or "token=" in url.query
     has_token = has_token or any(name.lower() in _CONSUL_TOKEN_HEADERS for name, _ in target.headers)
     # Consul does not tell a request without a token that it has left something out.

@@ -25,6 +25,7 @@ from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds, plural, without_secrets
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Repeated, is_negative
+from watchtower.core.probing.health import is_health_url
 from watchtower.probes.attempts import ADDRESSES_MAX, Attempts, ip_of, tried
 from watchtower.probes.failures import (
     CLIENT_CERT_REQUIRED,
@@ -119,7 +120,8 @@ async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
         from watchtower.probes.kinds.http import sessions  # noqa: PLC0415 - few services have steps
 
         return await sessions.probe(target, tools, run, _visit)
-    fetching = fetch(target, tools, run, watches_login=target.login_page != "up")
+    body_max = EVALUATED_BYTES_MAX if is_health_url(target.url) else BODY_BYTES_MAX
+    fetching = fetch(target, tools, run, body_max=body_max, watches_login=target.login_page != "up")
     return await observe(fetching, target, tools, run)
 
 
