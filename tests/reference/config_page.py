@@ -22,7 +22,7 @@ def blocks() -> dict[str, str]:
     """The tables of keys, kinds and condition fields."""
     return {
         "keys": table(("key", "type", "default", "meaning"), _without_repeats(_key_rows(FILE, ""))),
-        "kinds": table(("kind", "written as", "without `expect` it succeeds with"), _kind_rows()),
+        "kinds": table(("kind", "written as", "by default it succeeds with"), _kind_rows()),
         "fields": table(("field", "kinds", "compares with", "type"), _field_rows()),
         "operators": table(
             ("type", "operators"), ((name, f"`{' '.join(allowed)}`") for name, allowed in OPERATORS.items())
