@@ -43,6 +43,7 @@ from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.rules.urgency import LEVEL_RANKS, Problem, bundled, tally
 from watchtower.core.settings import PEER_PREFIX
+from watchtower.core.verdicts.quorum import ONLY_LOGIN
 from watchtower.errors import WatchtowerError
 
 if TYPE_CHECKING:
@@ -262,6 +263,8 @@ def _unconfirmed_text(doc: dict[str, Any]) -> str:
 def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) -> str:
     """`shop down, incident 4, caused by redis`."""
     parts = [f"{service['name']} {service['verdict']}"]
+    if ONLY_LOGIN in service["reason"]:
+        parts.append(f"but {ONLY_LOGIN}")
     for incident in (incident for incident in incidents if incident["service"] == service["name"]):
         parts.append(f"incident {incident['number']}")
         parts += [incident["withheld"]["text"]] if incident["withheld"] else []
