@@ -54,7 +54,10 @@ def test_every_listed_python_name_exists() -> None:
 
 def test_the_list_has_the_python_names_of_every_release() -> None:
     public = listed(ROOT)
+    changed = {line.partition(" | ")[0] for line in INTENDED_LINES}
     for name, parameters in about("python", offered()).items():
+        if name in changed and name not in public:  # the changelog says that it is gone
+            continue
         assert name in public
         assert public[name] or not parameters, f"{name} belongs in the first table"
 
