@@ -142,8 +142,9 @@ def _passes_requests_on(proxy: Proxy) -> None:
     assert [proxy.ask(f"/api/v1/services/shop{end}")[0] for end in ("?a=b", "%3Fa=b")] == [200, 404]
     status, events = proxy.ask("/api/v1/events", "-m", "2")
     assert (status, bool(events)) == (200, True), proxy.name
-    (large := proxy.folder / "large").write_text("x" * 900_000)
+    (large := proxy.folder / "large").write_text("x" * 45_000_000)
     proxy.ping(f"--data-binary @{large}")
+    proxy.ping(f"--data-binary @{large} -H 'Transfer-Encoding: chunked'")
 
 
 def _shows_only_the_page(proxy: Proxy) -> None:

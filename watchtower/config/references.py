@@ -31,7 +31,7 @@ from watchtower.core.values import (
     parse_duration,
     read_timezone,
 )
-from watchtower.probes.kinds.heartbeat import read_times
+from watchtower.probes.kinds.heartbeat import read_rhythm, read_times
 
 DEPTH_MAX: Final = 50
 
@@ -63,6 +63,7 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_timeouts(content, faults)
     check_peers(content, faults)
     _check_ping_key(content, faults)
+    _check_schedule_zones(content, faults)
     _check_route53(content, faults)
     _check_needs(content, faults)
     _check_parts(content, faults)
@@ -551,6 +552,19 @@ def _check_route53(content: Mapping[str, Any], faults: Faults) -> None:
         elif "route53" in _mapping(services, name) or str(services[name]).startswith("route53:"):
             what = "this service is no longer down after a failover, so traffic would move back and forth"
             faults.at(path, InvalidValue(what, "name a service that probes only the primary"))
+
+
+def _check_schedule_zones(content: Mapping[str, Any], faults: Faults) -> None:
+    """Outside UTC, a job's schedule names its zone: the job's machine may be in either."""
+    timezone = _read(_mapping(content, "alerting").get("timezone"), read_timezone)
+    if timezone is None:
+        return
+    for name, entry in _having(content, "services", "heartbeat"):
+        target = None if "tz" in entry else _read(entry["heartbeat"], read_rhythm)
+        if target and target.cron and schedules.differs_from_utc(target.cron, timezone):
+            what = f"this schedule could be in UTC or in {timezone}"
+            fix = f"add the time zone of the machine that runs the job: `tz: {timezone}` or `tz: UTC`"
+            faults.at(("services", name, "heartbeat"), InvalidValue(what, fix), is_tolerated=True)
 
 
 def _check_ping_key(content: Mapping[str, Any], faults: Faults) -> None:

@@ -224,9 +224,15 @@ class HeartbeatTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind
     ] = 300.0
     period_s: float = 0.0
     cron: str = ""
-    timezone: Annotated[str, Key(TIMEZONE, "time zone of the schedule, as in `Europe/Berlin`", name="tz")] = (
-        "UTC"
-    )
+    timezone: Annotated[
+        str,
+        Key(
+            TIMEZONE,
+            "time zone of the machine that runs the job, as in `Europe/Berlin`; a schedule needs it unless "
+            "`alerting.timezone` is UTC",
+            name="tz",
+        ),
+    ] = "UTC"
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
         """A time zone needs a schedule."""

@@ -143,3 +143,7 @@ MAINTENANCE_HISTORY_SINCE: Final = 22
 
 MEANINGS_SINCE: Final = 23
 """A record stores the meaning of its text as a value. core/phrases.py reads the text of older ones."""
+
+FIRST_PINGS_SINCE: Final = 24
+"""A job that has never pinged can be down. Older alerters would close its incident. `apply` does not depend
+on this."""

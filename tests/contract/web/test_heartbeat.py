@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import io
+import tracemalloc
+from collections.abc import AsyncIterator
 
 import aiohttp
 import pytest
@@ -202,15 +203,44 @@ def test_a_ping_repeated_within_a_second_counts_once() -> None:
     asyncio.run(main())
 
 
-def test_a_body_is_taken_up_to_the_limit_and_refused_above() -> None:
+@pytest.mark.parametrize("compress", [None, "gzip"])
+def test_a_failure_counts_with_a_long_log_which_is_not_held_in_memory(compress: str | None) -> None:
+    async def log() -> AsyncIterator[bytes]:
+        for _ in range(1_000):
+            yield b"x" * 65_536
+        yield b" disk full"
+
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
-            async with http.post(PATH, data=io.BytesIO(b"x" * 1_000_000)) as answer:
-                assert answer.status == 200
-            made.turn()
-            async with http.post(PATH, data=io.BytesIO(b"x" * 2_000_000)) as answer:
-                assert answer.status == 413
+            tracemalloc.start()
+            try:
+                async with http.post(f"{PATH}/23", data=log(), compress=compress) as answer:
+                    assert answer.status == 200
+                assert tracemalloc.get_traced_memory()[1] < 16 * 2**20
+            finally:
+                tracemalloc.stop()
+        assert [(ping.exit, ping.text[-11:]) for ping in made.submitted] == [(23, "x disk full")]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("hangs_up", [True, False], ids=["the job gives up", "the time is over"])
+def test_a_failure_counts_if_its_log_does_not_arrive_whole(
+    monkeypatch: pytest.MonkeyPatch, *, hangs_up: bool
+) -> None:
+    monkeypatch.setattr("watchtower.web.routes.BODY_S", 30 if hangs_up else 0.1)
+
+    async def main() -> None:
+        made = world()
+        async with serving(made) as (server, _):
+            _, writer = await asyncio.open_connection("127.0.0.1", server.port)
+            writer.write(f"POST {PATH}/23 HTTP/1.1\r\nHost: x\r\nContent-Length: 9000000\r\n\r\nlog".encode())
+            if hangs_up:
+                writer.close()
+            await eventually(lambda: bool(made.submitted))
+            writer.close()
+        assert [(ping.signal, ping.exit) for ping in made.submitted] == [(Signal.FAIL, 23)]
 
     asyncio.run(main())
 

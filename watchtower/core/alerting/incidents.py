@@ -617,9 +617,13 @@ def _kind_change(context: Context, incident: Incident) -> str:
     before = context.view.kinds_before.get(incident.service, service.kind)
     if is_older and before != service.kind:
         return f"{phrases.GONE} as {before}, now {service.kind}"
-    has_pings = incident.service in state.heartbeats and state.heartbeats[incident.service].has_pinged
+    row = state.heartbeats.get(incident.service)
+    has_pings = row is not None and row.has_pinged
     if isinstance(service.target, HeartbeatTarget):
-        # Without a ping nothing can have been missed, but a first run may take too long.
-        is_judged = context.view.held_verdicts[incident.service].verdict.level is not None
-        return "" if has_pings or is_judged else f"{phrases.GONE} as a probe, now heartbeat"
-    return f"{phrases.GONE} as heartbeat" if has_pings and is_older else ""
+        # A first run may take too long, and the first ping may be missing.
+        if has_pings or context.view.held_verdicts[incident.service].verdict.level is not None:
+            return ""
+        if row and row.added_wall and row.added_wall < incident.since_wall:
+            return f"{phrases.GONE} with the schedule that it has missed"
+        return f"{phrases.GONE} as a probe, now heartbeat"
+    return f"{phrases.GONE} as heartbeat" if row is not None and is_older else ""

@@ -66,9 +66,9 @@ def _still_fails(context: Context, incident: Incident) -> bool:
     held = context.view.held_verdicts.get(incident.service)
     if held is None:
         return False
-    if held.level is Level.UNKNOWN:
+    if incident.service in context.settings.heartbeats:
         # A job's next deadline may be weeks away, and only a ping ends its incident.
-        return incident.service in context.settings.heartbeats and wait_s(context, incident) <= 0
+        return held.level is not Level.UP and wait_s(context, incident) <= 0
     if held.verdict.level is not incident.level:
         return False
     alert = context.state.alert_of(incident)  # it keeps its status while a resend is awaited

@@ -81,6 +81,16 @@ def longest_pause_s(cron: str, timezone: str) -> float:
     return max(later - earlier for earlier, later in pairwise(row))
 
 
+def differs_from_utc(cron: str, timezone: str) -> bool:
+    """Whether `cron` has other times in this zone. `*/5 * * * *` has the same everywhere."""
+    is_hourly = cron.split()[1:] == ["*"] * 4
+    for wall in (_SAMPLE, _SAMPLE + 182 * DAY_S):  # both sides of daylight saving
+        local, utc = (list(due_between(cron, one, wall, wall + 3_600)) for one in (timezone, "UTC"))
+        if local != utc or (not is_hourly and datetime.fromtimestamp(wall, zone(timezone)).utcoffset()):
+            return True
+    return False
+
+
 def check(cron: str, timezone: str) -> None:
     """Raise ScheduleError unless `cron` has five fields and is ever due; KeyError for an unknown zone."""
     fields = cron.split()

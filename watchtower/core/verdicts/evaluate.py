@@ -45,7 +45,14 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Sett
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import certificates, other_configs, quorum, route53, unknown
 from watchtower.core.verdicts.chaos import experiment_verdicts
-from watchtower.core.verdicts.heartbeats import FUTURE_MAX_S, judge_heartbeat, judge_runs, unfinished_runs
+from watchtower.core.verdicts.heartbeats import (
+    FUTURE_MAX_S,
+    is_known_missing,
+    judge_first_ping,
+    judge_heartbeat,
+    judge_runs,
+    unfinished_runs,
+)
 from watchtower.core.verdicts.placement import (
     HOLD_UNPROBED_S,
     by_the_rest,
@@ -58,6 +65,7 @@ from watchtower.core.verdicts.placement import (
 )
 from watchtower.core.verdicts.prometheus import alert_verdict
 from watchtower.core.verdicts.selfcheck import channel_verdicts, drill_verdicts
+from watchtower.core.versions import FIRST_PINGS_SINCE
 from watchtower.core.view import STILL_S, HeldVerdict, View, clock_error_s, is_clock_off
 
 JOIN_GRACE_S: Final = 120.0
@@ -455,15 +463,28 @@ def _job_verdict(
     name: str, target: HeartbeatTarget, voting: Voters, state: State, *, view: View, now: Instant
 ) -> Verdict:
     last, running = state.heartbeats.get(name), voting.runs.get(name, ())
-    verdict = judge_heartbeat(last, target, _ping_watch(state, view, now), now.wall)
+    verdict = _by_pings(name, target, state, _ping_watch(state, view, now), now.wall)
     verdict = judge_runs(verdict, running, last, target, now.wall)
     if verdict.level is not Level.DOWN or (last is not None and last.failed_wall):
         return verdict
-    if _awaits_refused_pings(view, now):
+    if _awaits_refused_pings(view, now) and not (last and is_known_missing(last, state.open_incident(name))):
         return Verdict(level=None, reason="waiting for pings that were refused while there was no majority")
     absent = " or ".join(name for name in state.members if name not in (*voting.eligible, *voting.others))
     if absent:
         return verdict.adding(f"; a ping to peer {absent} could not be recorded")
+    return verdict
+
+
+def _by_pings(name: str, target: HeartbeatTarget, state: State, watch: Watch, now_wall: float) -> Verdict:
+    """The status of a job, apart from its runs with ids. No gap excuses a job that is known to be missing."""
+    last = state.heartbeats.get(name)
+    if last is None:
+        return judge_heartbeat(last, target, watch, now_wall)
+    is_new = not last.has_pinged and state.gate >= FIRST_PINGS_SINCE
+    judge = judge_first_ping if is_new else judge_heartbeat
+    verdict = judge(last, target, watch, now_wall)
+    if verdict.level is not Level.DOWN and is_known_missing(last, state.open_incident(name)):
+        return judge(last, target, Watch(last_wall=now_wall), now_wall)
     return verdict
 
 
@@ -524,7 +545,7 @@ def ping_deadline_wall(name: str, target: HeartbeatTarget, state: State, view: V
 
     def is_down(at_wall: int) -> bool:
         later = replace(watch, last_wall=watch.last_wall + at_wall - now.wall)
-        verdict = judge_heartbeat(last, target, later, at_wall)
+        verdict = _by_pings(name, target, state, later, at_wall)
         return judge_runs(verdict, running, last, target, at_wall).level is Level.DOWN
 
     seconds = range(int(now.wall), int(now.wall) + _DEADLINE_WITHIN_S)

@@ -1,4 +1,10 @@
-"""The status of a job, from its pings in the ledger and the time."""
+"""The status of a job, from its pings in the ledger and the time.
+
+A deadline that passed while a peer could receive pings stands until a ping arrives. One that a gap in the
+`Watch` may explain makes the job unknown until its next due time. `Watch` knows only the latest gap, so the
+open incident is the record of a deadline that was missed before it. For example, a daily job misses 03:00,
+and all peers are off from 09:00 to 09:05: it stays down. Had they been off at 03:00, it would be unknown.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +15,11 @@ from typing import Final
 from watchtower.core import phrases
 from watchtower.core.formatting import coarse_duration
 from watchtower.core.ledger.peers import BLIND_GAP_S
-from watchtower.core.model import Awaited, Heartbeat, Level, Verdict, Watch, service_of
+from watchtower.core.model import Awaited, Heartbeat, Incident, Level, Verdict, Watch, service_of
 from watchtower.core.rules.schedules import first_due, first_due_since
 from watchtower.core.targets import HeartbeatTarget
 
 FUTURE_MAX_S: Final = 10.0
-FIRST_PING_MIN_S: Final = 86_400.0
-"""A new job may take this long to be set up, however short its period is."""
 NEVER_PINGED: Final = Verdict(level=None, reason=phrases.NEVER_PINGED, awaits=Awaited.PING)
 _RESUMED: Final = Verdict(level=None, reason="resumed, waiting for the next ping", awaits=Awaited.PING)
 _FIRST_RUN: Final = Verdict(level=None, reason="no run has ended yet", awaits=Awaited.PING)
@@ -40,22 +44,59 @@ def judge_heartbeat(
         what = f"the job ended with exit status {last.exit}" if last.exit else "the job reported a failure"
         reason = f"{what}: {last.text}" if last.text else what
         return Verdict(level=Level.DOWN, reason=reason, since_wall=last.failed_wall)
-    is_in_gap = now_wall - watch.last_wall > BLIND_GAP_S
-    due = first_due_since(target, last.period_start_wall, now_wall if is_in_gap else watch.since_wall)
-    # The final ping of a run may have been lost in a gap: then only the due times count.
-    is_watched = not is_in_gap and watch.since_wall <= last.started_wall
-    if last.started_wall and is_watched and last.started_wall <= due + target.grace_s:
-        return _run_verdict(last, target, now_wall)
-    return _ping_verdict(last, target, due, now_wall)
+    return _by_deadlines(last, target, _watched_since_wall(watch, now_wall), now_wall)
+
+
+def _by_deadlines(last: Heartbeat, target: HeartbeatTarget, since_wall: float, now_wall: float) -> Verdict:
+    """The status of a job that has not failed, if every ping since `since_wall` could be received."""
+    due = first_due_since(target, last.period_start_wall, since_wall)
+    if not last.started_wall or last.started_wall > due + target.grace_s:
+        return _ping_verdict(last, target, due, now_wall)
+    run = _run_verdict(last, target, now_wall)
+    if since_wall <= last.started_wall:
+        return run
+    # The final ping of the run may have been lost in the gap, so only a due time can make the job down.
+    verdict = _ping_verdict(last, target, due, now_wall)
+    if verdict.level is Level.UP and run.level is Level.DOWN:
+        return Verdict(level=None, reason=f"{run.reason}, or it ended while no peer could receive its ping")
+    return verdict
+
+
+def judge_first_ping(last: Heartbeat, target: HeartbeatTarget, watch: Watch, now_wall: float) -> Verdict:
+    """The status of a job that has never pinged: down once it has missed two due times."""
+    if not last.added_wall:
+        return NEVER_PINGED
+    watched_due = first_due_since(target, last.added_wall, _watched_since_wall(watch, now_wall))
+    due = max(_second_due(target, last.added_wall), watched_due)
+    if now_wall <= due + target.grace_s:
+        return NEVER_PINGED
+    reason = f"no ping in the {coarse_duration(now_wall - last.added_wall)} since it was added"
+    return Verdict(level=Level.DOWN, reason=reason, since_wall=due)
 
 
 def first_ping_deadline_wall(last: Heartbeat | None, target: HeartbeatTarget) -> float:
     """When a job that has never pinged is reported; 0.0 if the ledger does not await its first ping."""
     if last is None or last.has_pinged or not last.added_wall:
         return 0.0
-    due = first_due(target, last.added_wall)
-    second = first_due(target, due) if math.isfinite(due) else due
-    return max(last.added_wall + FIRST_PING_MIN_S, second, due + target.grace_s)
+    return _second_due(target, last.added_wall) + target.grace_s
+
+
+def is_known_missing(last: Heartbeat, incident: Incident | None) -> bool:
+    """True if the job's open `incident` shows that it has missed a deadline since its last success."""
+    if incident is None or incident.level is not Level.DOWN or incident.awaits_end:
+        return False
+    failed_wall = incident.problem.failed_wall if incident.problem else incident.since_wall
+    return failed_wall > max(last.at_wall, last.resumed_wall or 0.0, last.added_wall or 0.0)
+
+
+def _second_due(target: HeartbeatTarget, added_wall: float) -> float:
+    due = first_due(target, added_wall)
+    return first_due(target, due) if math.isfinite(due) else due
+
+
+def _watched_since_wall(watch: Watch, now_wall: float) -> float:
+    """The end of the latest gap, which is now while it lasts."""
+    return now_wall if now_wall - watch.last_wall > BLIND_GAP_S else watch.since_wall
 
 
 def unfinished_runs(heartbeats: Mapping[str, Heartbeat]) -> dict[str, list[Heartbeat]]:

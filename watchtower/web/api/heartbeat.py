@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -26,13 +27,12 @@ from watchtower.core.versions import JOB_RUNS_SINCE
 from watchtower.core.view import clock_error_s, is_clock_off
 from watchtower.web.api.heartbeat_refused import RefusedPings
 from watchtower.web.auth import Access
-from watchtower.web.routes import NAME, NotFound, Param, error_response, reading_body, route
+from watchtower.web.routes import NAME, BadBody, NotFound, Param, error_response, reading_body, route
 
 SAME_SIGNAL_S: Final = 1.0
 WAITING_MAX: Final = 100
 MESSAGE_MAX: Final = 120
 """Characters kept of a job's last message, so that it fits into one line of evidence."""
-PING_BYTES_MAX: Final = 1_048_576
 _TAIL_BYTES: Final = 4_096
 _PATH: Final = "/ping/{ping_key}/" + NAME
 _NAMED: Final = {"": Signal.SUCCESS, "start": Signal.START, "fail": Signal.FAIL, "log": Signal.LOG}
@@ -48,9 +48,7 @@ _QUERY: Final = (
 )
 _FAILURES: Final = {"status": ("down", "error", "fail", "failed"), "success": ("false",)}
 """How jobs that were written for Uptime Kuma or Gatus report a failure in the query."""
-_ping_route = partial(
-    route, scope=None, answer="text/plain", is_priority=True, query=_QUERY, bytes_max=PING_BYTES_MAX
-)
+_ping_route = partial(route, scope=None, answer="text/plain", is_priority=True, query=_QUERY)
 
 
 class Heartbeats:
@@ -71,7 +69,7 @@ class Heartbeats:
     async def ping(self, request: web.Request) -> web.Response:
         """200 `OK` once the ping is in the log, or 503 if that is uncertain. After a 503, retry on any peer.
 
-        The end of the body, up to 120 characters, is kept as the job's last message.
+        The body may have any size. Its end, up to 120 characters, is kept as the job's last message.
         """
         query, parsed = request.query, _parse_signal(request.match_info.get("signal", ""))
         if parsed == (Signal.SUCCESS, 0) and _reports_failure(query.items()):
@@ -182,13 +180,16 @@ def _is_repeat(last: Heartbeat, signal: Signal, now_wall: float) -> bool:
 
 
 async def _end_of_body(request: web.Request) -> bytes:
-    """The last bytes of the body. Raises 413 above the limit, and the errors of `reading_body`."""
-    tail, read_bytes = b"", 0
-    async with reading_body("the body is truncated or does not match its headers"):
-        async for chunk in request.content.iter_any():
-            tail, read_bytes = (tail + chunk)[-_TAIL_BYTES:], read_bytes + len(chunk)
-            if read_bytes > PING_BYTES_MAX:
-                raise web.HTTPRequestEntityTooLarge(PING_BYTES_MAX, read_bytes)
+    """The last bytes of the body, or of what arrives of it in time.
+
+    The signal is in the address, so it counts even if the job gives up on sending a long log.
+    """
+    tail = b""
+    with suppress(BadBody, web.HTTPRequestTimeout):
+        async with reading_body("the body is truncated"):
+            async for chunk in request.content.iter_any():
+                tail = (tail + chunk[-_TAIL_BYTES:])[-_TAIL_BYTES:]
+                await asyncio.sleep(0)  # noqa: TID251 - a compressed body has many chunks ready at once
     return tail
 
 

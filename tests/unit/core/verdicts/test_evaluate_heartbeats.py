@@ -174,14 +174,17 @@ def test_a_first_run_is_judged_too() -> None:
 
 
 def test_a_run_that_may_have_ended_in_a_gap_is_not_too_long() -> None:
-    """After a gap only the due times count; a job that never succeeded is unknown."""
+    """After a gap only the due times count. Without its end, the run is no evidence that the job is up."""
     watch = Watch(since_wall=WALL + 20, last_wall=WALL + 50)
     ping = Heartbeat(at_wall=WALL, started_wall=WALL + 10)
-    assert heartbeats.judge_heartbeat(ping, TARGET, watch, WALL + 50).reason == "last ping 50 s ago"
+    assert heartbeats.judge_heartbeat(ping, TARGET, watch, WALL + 20).reason == "last ping 20 s ago"
+    overdue = heartbeats.judge_heartbeat(ping, TARGET, watch, WALL + 50)
+    assert overdue.level is None
+    assert overdue.reason.endswith("within 10 s, or it ended while no peer could receive its ping")
     first = heartbeats.judge_heartbeat(Heartbeat(started_wall=WALL + 10), TARGET, watch, WALL + 50)
     assert (first.level, first.reason) == (None, "no run has ended yet")
     blind = heartbeats.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 10), WALL + 50)
-    assert blind.level is Level.UP
+    assert blind == overdue
 
 
 def test_a_first_run_that_was_lost_in_a_gap_leaves_the_job_due() -> None:
@@ -191,16 +194,22 @@ def test_a_first_run_that_was_lost_in_a_gap_leaves_the_job_due() -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "days"),
+    ("target", "since_s", "deadline_s"),
     [
-        (HeartbeatTarget(period_s=10), 1),
-        (HeartbeatTarget(period_s=7 * 86_400), 14),
-        (HeartbeatTarget(period_s=86_400, grace_s=3 * 86_400), 4),
-        (HeartbeatTarget(cron="0 12 * * *"), 1.5),
+        (HeartbeatTarget(period_s=10, grace_s=2), 0, 22),
+        (HeartbeatTarget(period_s=10, grace_s=2), 20, 22),
+        (HeartbeatTarget(period_s=10, grace_s=2), 95, 102),  # all peers were off until then
+        (HeartbeatTarget(period_s=7 * 86_400), 0, 14 * 86_400 + 300),
+        (HeartbeatTarget(cron="0 12 * * *"), 0, 1.5 * 86_400 + 300),
     ],
 )
-def test_the_first_ping_has_two_periods_and_at_least_a_day(target: HeartbeatTarget, days: float) -> None:
-    assert heartbeats.first_ping_deadline_wall(Heartbeat(added_wall=86_400.0), target) == (1 + days) * 86_400
+def test_a_new_job_is_down_after_two_missed_times(
+    target: HeartbeatTarget, since_s: float, deadline_s: float
+) -> None:
+    added = Heartbeat(added_wall=86_400.0)
+    for now, level in ((86_400 + deadline_s, None), (86_401 + deadline_s, Level.DOWN)):
+        watch = Watch(since_wall=86_400 + since_s, last_wall=now)
+        assert heartbeats.judge_first_ping(added, target, watch, now).level is level
 
 
 def test_signals_from_the_future_are_not_believed() -> None:
