@@ -57,6 +57,7 @@ from watchtower.peer.other_peers import OtherPeers
 from watchtower.peer.parts import Parts, ProbeScheduler
 from watchtower.peer.peer import Peer
 from watchtower.peer.seal import Seal
+from watchtower.peer.uplink_check import UplinkCheck
 from watchtower.probes.health import Reference
 from watchtower.probes.kinds.route53.delegation import find_delegations
 from watchtower.probes.lookups import ResolverCheck, responds
@@ -169,9 +170,8 @@ def build(
     calls = _calls(raft)
     texts = RevisionTexts(file, peer.settings, cluster, calls)
     scheduler = _scheduler(settings, clock, peer, cluster, cleanup)
-    vantage = Vantage(settings, clock.now())
+    vantage, lease = Vantage(settings, clock.now()), Lease(settings.me, settings.cluster.timing)
     history = History(settings, clock) if settings.history.is_on else NoHistory()
-    lease = Lease(settings.me, settings.cluster.timing)
     dispatcher = Dispatcher(
         settings,
         me=settings.me,
@@ -185,7 +185,7 @@ def build(
     follower, editor = _revisions(
         file, start, texts, peer=peer, cluster=cluster, calls=calls, clock=clock, dispatcher=dispatcher
     )
-    watchdog = _watchdog(clock, peer, dispatcher, calls)
+    watchdog, uplink = _watchdog(clock, peer, dispatcher, calls), UplinkCheck(peer.settings, clock, vantage)
     others, kept = OtherPeers(), history if isinstance(history, History) else None
     shared = SharedHistory(
         settings, peer.snapshot, kept, Seal(settings.cluster, "history"), others.ask_history
@@ -236,6 +236,7 @@ def build(
             others=others,
             alert_file=AlertFile(settings),
             revision=lambda: follower.running.number,
+            check_uplink_if_due=uplink.check_if_due,
         )
     )
     poller = Poller(
@@ -259,6 +260,7 @@ def build(
     def start_tasks() -> None:
         tasks.restarted("following revisions", follower.run)
         tasks.restarted("copying earlier revisions", lambda: texts.copy_history(follower.changed))
+        tasks.restarted("the check of the uplink", uplink.run)
         tasks.restarted("the watchdog", watchdog.run, PING_RETRY_S)
         tasks.restarted("the buttons in Slack", partial(slack.run, Actions(snapshot, control).answer))
         tasks.restarted("reading from AWS", poller.run)

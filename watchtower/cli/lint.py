@@ -27,8 +27,7 @@ from watchtower.core.alerting.context import severity
 from watchtower.core.formatting import listed
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
-from watchtower.core.records.certificates import CERTIFICATE_PREFIX
-from watchtower.core.rules import expiries, matching
+from watchtower.core.rules import matching
 from watchtower.core.rules.channels import misused_switches, read_by_people
 from watchtower.core.rules.reachability import accepts_unreachable
 from watchtower.core.schema.prometheus import USUAL_LABELS
@@ -86,7 +85,6 @@ def warnings(settings: Settings) -> list[str]:
         *_ssh_penalties(settings),
         *_single_channel(settings),
         *_unrouted_services(settings),
-        *_unwarned_certificates(settings),
         *_channel_options(settings),
         *_ended_maintenance(settings),
         *_unused_matchers(settings),
@@ -257,26 +255,6 @@ def _unrouted_services(settings: Settings) -> Iterator[str]:
         yield (
             f"no channel is notified when {listed(names, _NAMES_SHOWN_MAX)} is down, "
             "although that is critical: see `routes` and `alert`."
-        )
-
-
-def _unwarned_certificates(settings: Settings) -> Iterator[str]:
-    """Services whose warnings go only to on-call services, which get none about a certificate."""
-    if not any(channel.traits.wakes_on_call for channel in settings.channels.values()):
-        return
-    verifying = (
-        one for one in settings.watched if expiries.has_tls(one) and getattr(one.target, "verify", False)
-    )
-    audiences = (
-        (one.name, routing.of_certificate(f"{CERTIFICATE_PREFIX}*/*", (one.name,), settings, time.time()))
-        for one in filter(expiries.is_watched, verifying)
-    )
-    if names := [
-        name for name, found in audiences if not found.calls and routing.ONLY_ON_CALL in found.reason
-    ]:
-        yield (
-            f"nobody is warned before the certificate of {listed(names, _NAMES_SHOWN_MAX)} expires: "
-            f"{routing.ONLY_ON_CALL}. Add one, or set `certificate_warning: false`."
         )
 
 

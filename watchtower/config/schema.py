@@ -155,6 +155,7 @@ _CLUSTER: Final = Section(
         "targets outside the cluster. A peer that reaches none of them is unhealthy, and does not count the"
         " failures that a [lost uplink](../internals/probing.md#a-lost-uplink) can explain",
         name="reference",
+        unset="the other peers, and [the channels' hosts](../internals/probing.md#the-default-reference)",
     ),
     Key(
         one_of(*PROFILES),

@@ -132,7 +132,8 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
     `facts`: the values that conditions test, kept for metrics and the API. `basis` applies only to the kinds
     CONDITION and OK. `without_lookup`: the result if a slow or unanswered lookup is not held against the
     service; None if that changes nothing. `conditions` identifies the `warn` conditions that have failed.
-    `certificates`: by server, those of its chain that matter; `is_verified` if all were accepted.
+    `certificates`: by server, those of its chain that matter; `is_verified` if all were accepted,
+    or are only offered by STARTTLS: those get a warning before they expire.
     `has_failed_back`: as in VoteMeaning.
     """
 

@@ -6,10 +6,11 @@ import re
 import socket
 import time
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from watchtower.core.settings import Channel, Settings
+from watchtower.core.targets import url_endpoint
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, transport
 from watchtower.notify.failures import phrase
@@ -21,7 +22,7 @@ from watchtower.notify.slack.channel import Slack
 from watchtower.outbound import files, patches
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import CaFileError
-from watchtower.outbound.proxies import resolved_here
+from watchtower.outbound.proxies import proxy_for, resolved_here
 
 _FIXED_URL: Final = re.compile(r"https?://[a-z0-9.-]+(?=/|$)")
 _DOCUMENTATION: Final = ("service_url", "setup_url")
@@ -37,6 +38,30 @@ def prepare(settings: Settings) -> set[str]:
         with suppress(DeliveryError):  # the dispatcher logs an unusable channel
             hosts |= _prepare(channel, message)
     return hosts
+
+
+class Destination(NamedTuple):
+    """Where a channel connects to."""
+
+    host: str
+    port: int
+    is_http: bool
+
+
+def direct_destinations(settings: Settings) -> list[Destination]:
+    """Those of the HTTP and mail channels that use no proxy. It may block for seconds."""
+    patches.install()
+    message, found = _sample(settings), list[Destination]()
+    for channel in settings.channels.values():
+        with suppress(DeliveryError, ValueError):  # the dispatcher logs an unusable channel
+            with recording(Rehearsal()):
+                plugin = channels.build(channel)
+            if isinstance(plugin, Mail) and plugin.smtp_host and plugin.port:
+                found.append(Destination(plugin.smtp_host, int(plugin.port), is_http=False))
+            elif channels.proof_of(plugin) is not Proof.NONE:
+                urls = (url for url in transport.rehearse(channel, message) if not proxy_for(url))
+                found += (Destination(*one, is_http=True) for one in map(url_endpoint, urls) if one)
+    return list(dict.fromkeys(found))
 
 
 class _Connecting(Rehearsal):

@@ -22,7 +22,7 @@ from watchtower.core.model import Incident, Level, NoticeKind, Notification, Sev
 from watchtower.core.records.prometheus import Alert, is_posted
 from watchtower.core.rules import matching
 from watchtower.core.schema.prometheus import alert_summary, shown_labels
-from watchtower.core.settings import Settings
+from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.notify import need_warnings, wording
 from watchtower.notify.facts import DigestFacts, GroupFacts, MemberFacts, MissedFacts
 from watchtower.notify.in_common import Failure, InCommon, in_common
@@ -779,7 +779,8 @@ def missed(facts: MissedFacts, settings: Settings) -> Message:
     item = facts.item
     rows = _rows(facts.members, settings)
     count = max(item.notice.step, len(rows))
-    outages = plural(count, "outage")
+    is_own = len(rows) == count and all(row.item.service == CLUSTER_SUBJECT for row in rows)
+    outages = plural(count, "monitoring failure" if is_own else "outage")
     summary = "All of these have ended."
     if any(row.end == "CLOSED" for row in rows):
         summary = "Those marked closed were paused, removed or changed, and may still fail."

@@ -117,6 +117,13 @@ class Names:
         """True if there has been an answer for each of `hosts`."""
         return all(_key(name) in self._known for name in _names(hosts))
 
+    def last_known(self, host: str) -> tuple[str, ...]:
+        """The addresses in the latest answer for `host`, without a lookup."""
+        if is_address(host):
+            return (host,)
+        known = self._known.get(_key(host))
+        return known.addresses if known else ()
+
     def resolve(
         self, host: str, *, is_verified: bool, is_wanted: Callable[[], bool] = lambda: True
     ) -> Answer:

@@ -87,6 +87,7 @@ class Parts:
     alert_file: AlertFile
     revision: Callable[[], int] = lambda: 0
     """The number of the revision that runs; 0 for the local file."""
+    check_uplink_if_due: Callable[[], None] = lambda: None
     observer: Observer = field(default_factory=Observer)
     agenda: Agenda = field(default_factory=Agenda)
     certificates: CertificateWatch = field(default_factory=CertificateWatch)

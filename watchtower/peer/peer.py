@@ -177,6 +177,8 @@ class Peer:
         # A failed condition needs no check: the service has responded, so the network works.
         if awaits_check or (has_failed and result.kind is not ResultKind.CONDITION):
             self._parts.reference.check_soon()
+        if has_failed:
+            self._parts.check_uplink_if_due()
         self._parts.resolver.check_if_due()
 
     def _note_sections(self, result: Result) -> None:

@@ -29,6 +29,7 @@ from watchtower.probes.failures import LocalError
 from watchtower.probes.lookups import Lookups, wait_in_parts
 from watchtower.probes.net.connection import NO_ANSWER, AddressInfo, Resolver, connect
 from watchtower.probes.probe import SLOW_LOOKUP_S
+from watchtower.probes.uplink import Uplink
 from watchtower.supervision import TaskSupervisor
 
 LATE_S: Final = 1.0
@@ -46,6 +47,7 @@ REPORT_AFTER_S: Final = 5.0
 """A problem affects votes at once, but is reported only if it lasts this long, which one lag spike does
 not."""
 _BEHIND: Final = f"its probe results come more than {BEHIND_S_MAX:.0f} s late"
+_NO_UPLINK: Final = f"{phrases.NETWORK_DOWN}: no channel's host and no service at a public address answers"
 CHECK_WAIT_S: Final = 3.0
 CHECK_WAIT_LATE_S: Final = 10.0
 """How long a failure waits for its reference check: normally, and while the event loop is lagging."""
@@ -88,13 +90,15 @@ class Cause(Enum):
     NETWORK = auto()
     REFERENCE_NAMES = auto()
     """The reference has no address, so the network may be gone."""
+    UPLINK = auto()
+    """The channels' hosts and the services at public addresses are silent."""
     RESOLVER = auto()
     CLOCK = auto()
     DISSENT = auto()
 
 
 _ANY_FAILURE: Final = frozenset((Cause.PAUSE, Cause.DISSENT))
-NO_NETWORK: Final = frozenset((Cause.NETWORK, Cause.REFERENCE_NAMES))
+NO_NETWORK: Final = frozenset((Cause.NETWORK, Cause.REFERENCE_NAMES, Cause.UPLINK))
 _NO_CONNECTION: Final = _ANY_FAILURE | NO_NETWORK | {Cause.PROCESS}
 _EXPLAINED_BY: Final[dict[ResultKind | Basis, frozenset[Cause]]] = {
     ResultKind.STATUS: _ANY_FAILURE,
@@ -137,6 +141,9 @@ class Health:
         self._wall_minus_boot = now.wall - now.boot
         self._since_boot = 0.0
         self.lookups = Lookups()
+        self.uplink = Uplink()
+        self.has_reference = True
+        """False for a single peer without `cluster.reference`; set by Vantage."""
         self.trouble = Trouble()
         """A problem of the scheduler or the workers; set by Vantage."""
         self.dissent = ""
@@ -179,7 +186,8 @@ class Health:
         wait_s = CHECK_WAIT_LATE_S if now.boot < self._late_until_boot else CHECK_WAIT_S
         # Later lag must not withdraw a vote that has already stopped waiting.
         self._given_up_boot = max(self._given_up_boot, now.boot - wait_s)
-        return since_boot > max(self._checked_boot, self._given_up_boot)
+        checked_boot = min(self._checked_boot if self.has_reference else math.inf, self.uplink.known_boot)
+        return since_boot > max(checked_boot, self._given_up_boot)
 
     @property
     def network_fault(self) -> str:
@@ -217,6 +225,7 @@ class Health:
         found = (
             (Cause.LAG if self.trouble.is_late else workers, self.trouble.reason),
             (Cause.NETWORK, self._reference_bad.get(Cause.NETWORK)),
+            (Cause.UPLINK, _NO_UPLINK if self.uplink.is_lost else ""),
             (Cause.RESOLVER, self.lookups.fault),
             *self._reference_bad.items(),
             (Cause.LAG, late if self.trouble.read_boot is None else ""),
@@ -256,7 +265,7 @@ class Health:
 class Reference:
     """Checks that this peer's network works: any one reference target must accept a TCP connection.
 
-    Without configured targets the other peers are used. A single peer without targets is not checked. While a
+    Without configured targets the other peers are used, and uplink.py watches the way beyond them. While a
     lookup is slow or gets no answer, the previous addresses are used, because this check is about the network
     and not the resolver.
     """
@@ -303,7 +312,7 @@ class Reference:
         began_boot, checked = self._clock.now().boot, self._targets
         self._was_refused = False
         try:
-            if await _any([self._reaches(target) for target in checked]):
+            if await any_succeeds([self._reaches(target) for target in checked]):
                 reach = Reach.REACHED
             elif self._was_refused:
                 reach = Reach.REFUSED
@@ -319,7 +328,7 @@ class Reference:
         if lookup is None or lookup.done():
             lookup = self._lookups[target] = self._tasks.once("a lookup", self._look_up(target))
         await wait_in_parts([lookup], SLOW_LOOKUP_S if self._addresses.get(target) else TIMEOUT_S)
-        return await _any([self._connects(address) for address in self._addresses.get(target, ())])
+        return await any_succeeds([self._connects(address) for address in self._addresses.get(target, ())])
 
     async def _look_up(self, target: tuple[str, int]) -> None:
         try:
@@ -332,17 +341,23 @@ class Reference:
 
     async def _connects(self, address: AddressInfo) -> bool:
         """Whether a TCP connect succeeds, or is refused where that counts. Raises LocalError."""
-        try:
-            with socket.socket(*address[:3]) as sock:
-                await _connect_in_time(sock, address)
-        except ConnectionRefusedError:
-            self._was_refused = True
-            return self._are_peers
-        except OSError as error:
-            if error.errno in _SHORTAGES:
-                raise LocalError from error
-            return False
-        return True
+        reach = await connect_to(address)
+        self._was_refused |= reach is Reach.REFUSED
+        return reach is Reach.REACHED or (reach is Reach.REFUSED and self._are_peers)
+
+
+async def connect_to(address: AddressInfo) -> Reach:
+    """Open a TCP connection and close it: REACHED, REFUSED or UNREACHED. Raises LocalError."""
+    try:
+        with socket.socket(*address[:3]) as sock:
+            await _connect_in_time(sock, address)
+    except ConnectionRefusedError:
+        return Reach.REFUSED
+    except OSError as error:
+        if error.errno in _SHORTAGES:
+            raise LocalError from error
+        return Reach.UNREACHED
+    return Reach.REACHED
 
 
 async def _connect_in_time(sock: socket.socket, address: AddressInfo) -> None:
@@ -359,7 +374,7 @@ async def _connect_in_time(sock: socket.socket, address: AddressInfo) -> None:
         sock.getpeername()
 
 
-async def _any(attempts: list[Coroutine[None, None, bool]]) -> bool:
+async def any_succeeds(attempts: list[Coroutine[None, None, bool]]) -> bool:
     """Run the attempts concurrently until one succeeds. If none does, the first exception is raised."""
     tasks = [asyncio.create_task(attempt) for attempt in attempts]
     try:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Collection, Iterable, Mapping
-from enum import IntEnum
 from itertools import islice
 from typing import Final
 
@@ -23,9 +21,9 @@ from watchtower.core.rules.reachability import may_be_unreachable
 from watchtower.core.settings import Settings
 from watchtower.core.status import OwnVotes
 from watchtower.core.targets import PeerTarget
-from watchtower.outbound.proxies import is_loopback
 from watchtower.probes.health import Reach
 from watchtower.probes.track import Track
+from watchtower.probes.uplink import Scope, scope_of
 
 _ANSWERED: Final = (
     ResultKind.OK,
@@ -42,15 +40,6 @@ UNPROVABLE_PROBES: Final = 50
 probes, without which the peer can conclude nothing."""
 _REJECTIONS: Final = (ResultKind.REFUSED, ResultKind.RESET, ResultKind.TLS, ResultKind.PROTOCOL)
 """Failures that something has sent: the service, or else a firewall or a captive portal."""
-_PRIVATE: Final = re.compile(r"(10|192\.168|169\.254|172\.(1[6-9]|2\d|3[01]))\.[\d.]+|(f[cd]\w\w|fe80):.*")
-
-
-class Scope(IntEnum):
-    """How far away an address is. An answer from there shows that nearer ones can be reached too."""
-
-    HOST = 0
-    PRIVATE = 1
-    PUBLIC = 2
 
 
 class _Rejection(Struct):
@@ -131,7 +120,8 @@ class Proof:
         """Record a result that `track` has already taken."""
         target = track.service.target
         host = str(result.facts.get("ip") or (target.endpoint() or ("", 0))[0])
-        is_near = is_loopback(host)
+        scope = scope_of(host)
+        is_near = scope is Scope.HOST
         is_local = is_near and not target.is_proxied()
         if is_local:
             self._local.add(result.service)
@@ -144,7 +134,6 @@ class Proof:
             else:
                 self.note_answer(now_boot)
         if target.proves_network:
-            scope = Scope.HOST if is_near else Scope.PRIVATE if _PRIVATE.fullmatch(host) else Scope.PUBLIC
             self._note_good_answer(result, track, scope, now_boot)
             self._note_rejection(result, track, scope, now_boot)
         since_boot = track.down_since_boot

@@ -50,12 +50,12 @@ from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.health import NO_NETWORK, Cause, Health, Reach
 from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
-from watchtower.probes.proof import UNPROVABLE_PROBES, Proof
+from watchtower.probes.proof import CONTROL_PROBES, UNPROVABLE_PROBES, Proof
 from watchtower.probes.queues import PacedQueue, Priorities
 from watchtower.probes.track import STALE_AFTER_AT_LEAST_S, Track
 from watchtower.probes.unreported import VOTES_MAX, Unreported, votes_that_fit
 
-_UNKNOWN_ALONE: Final = (Cause.NETWORK, Cause.REFERENCE_NAMES, Cause.DISSENT)
+_UNKNOWN_ALONE: Final = NO_NETWORK | {Cause.DISSENT}
 """Without a majority the other peers are not a usable reference, so Proof assesses the network instead."""
 
 _OF_UPLINK: Final = NO_NETWORK | {Cause.RESOLVER}
@@ -98,6 +98,8 @@ class Vantage:
         """These are reported like a reason for being unhealthy, but they invalidate no result."""
         self.note_loop_lag = self._health.note_loop_lag
         self.lookups = self._health.lookups
+        self.uplink = self._health.uplink
+        self._returned_boot = self.uplink.returned_boot
         self._others = Others(self._tracks, self._priorities)
         self._unreported = Unreported(self._priorities)
         # Services that may not be simply up, those whose vote is not, and those without any result.
@@ -127,8 +129,8 @@ class Vantage:
     def reload(self, settings: Settings, now: Instant) -> None:
         """Apply new settings. Services that are probed as before keep their opinions and their votes."""
         before, self._settings = self._settings, settings
-        self._has_reference = bool(settings.cluster.reference) or len(settings.cluster.peers) > 1
-        if not self._has_reference:
+        self._health.has_reference = bool(settings.cluster.reference) or len(settings.cluster.peers) > 1
+        if not self._health.has_reference:
             self._health.forget_reference()
         if settings.cluster != before.cluster:
             self._touched |= self._notable
@@ -167,6 +169,7 @@ class Vantage:
         for name in names:
             self._pending.discard(name)
             self._proof.forget(name)
+            self.uplink.forget(name)
             for table in (self._notable, self._exceptions, self._touched):
                 table.pop(name, None)
             if track := self._tracks.get(name):
@@ -227,6 +230,10 @@ class Vantage:
             track.absent_boot = math.inf
         recheck_s = track.take(result, now.boot)
         self._proof.take(result, track, now.boot)
+        self.uplink.take(result, track.service, now.boot)
+        if result.opinion is not Opinion.UP:
+            self.uplink.note_failing(max(track.failing_since_boot, track.down_since_boot))
+        self._follow_uplink()
         return track.service.confirm.recheck_s if awaits_check else recheck_s
 
     def _discount_lookup(self, result: Result, track: Track, now: Instant) -> tuple[Result, bool]:
@@ -256,7 +263,9 @@ class Vantage:
         if fault:  # if the other peers are the reference, it may be they that have failed
             works = not self._settings.cluster.reference and self._proof.has_answer_since(since_boot)
         else:
-            works = track.is_plain or not self._has_reference or self._health.is_checked_since(since_boot)
+            works = (
+                track.is_plain or not self._health.has_reference or self._health.is_checked_since(since_boot)
+            )
         if works and began_boot >= self._health.reached_boot:
             track.absent_boot = began_boot
             return result, False
@@ -280,6 +289,23 @@ class Vantage:
         elif self._settings.cluster.reference:  # the other peers show nothing about the way to a service
             self._proof.note_check(reach, began_boot)
             self._proof.note_answer(began_boot)
+
+    def note_uplink_check(self, began_boot: float, now: Instant, *, is_reached: bool | None) -> None:
+        """Record whether a channel's host has answered a check; None if there was none to ask."""
+        if is_reached is None:
+            self.uplink.forget_hosts(now.boot)
+        else:
+            self.uplink.note_check(began_boot, now.boot, is_reached=is_reached)
+        if self.uplink.is_silent:  # an answer from one of these shows that only the hosts are down
+            self._prove(list(islice(self.uplink.answering, CONTROL_PROBES)))
+        self._follow_uplink()
+
+    def _follow_uplink(self) -> None:
+        """Once the uplink is back, probe again what has failed without it."""
+        if self._returned_boot != self.uplink.returned_boot:
+            self._returned_boot = self.uplink.returned_boot
+            self._prove(self.failing())
+            self._touched |= self._notable
 
     def note_trouble(self, trouble: Trouble) -> None:
         """Record the health of the scheduler or the workers."""
@@ -657,6 +683,8 @@ class Vantage:
         causes = track.explanations
         if self._proof.is_rejected_by_service(track.service.name):
             causes -= NO_NETWORK
+        if self.uplink.is_inside(track.service.name):
+            causes -= {Cause.UPLINK}
         if reason := self._trouble_among(causes, track, vote):
             return _unknown(vote, f"unhealthy: {reason}") if is_failure else replace(vote, suspect=False)
         if is_failure and Cause.NETWORK in causes:
@@ -671,15 +699,12 @@ class Vantage:
 
     def _discount_network(self, vote: Vote, track: Track, now: Instant) -> Vote:
         """Hold back a failure that is older than our network's recovery, or awaits the check of it."""
-        if track.failure_began_boot < self._health.reached_boot:
+        returned_boot = -math.inf if self.uplink.is_inside(track.service.name) else self.uplink.returned_boot
+        if track.failure_began_boot < max(self._health.reached_boot, returned_boot):
             return _unknown(vote, f"not probed since this peer's network recovered: {vote.text}")
-        if track.got_worse and self._is_unchecked(track.failing_since_boot, now):
+        if track.got_worse and self._health.awaits_check(track.failing_since_boot, now):
             return replace(vote, opinion=track.before, suspect=True)
         return vote
-
-    def _is_unchecked(self, since_boot: float, now: Instant) -> bool:
-        """Whether the reference check that follows a first failure is still pending."""
-        return self._has_reference and self._health.awaits_check(since_boot, now)
 
 
 def _changes_row(report: Report, row: PeerRow) -> bool:

@@ -69,6 +69,7 @@ from watchtower.revisions.channel_edits import (
 )
 from watchtower.revisions.checks import DryRun, RevisionChecks
 from watchtower.revisions.comparison import compare
+from watchtower.revisions.domains import unlisted_warnings
 from watchtower.revisions.flatten import PULLED, with_running_secrets
 from watchtower.revisions.overwrites import overwrites
 from watchtower.revisions.proposals import Proposer
@@ -199,6 +200,8 @@ class ConfigEditor:
         warnings += _effects(answers, is_return=change.text is None)
         warnings += (f"{key} is not applied: each peer takes it from its local file" for key in local_keys)
         warnings += await to_thread(_channel_cautions, settings, changed)
+        names = (one.path.removeprefix(f"{SERVICES}.") for one in changed)
+        warnings += await unlisted_warnings(filter(None, map(settings.services.get, names)))
 
         is_needed = any((change.release, lines, runs_files, _is_needed_by_a_peer(answers, old, new)))
         if not is_needed:
@@ -328,6 +331,11 @@ class ConfigEditor:
         """Send a test message from this peer, if it could run `text`."""
         settings = await self._load(await to_thread(self._unmask, text, await self._current()))
         return await self._send_test(settings.channels[name])
+
+    async def warnings_about(self, name: str) -> tuple[str, ...]:
+        """Why a service that is in force cannot be checked, where that shows without a probe."""
+        service = self._snapshot().settings.services.get(name)
+        return await unlisted_warnings([service] if service else [])
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""

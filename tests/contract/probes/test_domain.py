@@ -18,6 +18,7 @@ from watchtower.config.loader import service_from_url
 from watchtower.errors import ConfigError
 from watchtower.probes.kinds.domain import probe, registries
 from watchtower.probes.prober import Prober
+from watchtower.revisions.domains import unlisted_warnings
 
 DAY_S = 86_400
 SHOP = "/registry/domain/shop.test"
@@ -129,9 +130,9 @@ def test_one_query_a_day_for_all_hosts_of_a_domain(peer: Peer) -> None:
 def test_a_week_without_an_answer_is_a_warning(peer: Peer, answer: Any) -> None:
     """No condition makes it an outage, and a restart does not begin the week anew."""
     peer.registry.answers[SHOP] = answer
-    assert peer.sees(expect="domain.expires > 9d").startswith("up: not checked yet: 127.0.0.1:")
+    assert peer.sees(expect="domain.expires > 9d").startswith("unknown: not checked yet: 127.0.0.1:")
     peer.restart()
-    assert peer.sees(6.9).startswith("up: ")
+    assert peer.sees(6.9).startswith("unknown: ")
     assert peer.sees(0.2, expect="domain.expires > 9d").startswith("degraded: not checked for 7 days: ")
     peer.register(200)
     assert peer.sees(0.3).startswith("up: the domain expires")
@@ -139,10 +140,23 @@ def test_a_week_without_an_answer_is_a_warning(peer: Peer, answer: Any) -> None:
 
 def test_a_registry_without_rdap(peer: Peer) -> None:
     """The longest listed suffix decides, so .com.br has the server of .br."""
-    assert peer.sees(name="shop.example") == "up: not checked yet: no RDAP server is listed for .example"
+    assert peer.sees(name="shop.example") == "unknown: not checked yet: no RDAP server is listed for .example"
     assert peer.sees(7, "shop.example").startswith("degraded: not checked for 7 days")
     assert peer.sees(name="www.example.com.br") == "down: the domain is not registered"
     assert peer.registry.asked[-1] == "/registry/domain/example.com.br"
+
+
+def test_a_change_warns_of_a_registry_without_rdap(peer: Peer) -> None:
+    options = {"bootstrap": f"{peer.registry.url}/dns.json"}
+    services = [
+        replace(service_from_url(f"domain:{name}", options=options), name=name.replace(".", "-"))
+        for name in ("shop.test", "shop.example")
+    ]
+    (warning,) = asyncio.run(unlisted_warnings(services))
+    assert warning.startswith(
+        "services.shop-example cannot be checked: no RDAP server is listed for .example"
+    )
+    assert peer.registry.asked == ["/dns.json"]
 
 
 def test_only_an_answer_makes_a_domain_expire(peer: Peer) -> None:
@@ -194,7 +208,7 @@ def test_queries_are_rate_limited_without_delaying_probes(
     monkeypatch.setattr(registries, "QUERY_EVERY_S", 600.0)
     peer.sees()
     monkeypatch.setattr(probe, "_WAIT_S", 0.2)
-    assert peer.sees(name="blog.test") == "up: not checked yet: waiting for the registry"
+    assert peer.sees(name="blog.test") == "unknown: not checked yet: waiting for the registry"
     assert peer.registry.asked == ["/dns.json", SHOP]
 
 

@@ -110,6 +110,25 @@ def test_smtp_with_a_bad_certificate(authority: Authority, over_tls: bool) -> No
     assert see_smtp(expired, over_tls=over_tls, starttls=not over_tls, verify=False).opinion is Opinion.UP
 
 
+def test_an_offered_certificate_is_watched_and_decides_nothing(authority: Authority) -> None:
+    expired = authority.context("relay.internal", begins_days=-9, ends_days=-3)
+    for result in (see_smtp(expired), see_imap(imap(expired))):
+        assert (result.opinion, result.is_verified) == (Opinion.UP, True)
+        assert result.certificates[""][0].expires_wall < result.at_wall
+        assert "tls" not in result.phases_ms
+    for result in (see_smtp(expired, starttls=False), see_smtp()):
+        assert (result.opinion, result.certificates) == (Opinion.UP, {})
+
+
+def test_a_server_that_hangs_after_its_greeting_stays_up() -> None:
+    async def greet_and_hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"220 ready\r\n")
+        if await reader.readline() != b"QUIT\r\n":
+            await reader.read()
+
+    assert see(greet_and_hang, timeout_s=2.0).opinion is Opinion.UP
+
+
 def test_smtp_without_starttls() -> None:
     result = see_smtp(starttls=True)
     assert (result.opinion, result.kind, result.text) == (

@@ -389,3 +389,14 @@ def test_an_include_that_the_system_refuses_is_an_error_of_the_file(tmp_path) ->
     path.write_text(f"include: {'x' * 256}")
     with pytest.raises(ConfigError, match="cannot be included: File name too long"):
         load(path, peer=None, environ={})
+
+
+def test_outside_utc_only_a_text_in_force_may_leave_out_the_zone_of_a_schedule(tmp_path: Path) -> None:
+    path = tmp_path / "watchtower.yaml"
+    head = "alerting: {timezone: Asia/Tokyo}\nhttp: {ping_key: 7f3c91e05ab2d846c1f09e7f3c91e05a}\n"
+    path.write_text(head + "services: {job: {heartbeat: 15 3 * * *, tz: UTC}, other: {heartbeat: 1d}}")
+    assert not load(path, peer=None, environ={}).errors
+    path.write_text(head + "services: {job: {heartbeat: 15 3 * * *}}")
+    with pytest.raises(ConfigError, match="`tz: Asia/Tokyo` or `tz: UTC`"):
+        load(path, peer=None, environ={})
+    assert load(path, peer=None, environ={}, is_in_force=True).heartbeats["job"].timezone == "UTC"

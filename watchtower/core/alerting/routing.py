@@ -31,7 +31,6 @@ from watchtower.core.verdicts import selfcheck
 
 _T = TypeVar("_T")
 _NOT_FAILING: Final = (Level.UP, Level.UNKNOWN)
-ONLY_ON_CALL: Final = "only a route for `service: certificate/*` sends it to an on-call service"
 
 
 class Recipient(Struct, frozen=True, kw_only=True):
@@ -125,19 +124,32 @@ def of_certificate(
 ) -> Audience:
     """The recipients of the warnings of these services, and those of the routes that name certificates.
 
-    Only such a route leads to an on-call service. Nobody is reminded: the stages of the warning do that.
+    An on-call service gets it by such a route, or if nobody else would. Nobody is reminded: the stages of the
+    warning do that.
     """
+    rules = list(_certificate_rules(subject, services, settings, at_wall))
+    usual = _certificate_audience(rules, settings, at_wall, swaps)
+    if usual.calls:
+        return usual
+    return _certificate_audience([(named, True) for named, _ in rules], settings, at_wall, swaps)
+
+
+def _certificate_audience(
+    rules: Iterable[tuple[Audience, bool]], settings: Settings, at_wall: float, swaps: Swaps
+) -> Audience:
+    """The recipients of these rules, each of which says whether it may lead to an on-call service."""
     calls: dict[tuple[float, str], Recipient] = {}
     reasons: dict[str, None] = {}
-    for named, may_page in _certificate_rules(subject, services, settings, at_wall):
+    for named, may_page in rules:
         everybody = resolved(named, settings, swaps, at_wall).calls
         wanted = [call for call in everybody if not settings.traits(call.channel).shows_nothing]
         wanted = [call for call in wanted if may_page or not settings.traits(call.channel).wakes_on_call]
         for call in wanted:  # an escalation begins with the first step that is left
             after_s = call.after_s - wanted[0].after_s
             calls.setdefault((after_s, call.channel), replace(call, after_s=after_s, repeat_s=0.0))
-        reasons[named.reason if wanted or not everybody else ONLY_ON_CALL] = None
-    reason = clean(listed(list(reasons), 3), 2 * REASON_MAX) or "no service uses it"
+        if wanted or not everybody:
+            reasons[named.reason] = None
+    reason = clean(listed(list(reasons), 3), 2 * REASON_MAX) or "its services have no channel for it"
     return Audience(calls=tuple(sorted(calls.values(), key=lambda call: call.after_s)), reason=reason)
 
 

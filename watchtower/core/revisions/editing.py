@@ -276,5 +276,8 @@ class Editor(Protocol):
     async def try_channel(self, text: str, name: str) -> ChannelTest:
         """Send a test message from this peer, if it could run `text`."""
 
+    async def warnings_about(self, name: str) -> tuple[str, ...]:
+        """Why a service that is in force cannot be checked, where that shows without a probe."""
+
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""

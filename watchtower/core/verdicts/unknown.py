@@ -172,8 +172,8 @@ def _has_forgotten(unknown: Iterable[HeldVerdict], state: State, view: View, now
 
 
 def _is_blind_to(service: Service, verdict: Verdict, state: State) -> bool:
-    """False for what only warns: a job that was never set up, a planned stop, a login, trouble with AWS."""
-    if _awaits_ping(verdict) or is_unprobed(verdict):
+    """False for what only warns: a new job, a domain, a planned stop, a login, trouble with AWS."""
+    if _awaits_ping(verdict) or is_unprobed(verdict) or service.kind == "domain":
         return False
     return not (is_behind_login(verdict) or _has_aws_error(service, state))
 

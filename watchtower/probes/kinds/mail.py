@@ -1,12 +1,16 @@
 """SMTP and IMAP: the server's greeting, in clear text, over TLS, or followed by STARTTLS.
 
-It succeeds with a valid greeting and, over TLS, a trusted certificate. There is no login.
+It succeeds with a valid greeting and, over TLS, a trusted certificate. There is no login. The certificate
+that a clear-text service offers by STARTTLS decides nothing, but is warned of before it expires.
 """
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
 from msgspec.structs import replace
@@ -14,8 +18,10 @@ from msgspec.structs import replace
 from watchtower.core.addresses import host_and_port
 from watchtower.core.formatting import milliseconds
 from watchtower.core.keys import Key
+from watchtower.core.records.certificates import Validity
 from watchtower.core.targets import Conflict, Keys, ServerName, Trusting
 from watchtower.core.values import FLAG
+from watchtower.probes.failures import FAILURES, RefusalError
 from watchtower.probes.kind import BANNER, CERTIFICATE, IP, REACHABLE, TLS_TIMES, ProbeKind
 from watchtower.probes.net import tls
 from watchtower.probes.net.banners import (
@@ -26,9 +32,9 @@ from watchtower.probes.net.banners import (
     starttls_imap,
     starttls_smtp,
 )
-from watchtower.probes.net.certificates import pems_of
-from watchtower.probes.net.connection import excerpt, quoted
-from watchtower.probes.probe import Observation, ProbeRun
+from watchtower.probes.net.certificates import Pems, pems_of
+from watchtower.probes.net.connection import Connection, excerpt, quoted
+from watchtower.probes.probe import Observation, ProbeRun, auxiliary_run
 
 if TYPE_CHECKING:
     from watchtower.probes.tools import Tools
@@ -36,6 +42,8 @@ if TYPE_CHECKING:
 _GREET: Final[dict[str, Greet]] = {"smtp": greet_smtp, "imap": greet_imap}
 _STARTTLS: Final[dict[str, Greet]] = {"smtp": starttls_smtp, "imap": starttls_imap}
 GOODBYE_S: Final = 1.0
+OFFER_EVERY_S: Final = 300.0
+"""How often the certificate of a clear-text service is fetched, by a connection of its own."""
 
 
 class MailTarget(Trusting, frozen=True, kw_only=True):
@@ -44,7 +52,10 @@ class MailTarget(Trusting, frozen=True, kw_only=True):
     host: str
     port: int
     tls: bool = False
-    starttls: Annotated[bool, Key(FLAG, "switch to TLS after the greeting")] = False
+    starttls: Annotated[
+        bool | None,
+        Key(FLAG, "require TLS after the greeting", unset="only warn before an offered certificate expires"),
+    ] = None
     server_name: ServerName = ""
 
     tls_hint = "set `starttls: true`, or write smtps:// or imaps://"
@@ -58,7 +69,7 @@ class MailTarget(Trusting, frozen=True, kw_only=True):
 
     def uses_tls(self) -> bool:
         """Whether TLS is used, from the start or after STARTTLS."""
-        return self.tls or self.starttls
+        return self.tls or bool(self.starttls)
 
 
 class SmtpTarget(MailTarget, frozen=True, kw_only=True, tag="smtp"):
@@ -107,6 +118,10 @@ async def probe(target: SmtpTarget | ImapTarget, tools: Tools, run: ProbeRun) ->
             await connection.shut_down(GOODBYES[protocol])
     finally:
         connection.hang_up()
+    if target.starttls is None and not target.tls:
+        run.enter("")
+        if offered := await tools.shared(_Offers).certificate(server, protocol, run):
+            run.note_certificate("", offered, is_verified=True)  # it gets a warning, whoever has signed it
     validity, facts, kept = tls.certificate_facts(tools, run) if run.ssl_object else ("", {}, {})
     version = f", {kept['tls.version']}" if kept else ""
     return Observation(
@@ -114,6 +129,56 @@ async def probe(target: SmtpTarget | ImapTarget, tools: Tools, run: ProbeRun) ->
         facts={"ip": run.ip, **run.times(), "banner": banner, **facts},
         kept={"ip": run.ip, "banner": excerpt(banner), **kept},
     )
+
+
+class _Offers:
+    """The certificates that clear-text services offer by STARTTLS. Fetching one never fails a probe."""
+
+    def __init__(self, tools: Tools) -> None:
+        self._tools = tools
+        self._known: dict[tls.TlsEndpoint, tuple[Validity, ...]] = {}
+        self._due_boot: dict[tls.TlsEndpoint, float] = {}
+
+    async def certificate(
+        self, server: tls.TlsEndpoint, protocol: str, run: ProbeRun
+    ) -> tuple[Validity, ...]:
+        """The one that was last seen, with those of its authorities that expire sooner; () without any."""
+        now_boot = self._tools.clock.now().boot
+        if now_boot < self._due_boot.get(server, 0.0):
+            return self._known.get(server, ())
+        self._due_boot[server] = now_boot + OFFER_EVERY_S
+        budget_s = run.diagnosis_budget_s()
+        with auxiliary_run(self._tools.clock, budget_s) as auxiliary, suppress(*FAILURES):
+            async with asyncio.timeout(budget_s):
+                await self._fetch(server, protocol, auxiliary)
+        run.overhead_s += auxiliary.elapsed_s()
+        return self._known.get(server, ())
+
+    async def _fetch(self, server: tls.TlsEndpoint, protocol: str, run: ProbeRun) -> None:
+        lenient = replace(server, starttls=partial(_start_or_leave, protocol), pems=Pems(is_legacy=True))
+        try:
+            connection, _ = await tls.handshake(lenient, self._tools, run, verify=False)
+        except RefusalError:
+            self._known.pop(server, None)
+            return
+        try:
+            tls.certificate_facts(self._tools, run)
+            self._known[server] = run.certificates.get("", ())
+            await connection.shut_down(GOODBYES[protocol])
+        finally:
+            connection.hang_up()
+
+    async def close(self) -> None:
+        """There is nothing to close."""
+
+
+async def _start_or_leave(protocol: str, connection: Connection) -> str:
+    """Ask for STARTTLS. A server that does not offer it gets a goodbye, or it would log a lost connection."""
+    try:
+        return await _STARTTLS[protocol](connection)
+    except RefusalError:
+        await connection.shut_down(GOODBYES[protocol])
+        raise
 
 
 SMTP: Final = ProbeKind(

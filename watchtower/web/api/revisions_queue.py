@@ -223,7 +223,8 @@ class EditQueue(Resource):
             return
         snap = self._snapshot()
         for one in batch:
-            one.waiting.answer = _success(one, snap, revision, warnings)
+            own = await editor.warnings_about(one.waiting.edit.service)
+            one.waiting.answer = _success(one, snap, revision, warnings + own)
 
     async def _take_along(self, batch: list[_Drafted], editor: Editor, base: int) -> None:
         """Add the requests that can share a revision. The others get their answers in their own turns."""

@@ -10,11 +10,9 @@ from support.core.builders import PEERS, WALL
 from support.core.day import Day
 
 from watchtower.core import commands as c
-from watchtower.core.alerting.routing import ONLY_ON_CALL
 from watchtower.core.model import (
     Instant,
     Matcher,
-    MuteReason,
     Opinion,
     Result,
     ResultKind,
@@ -170,17 +168,12 @@ def test_it_is_repeated_at_each_stage_even_if_acknowledged_and_never_in_between(
         ("escalation: {e: [{notify: pager}, {after: 5m, notify: other}]}\ndefaults: {alert: e}", "other"),
         (f"rotations: {{r: {ROTATION}}}\ndefaults: {{alert: [r, chat]}}", "chat"),
         ("defaults: {certificate_warning: false}", ""),
+        ("defaults: {alert: pager}", "pager"),
+        ("routes: [{match: {team: web}, notify: pager}, {match: {team: data}, notify: other}]", "other"),
     ],
 )  # fmt: skip
 def test_it_goes_where_the_warnings_of_its_services_go(rules: str, channels: str) -> None:
     assert Sites(FILE + rules).channels() == channels.split()
-
-
-def test_a_file_with_only_a_pager_says_why_nobody_is_notified() -> None:
-    sites = Sites(FILE + "defaults: {alert: pager}")
-    assert sites.run(40) == []
-    muted = sites.incident("*.test").muted
-    assert (muted.why, muted.text) == (MuteReason.UNROUTED, ONLY_ON_CALL)
 
 
 @pytest.mark.slow

@@ -9,7 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from watchtower.core.rules.schedules import ScheduleError, check, first_due, first_due_since, longest_wait_s
+from watchtower.core.rules.schedules import (
+    ScheduleError,
+    check,
+    differs_from_utc,
+    first_due,
+    first_due_since,
+    longest_wait_s,
+)
 from watchtower.core.targets import HeartbeatTarget
 
 
@@ -120,3 +127,19 @@ def test_an_unknown_time_zone() -> None:
     """Reporting it is up to the caller."""
     with pytest.raises(KeyError):
         check("0 0 * * *", "Europe/Atlantis")
+
+
+@pytest.mark.parametrize(
+    ("cron", "timezone", "differs"),
+    [
+        ("15 3 * * *", "Europe/Berlin", True),
+        ("15 3 * * *", "Europe/London", True),  # only in summer
+        ("*/5 * * * MON", "Europe/Berlin", True),
+        ("0 * * * *", "Asia/Kolkata", True),
+        ("0 * * * *", "Europe/Berlin", False),
+        ("*/5 * * * *", "Asia/Kolkata", False),
+        ("15 3 * * *", "Etc/UTC", False),
+    ],
+)
+def test_whether_a_schedule_needs_its_zone(cron: str, timezone: str, *, differs: bool) -> None:
+    assert differs_from_utc(cron, timezone) is differs

@@ -18,11 +18,7 @@ _WAIT_S: Final = 2.0
 
 
 async def probe(target: DomainTarget, tools: Tools, run: ProbeRun) -> Observation:
-    """Evaluate the stored registration.
-
-    In a peer, the service stays up for a week while the registry does not respond. A one-off probe cannot
-    wait that long, so its result is unknown.
-    """
+    """Evaluate the stored registration. Without any, the result is unknown, and after a week a warning."""
     is_single = tools.folder is None
     wait_s = run.left_s() * 0.9 if is_single else min(run.left_s() / 4, _WAIT_S)
     known = await tools.shared(Registries).registration(target, wait_s)
@@ -32,10 +28,8 @@ async def probe(target: DomainTarget, tools: Tools, run: ProbeRun) -> Observatio
         text = f"not checked yet: {known.error if known else 'waiting for the registry'}"
         if warnings:
             result = Failure(Opinion.DEGRADED, ResultKind.CONDITION, warnings["unanswered"])
-        elif is_single:
-            result = Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, text)
         else:
-            result = Failure(Opinion.UP, ResultKind.OK, text)
+            result = Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, text)
         return Observation(text=text, kept={"finding": " ".join(warnings)}, failure=result)
     if any(clause.field == "domain.expires" for line in run.warn for clause in line.clauses):
         warnings.pop("expiring", None)

@@ -97,6 +97,13 @@ class Registries:
             await asyncio.wait([task], timeout=wait_s)
         return self._known.get(key)
 
+    async def is_unlisted(self, target: DomainTarget) -> bool:
+        """True if the list of servers can be read, and has none for this domain."""
+        if target.rdap:
+            return False
+        servers = await self._listed_servers(target)
+        return not isinstance(servers, str) and not rdap.server_of(target.name, servers)
+
     async def close(self) -> None:
         """Stop the queries."""
         await self._tasks.stop()
@@ -134,8 +141,8 @@ class Registries:
         # The registry would have dropped a domain that is unpaid for longer, so such a date is stale.
         return paid_wall if paid_wall > now_wall - _GRACE_S else 0.0
 
-    async def _server_of(self, target: DomainTarget, last: str) -> str:
-        """The registry's server. The `last` one is used while the list cannot be read."""
+    async def _listed_servers(self, target: DomainTarget) -> dict[str, str] | str:
+        """The servers by suffix, or why their list cannot be read."""
         source = replace(target, name="")
         async with self._list_turn:
             until_boot, servers = self._lists.get(source, (0.0, ""))
@@ -146,11 +153,16 @@ class Registries:
                 except ProtocolError as error:
                     servers, kept_s = f"{_host(target.bootstrap)}: {error}", _LIST_RETRY_S
                 self._lists[source] = now_boot + kept_s, servers
+        return servers
+
+    async def _server_of(self, target: DomainTarget, last: str) -> str:
+        """The registry's server. The `last` one is used while the list cannot be read."""
+        servers = await self._listed_servers(target)
         if server := last if isinstance(servers, str) else rdap.server_of(target.name, servers):
             return server
         if isinstance(servers, str):
             raise _NoAnswerError(servers)
-        raise _NoAnswerError(f"no RDAP server is listed for .{target.name.rpartition('.')[2]}", DAY_S)
+        raise _NoAnswerError(unlisted_text(target), DAY_S)
 
     async def _query(self, url: str, target: DomainTarget) -> rdap.Domain:
         host, clock = _host(url), self._tools.clock
@@ -211,6 +223,11 @@ class Registries:
                 await asyncio.wrap_future(self._threads.submit(lambda: _write(path, dict(self._known))))
             except OSError as error:
                 log.warning("the registrations of domains cannot be saved (%s)", error.strerror)
+
+
+def unlisted_text(target: DomainTarget) -> str:
+    """Why a domain whose registry has no RDAP cannot be checked."""
+    return f"no RDAP server is listed for .{target.name.rpartition('.')[2]}"
 
 
 def _host(url: str) -> str:

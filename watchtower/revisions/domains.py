@@ -1,0 +1,40 @@
+"""Warns whoever adds a domain that can never be checked, because its registry has no RDAP."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from watchtower.clock import SystemClock
+from watchtower.core.settings import Service
+from watchtower.probes.kinds.domain import DomainTarget
+
+WAIT_S: Final = 3.0
+"""A change waits this long for the list of servers. Without it, the status of the service tells later."""
+NAMED_MAX: Final = 10
+
+
+async def unlisted_warnings(services: Iterable[Service]) -> tuple[str, ...]:
+    """A warning for each such service, up to NAMED_MAX. No registry is queried."""
+    targets = {one.name: one.target for one in services if isinstance(one.target, DomainTarget)}
+    if not targets:
+        return ()
+    # A peer with workers saves the memory of these.
+    from watchtower.probes.kinds.domain.registries import Registries, unlisted_text  # noqa: PLC0415
+    from watchtower.probes.tools import Tools  # noqa: PLC0415
+
+    tools, warnings = Tools(SystemClock(), "", lambda _peer: False, ""), list[str]()
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_S):
+                for name, target in targets.items():
+                    if len(warnings) < NAMED_MAX and await tools.shared(Registries).is_unlisted(target):
+                        warnings.append(
+                            f"services.{name} cannot be checked: {unlisted_text(target)}. "
+                            "Name one with `rdap`, or remove the service"
+                        )
+    finally:
+        await tools.close()
+    return tuple(warnings)
