@@ -823,7 +823,13 @@ def _(patch):
 @fault("no-first-deadline", Scenario("verdicts/heartbeat_never_pings"))
 def _(patch):
     """A job that never pings is never reported."""
-    patch(heartbeats, "first_ping_deadline_wall", lambda *_: 0.0)
+    patch(evaluate, "judge_first_ping", lambda *_: heartbeats.NEVER_PINGED)
+
+
+@fault("restart-excuses-a-job", Scenario("verdicts/heartbeat_stays_missing_through_restarts"))
+def _(patch):
+    """A deadline that a job has missed is forgotten after the next gap."""
+    patch(evaluate, "is_known_missing", lambda *_: False)
 
 
 @fault("failure-is-success", UnitTest("contract.web.test_heartbeat", "test_a_query_can_report_a_failure"))

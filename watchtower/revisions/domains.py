@@ -21,20 +21,19 @@ async def unlisted_warnings(services: Iterable[Service]) -> tuple[str, ...]:
     targets = {one.name: one.target for one in services if isinstance(one.target, DomainTarget)}
     if not targets:
         return ()
-    # A peer with workers saves the memory of these.
-    from watchtower.probes.kinds.domain.registries import Registries, unlisted_text  # noqa: PLC0415
-    from watchtower.probes.tools import Tools  # noqa: PLC0415
+    from watchtower.probes.kinds.domain import registries  # noqa: PLC0415 - a peer with workers saves this memory
+    from watchtower.probes.tools import Tools  # noqa: PLC0415 - as above
 
-    tools, warnings = Tools(SystemClock(), "", lambda _peer: False, ""), list[str]()
+    tools, unlisted = Tools(SystemClock(), "", lambda _peer: False, ""), list[str]()
+    servers = tools.shared(registries.Registries)
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
-                for name, target in targets.items():
-                    if len(warnings) < NAMED_MAX and await tools.shared(Registries).is_unlisted(target):
-                        warnings.append(
-                            f"services.{name} cannot be checked: {unlisted_text(target)}. "
-                            "Name one with `rdap`, or remove the service"
-                        )
+                unlisted = [name for name, target in targets.items() if await servers.is_unlisted(target)]
     finally:
         await tools.close()
-    return tuple(warnings)
+    fix = "Name one with `rdap`, or remove the service"
+    return tuple(
+        f"services.{name} cannot be checked: {registries.unlisted_text(targets[name])}. {fix}"
+        for name in unlisted[:NAMED_MAX]
+    )

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import tracemalloc
 from collections.abc import AsyncIterator
 
 import aiohttp
 import pytest
 from msgspec.structs import replace
+from support.repo.source import ROOT
 from support.web.world import PING_KEY, eventually, serving, world
 
 from watchtower.core.commands import Answer, Ping
@@ -377,5 +379,22 @@ def test_push_monitors_of_uptime_kuma_work(query: dict[str, str], signal: Signal
             assert answer.status == 200
         (seen,) = made.submitted
         assert (seen.signal, seen.text) == (signal, text)
+
+    asyncio.run(main())
+
+
+def test_the_script_of_the_guide_reports_a_job_with_much_output() -> None:
+    guide = (ROOT / "docs/guide/probes.md").read_text()
+    (script,) = re.findall(r"(?s)```sh\n(#!/bin/sh\n.*?)```", guide)
+    script = script.replace("/usr/local/bin/backup", "(seq 100000; echo disk is full; exit 23)")
+
+    async def main() -> None:
+        made = world()
+        async with serving(made) as (server, _):
+            text = re.sub(r"(?m)^ping=.*", f"ping=http://127.0.0.1:{server.port}{PATH}", script)
+            assert await (await asyncio.create_subprocess_exec("sh", "-c", text)).wait() == 0
+        start, end = made.submitted
+        assert (start.signal, end.signal, end.exit) == (Signal.START, Signal.FAIL, 23)
+        assert end.text.endswith("100000 disk is full")
 
     asyncio.run(main())
