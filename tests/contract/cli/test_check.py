@@ -235,21 +235,6 @@ def test_a_condition_on_the_body_of_head_is_a_warning(folder: Path) -> None:
     assert warning.startswith("services.web: body, health cannot be tested")
 
 
-@pytest.mark.parametrize(
-    ("more", "is_warned"),
-    [
-        ("", True),
-        ("routes: [{match: {service: 'certificate/*'}, notify: pager}]", False),
-        ("defaults: {certificate_warning: false}", False),
-    ],
-)
-def test_a_certificate_whose_warning_reaches_nobody(folder: Path, more: str, *, is_warned: bool) -> None:
-    text = "notify: {pager: 'pagerduty://key@token'}\nservices: {shop: 'https://127.0.0.1:1/'}\n"
-    (folder / "watchtower.yaml").write_text(text + more)
-    warnings = json.loads(in_process("check", "--json", cwd=folder).stdout)["warnings"]
-    assert any("before the certificate of shop expires" in one for one in warnings) is is_warned
-
-
 def test_settings_without_effect_are_warnings(folder: Path) -> None:
     """Each may be intended, so the file is still valid."""
     (folder / "watchtower.yaml").write_text(

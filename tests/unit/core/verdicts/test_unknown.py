@@ -13,6 +13,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, unknown
 from watchtower.notify.render import render
+from watchtower.probes.kinds.domain import DomainTarget
 
 
 def alerted(
@@ -49,6 +50,15 @@ def test_services_behind_a_login_are_only_a_warning_however_many() -> None:
     texts = dict.fromkeys(("wiki", "shop"), "some cause")
     assert alerted(texts)[0].state.incidents[1].level is Level.DOWN
     assert alerted(texts, kind=ResultKind.STATUS)[0].state.incidents[1].level is Level.DEGRADED
+
+
+def test_unchecked_domains_are_only_a_warning_however_many() -> None:
+    book, config = Book(), settings(service("brand", DomainTarget(name="example.org")))
+    for peer in PEERS:
+        book.report(peer, {"brand": Vote(opinion=Opinion.UNKNOWN, text="not checked yet")})
+    held = evaluate.observe(book.state, config, view(), instant(100.0))
+    later = evaluate.observe(book.state, config, view(boot=401.0, held_verdicts=held), instant(401.0))
+    assert later["cluster"].level is Level.DEGRADED
 
 
 def test_a_long_list_is_complete_in_the_message() -> None:
