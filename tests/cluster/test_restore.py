@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import signal
 from collections.abc import Iterator
@@ -14,6 +15,8 @@ import pytest
 from support.cluster.operating import Operated, new_secret
 from support.cluster.processes import ADMIN_TOKEN, PEERS, Target, running, wait_for
 from support.sinks.http import HttpSink
+
+from watchtower.cluster.storage import snapshot
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.full]
 
@@ -104,7 +107,7 @@ def test_with_the_key_everything_comes_back(site: Site) -> None:
     wait_for(
         lambda: site.verdict("b", "peer/a") == "down" and site.is_true("b", "/quorum"), 60, "a is missed"
     )
-    site.must("cluster", "backup", site.backup, "--strict", *key)
+    site.must("cluster", "backup", site.backup, *key)
     site.must("heartbeat", "ping", "job")
     wait_for(lambda: site.verdict("b", "job") == "up", 30, "the ping counts")
     site.signal("a", signal.SIGCONT)
@@ -113,6 +116,7 @@ def test_with_the_key_everything_comes_back(site: Site) -> None:
     refused = site.verb("cluster", "backup", site.backup, "--strict", "--force")
     assert (refused.returncode, "notify.team" in refused.stderr) == (1, True)
     assert Path(site.backup).read_text() == good
+    assert snapshot.decode_backup(Path(f"{site.backup}.incomplete").read_bytes()).revisions
 
     assert "Revision 5 of the configuration is restored." in site.lose_and_restore(*key)
     site.kill()
@@ -133,7 +137,8 @@ def test_with_the_key_everything_comes_back(site: Site) -> None:
 
 def test_without_the_key_only_what_lacks_its_secret_is_disabled(site: Site) -> None:
     """That is alerted once, and ends as the secrets are entered one by one."""
-    site.must("cluster", "backup", site.backup)
+    written = site.verb("cluster", "backup", site.backup, "--json")
+    assert (written.returncode, json.loads(written.stdout)["is_complete"]) == (1, False)
     site.lose_and_restore()
     wait_for(lambda: site.open_incidents() == {"channel/team", "cluster"}, 90, "both alerts")
     site.shop.close()

@@ -158,24 +158,23 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
 
 @cluster.command
 @click.argument("file", type=FILE)
-@click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
-@click.option(
-    "--strict", is_flag=True, help="Write nothing and exit with 1 if a restore would lack anything."
-)
+@click.option("--force", is_flag=True, help="Replace FILE if it exists, and the new backup is complete.")
+@click.option("--strict", is_flag=True, hidden=True, expose_value=False)
 @click.option(
     "--secrets-key",
     type=FILE,
     help="Include the secrets, encrypted with the key in this file; `-` is standard input.",
 )
 @client_options
-def backup(
-    *, file: Path, force: bool, strict: bool, secrets_key: Path | None, client: Client, as_json: bool
-) -> None:
+def backup(*, file: Path, force: bool, secrets_key: Path | None, client: Client, as_json: bool) -> None:
     """Back up the state of the cluster to FILE.
 
     The backup holds the revision in force, uptime, incidents with notes, notifications, posts, silences,
     swaps and members. It holds secrets only with --secrets-key, which needs a peer's host. Only you can read
     the file (mode 0600). Needs a token of scope admin.
+
+    If a restore would lack anything, the exit code is 1. Such a backup goes to FILE.incomplete if FILE
+    exists.
     """
     from watchtower.cli.backup_secrets import with_secrets  # noqa: PLC0415 - as below
     from watchtower.cluster.storage import snapshot  # noqa: PLC0415 - slow, and only needed here
@@ -201,11 +200,11 @@ def backup(
         lacks.append(f"The history from peer {source['peer']} may be incomplete: {clean(gap)}.")
     for line in lacks:
         click.echo(line, err=True)
-    if strict and lacks:
-        fail("backup failed: it would be incomplete, so nothing was written (--strict)")
-    write_private(file, raw)
+    written = file.with_name(f"{file.name}.incomplete") if lacks and file.exists() else file
+    write_private(written, raw)
     facts = {
-        "file": str(file),
+        "file": str(written),
+        "is_complete": not lacks,
         "bytes": len(raw),
         "entries": state.entries,
         "from": source["peer"],
@@ -213,8 +212,11 @@ def backup(
     }
     if as_json:
         print_json({**facts, "members": state.members, "quorum": source["quorum"], "history_gap": gap})
-        return
-    click.echo(f"Wrote {file}: {len(raw)} bytes, {state.entries} log entries, from peer {source['peer']}.")
+    else:
+        size = f"{len(raw)} bytes, {state.entries} log entries"
+        click.echo(f"Wrote {written}: {size}, from peer {source['peer']}.")
+    if lacks:
+        fail(f"the backup {written} is incomplete" + ("" if written == file else f", so {file} was kept"))
 
 
 @click.command
