@@ -18,6 +18,7 @@ from watchtower.config.sources import Faults
 from watchtower.config.values import NEED_FORMS, read_local_time
 from watchtower.core.formatting import duration_text, shown_key
 from watchtower.core.keys import InvalidValue, KeyPath
+from watchtower.core.revisions.service_keys import SOURCE_LABEL
 from watchtower.core.rules import matching, schedules
 from watchtower.core.schema import label_matchers
 from watchtower.core.schema.label_matchers import NoMatcher
@@ -206,6 +207,7 @@ def _known_labels(content: Mapping[str, Any]) -> dict[str, set[str]]:
     known = matching.known_of((), list(_mapping(content, "notify")), _mapping(content, "chaos"))
     services = _mapping(content, "services")
     known["service"].update(services)
+    known[SOURCE_LABEL] = set()  # a file must be valid without the synced services that its routes are for
     for one in map(_mapping, services.values()):
         labels = {**_mapping(one, "labels"), "group": one.get("group")}
         for label, value in labels.items():
