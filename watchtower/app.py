@@ -11,7 +11,7 @@ import logging
 import os
 import secrets
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower import reload_socket
 from watchtower.audit.map_check import MapCheck
 from watchtower.audit.scheduled import RETRY_S as AUDIT_RETRY_S
 from watchtower.audit.scheduled import audit_on_request, send_audits
@@ -106,19 +107,21 @@ async def run_peer(
     start = file.start()
     await restore_addresses(start.settings)
     cleanup = AsyncExitStack()
-    running, start_tasks, on_hangup = build(file, start, cleanup)
+    running, start_tasks, reload = build(file, start, cleanup)
     # Modules and settings live until exit. Exclude them from garbage collection, where they cost
     # a tenth of a second each time with thousands of services.
     gc.collect()
     gc.freeze()
     loop.add_signal_handler(signal.SIGTERM, running.stop)
     loop.add_signal_handler(signal.SIGINT, running.stop)
-    loop.add_signal_handler(signal.SIGHUP, on_hangup)
+    loop.add_signal_handler(signal.SIGHUP, reload)
     _log_start(start)
     await cleanup.enter_async_context(looking_ahead(running.settings))
     start_tasks()
+    if path := environ.get(reload_socket.VARIABLE):
+        await cleanup.enter_async_context(reload_socket.listening(path, reload))
     if hangups:
-        on_hangup()
+        reload()
     try:
         return await running.run()
     finally:
@@ -143,7 +146,7 @@ def _log_start(start: Start) -> None:
 
 def build(
     file: HostFile, start: Start, cleanup: AsyncExitStack
-) -> tuple[Peer, Callable[[], None], Callable[[], object]]:
+) -> tuple[Peer, Callable[[], None], Callable[[], Awaitable[str]]]:
     """Return a peer, a function to start its other tasks, and one to reload. Close `cleanup` afterwards."""
     settings = start.settings
     clock = SteadyClock(SystemClock())
@@ -196,7 +199,8 @@ def build(
 
     def snapshot() -> Snapshot:
         snap = replace(
-            peer.snapshot(),
+            own := peer.snapshot(),
+            reload_error=own.reload_error or follower.running.reload_error,
             watchdog=watchdog.stats,
             revision=follower.running,
             run_probes=shared.run_probes,

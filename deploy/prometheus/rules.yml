@@ -139,7 +139,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Peer {{ $labels.instance }} refused its new configuration."
-          description: "Run `watchtower check` on the file."
+          description: "`watchtower doctor` shows the reason."
 
       - alert: WatchtowerConfigDrift
         expr: watchtower_config_hash_info{in_force="false"} == 1

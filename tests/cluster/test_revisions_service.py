@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import signal
+import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -197,7 +198,7 @@ def test_what_is_refused_changes_nothing(peers: Cluster) -> None:
     assert latest(peers) == before
 
 
-def test_apply_marks_what_the_file_has_missed(peers: Cluster) -> None:
+def test_apply_refuses_to_undo_what_the_file_has_missed(peers: Cluster) -> None:
     file, text = peers.folder / "mine.yaml", peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"]
     file.write_text(text.replace("services:\n", "services:\n  mine: {heartbeat: 1d}\n"))
     typed(peers, "apply mine.yaml --yes --no-overwrite --author jane")
@@ -205,13 +206,34 @@ def test_apply_marks_what_the_file_has_missed(peers: Cluster) -> None:
     file.write_text(text)
     plan = "- services.mine     {heartbeat: 1d}\n- services.theirs   {heartbeat: 1d}\n"
     plan += f"  ! undoes revision {number} by ops\n"
-    assert plan in typed(peers, "apply mine.yaml --yes --no-overwrite --author jane", code=1)
+    assert plan in typed(peers, "apply mine.yaml --yes --author jane", code=1)
+    for body in ({"text": text}, {"text": text, "base": number}):
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            peers.act("a", f"{CONFIG}/revisions", body)
+        with refused.value as answer:
+            assert (answer.code, b"services.theirs undoes" in answer.read()) == (409, True)
     assert latest(peers) == number
     (peers.folder / "cöpy&#.yaml").write_text(
         peers.get("b", CONFIG, token=ADMIN_TOKEN)["text"] + "# A copy.\n"
     )
     assert "in force on" in typed(peers, "apply cöpy&#.yaml --yes --author jane")
-    assert f"{plan}in force" in typed(peers, "apply mine.yaml --yes --author jane")
+    assert f"{plan}in force" in typed(peers, "apply mine.yaml --yes --overwrite --author jane")
+
+
+def test_a_pipeline_that_has_taken_over_an_edit_may_change_it(peers: Cluster) -> None:
+    def apply(text: str) -> None:
+        number = peers.act("a", f"{CONFIG}/revisions?file=ci.yaml", {"text": text}, timeout_s=60)["number"]
+        wait_for(lambda: peers.get("a", f"{CONFIG}/revisions")["running"] == number, 60, "the revision")
+
+    def plan(text: str) -> Any:
+        return peers.act("a", f"{CONFIG}/check?file=ci.yaml", {"text": text}, timeout_s=60)
+
+    apply(without := peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"])
+    call(peers, "PUT", "adopted", {"heartbeat": "1d"})
+    pulled = peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"]
+    assert ("--overwrite" in plan(without)["refusal"], plan(pulled)["is_needed"]) == (True, True)
+    apply(pulled)
+    assert (plan(without)["refusal"], plan(pulled)["is_needed"]) == ("", False)
 
 
 @pytest.mark.full

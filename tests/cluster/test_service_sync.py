@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +13,7 @@ import pytest
 from compat.release import RELEASES
 from support.cli.commands import in_process, refusing_address, watchtower
 from support.cluster.processes import ADMIN_TOKEN, Cluster, running
+from support.repo.source import ROOT
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -90,18 +92,31 @@ def test_services_come_and_go(peers: Cluster) -> None:
     assert in_force(peers) == first + 3
 
 
-def test_apply_marks_or_keeps_the_synced_services(peers: Cluster) -> None:
+def test_apply_keeps_the_synced_services(peers: Cluster) -> None:
     sync(peers, "a", "--override-files")
     file, mark = peers.folder / "mine.yaml", f"{SERVER}/a\n  ! synced from inventory\n"
     file.write_text(file.read_text().replace("heartbeat: 1d", "heartbeat: 2d"))
-    assert mark in run(peers, "apply mine.yaml --yes --no-overwrite", code=1)
-    assert "services.a" not in run(peers, "apply mine.yaml --yes --no-overwrite --keep-synced")
+    said = run(peers, "apply mine.yaml --yes")
+    assert ("services.a" in said, "that the file lacks." in said) == (False, True)
     assert "Nothing to change" in run(peers, "apply mine.yaml --yes --keep-synced")
     assert sync(peers, "a") == "1 unchanged\n"
-    assert mark in run(peers, "apply mine.yaml --dry-run")
+    assert mark in run(peers, "apply mine.yaml --dry-run --drop-synced")
     assert mark in run(peers, "config use-files --dry-run")
     run(peers, "config pull --config mine.yaml")
     assert "synced_from: inventory" in file.read_text()
+
+
+def test_the_route_of_the_guide_pages_for_synced_services(peers: Cluster) -> None:
+    """The file is valid without them, and its own warnings page nobody."""
+    route = re.search(r"(?m)^routes:\n.*\n", (ROOT / "docs/guide/discovery.md").read_text())[0]
+    file = peers.folder / "mine.yaml"
+    channel = f"notify:\n  pager: json://{refusing_address()}/\n"
+    file.write_text(file.read_text().replace("notify:\n", channel) + f"\n{route}  - {{notify: hook}}\n")
+    run(peers, "apply mine.yaml --yes")
+    run(peers, "service add wiki --set heartbeat=1d --set severity=warning")
+    sync(peers, "found")
+    pages = ["immediately  pager" in run(peers, f"route test --service {name}") for name in ("found", "wiki")]
+    assert pages == [True, False]
 
 
 def test_what_cannot_be_pruned_stays_and_holds_back_no_new_service(peers: Cluster) -> None:
@@ -110,7 +125,7 @@ def test_what_cannot_be_pruned_stays_and_holds_back_no_new_service(peers: Cluste
     assert "Skipped b: the source may still have it" in sync(peers, "a B c", "--prune", code=3)
     file = peers.folder / "mine.yaml"
     file.write_text(file.read_text() + "\nroutes: [{match: b, notify: hook}]\n")
-    run(peers, "apply mine.yaml --yes --keep-synced")
+    run(peers, "apply mine.yaml --yes")
     assert "Skipped b: the result would be invalid: routes[0].match" in sync(
         peers, "a c d", "--prune", code=3
     )

@@ -52,6 +52,9 @@ class SimTexts:
         """A simulated host fails to run a revision only if it lacks the text, and then grants nothing."""
         return AccessRules()
 
+    async def without_removed_tokens(self) -> None:
+        """No simulated file loses a token."""
+
     async def keep(self, text: str) -> None:
         """Store a text."""
         self._keep(text)

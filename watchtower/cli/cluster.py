@@ -159,7 +159,7 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
 @cluster.command
 @click.argument("file", type=FILE)
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, and the new backup is complete.")
-@click.option("--strict", is_flag=True, hidden=True, expose_value=False)
+@click.option("--strict", is_flag=True, hidden=True, expose_value=False, help="This is the default.")
 @click.option(
     "--secrets-key",
     type=FILE,

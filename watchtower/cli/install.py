@@ -19,15 +19,20 @@ from watchtower.cli.file_errors import error_text
 from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, config_option, json_option, peer_option
 from watchtower.cli.output import fail, note, print_json
-from watchtower.cli.revisions_stored import stored_number
+from watchtower.cluster.storage.folder import located
+from watchtower.cluster.storage.revisions import TextStore
+from watchtower.config.document import parse
 from watchtower.core.formatting import clean, endpoint_text, joined, listed, plural
 from watchtower.core.settings import Settings
+from watchtower.core.status import RunningRevision
 from watchtower.errors import ConfigError
 from watchtower.install import systemd
 from watchtower.install.bundle import gather, pack, unpack
 from watchtower.install.host import Host
 from watchtower.install.plan import Plan, make_plan
+from watchtower.revisions.flatten import flatten
 from watchtower.revisions.host_file import HostFile
+from watchtower.revisions.texts import overridden_edits
 
 ANSWER_WITHIN_S: Final = 90.0
 CONNECT_WITHIN_S: Final = 4.0
@@ -131,6 +136,18 @@ def install(
         fail("The peer was ready before. Do not go on to the next host until it is ready again.")
     if require_ready and not dry_run and not _is_ready_or_waiting(plan.settings):
         fail("The peer is not ready. Do not go on to the next host until it is.")
+    if bundle_path and not dry_run and host.is_this_system and (edits := _overridden_text(plan)):
+        fail(f"The files are installed, but {edits}.")
+
+
+def _overridden_text(plan: Plan) -> str:
+    """The edits of the installed file that the peer's revision overrides, or ""."""
+    store = TextStore(located(plan.settings, installed.CONFIG))
+    current = store.current()
+    if (text := store.read(current.text_hash)) is None:
+        return ""
+    edits = overridden_edits(store, current, text.decode(), flatten(installed.CONFIG, plan.variables), parse)
+    return RunningRevision(number=current.number, overridden=edits).overridden_text
 
 
 def _os_error_text(error: OSError) -> str:
@@ -196,11 +213,7 @@ def _change_lines(host: Host, plan: Plan) -> list[str]:
         "remove": "Removed {}, which the bundle no longer has.",
         "keep": "Kept {}, which was edited. To replace it, move it away and run this again.",
     }
-    lines = [texts[step.action].format(host.at(step.path)) for step in plan.steps if step.action in texts]
-    is_replaced = any(step.path == installed.CONFIG and step.changes for step in plan.steps)
-    if is_replaced and host.is_this_system and (number := stored_number(installed.CONFIG, plan.settings)):
-        lines.append(f"Revision {number} stays in force. To change it: watchtower apply {installed.CONFIG}")
-    return lines
+    return [texts[step.action].format(host.at(step.path)) for step in plan.steps if step.action in texts]
 
 
 def _install_only(host: Host, plan: Plan) -> str:

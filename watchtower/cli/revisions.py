@@ -13,10 +13,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import click
 
+from watchtower import reload_socket
 from watchtower.cli import revisions_origin, revisions_pull
 from watchtower.cli.client import (
     Client,
@@ -44,7 +45,7 @@ from watchtower.cli.revisions_client import (
     safe_line,
     without_controls,
 )
-from watchtower.cli.revisions_stored import peers_on_host
+from watchtower.cli.revisions_stored import peers_on_host, stored_number
 from watchtower.cluster.storage.host_token import HostTokenFile
 from watchtower.config.access import credential_stand_ins, load_access, parse_short_sections
 from watchtower.config.document import Scalar, Table, find
@@ -53,7 +54,7 @@ from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
 from watchtower.config.services import package_forms
 from watchtower.config.sources import INCLUDE, REVISION, Source
-from watchtower.core.formatting import clean, listed
+from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.keys import InvalidValue
 from watchtower.core.revisions.editing import FileComparison
 from watchtower.core.values import NAME
@@ -73,16 +74,17 @@ _change_options = combine(
 
 @click.command
 @click.argument("file", type=FILE)
-@click.option(
-    "--no-overwrite", is_flag=True, help="Refuse if this may undo a change that was made meanwhile."
-)
-@click.option("--keep-synced", is_flag=True, help="Keep the services of `service sync` that FILE lacks.")
+@click.option("--overwrite", is_flag=True, help="Also undo changes by browser or command that FILE lacks.")
+@click.option("--drop-synced", is_flag=True, help="Remove the services of `service sync` that FILE lacks.")
+@click.option("--no-overwrite", is_flag=True, hidden=True, expose_value=False, help="This is the default.")
+@click.option("--keep-synced", is_flag=True, hidden=True, expose_value=False, help="This is the default.")
 @_change_options
-def apply(*, client: Client, file: Path, keep_synced: bool, **options: Any) -> None:
+def apply(*, client: Client, file: Path, drop_synced: bool, **options: Any) -> None:
     """Apply the configuration in FILE to all peers.
 
-    Lists the changes and asks each peer whether it can run them. The peers also read their secret files
-    again. Needs an admin token.
+    Lists the changes and asks each peer whether it can run them. Synced services stay, and a file that would
+    undo a change by browser or command is refused. The peers also read their secret files again. Needs an
+    admin token.
     """
     text = flatten(file, os.environ)
     tree = parsed(text, parse_short_sections)
@@ -99,10 +101,11 @@ def apply(*, client: Client, file: Path, keep_synced: bool, **options: Any) -> N
         )
         revision = _change(
             peers,
-            {"text": text} | ({"keep_synced": True} if keep_synced else {}),  # earlier releases refuse it
+            {"text": text, "keep_synced": not drop_synced},
             file=file.name,
             pulled=revisions_origin.recall(peers, file, "pulled"),
-            source=_source_text(file, is_joined=is_joined, keep_synced=keep_synced),
+            applied=revisions_origin.recall(peers, file, "applied"),
+            source=f"{file} with its includes" if is_joined else str(file),
             **options,
         )
     if revision:
@@ -111,12 +114,12 @@ def apply(*, client: Client, file: Path, keep_synced: bool, **options: Any) -> N
 
 
 def _own_peer(client: Client) -> Peers | None:
-    """The peer on this host, if a changed or unusable secret file keeps `apply` from authenticating."""
+    """The peer on this host, if a new token or an unusable secret file keeps `apply` from logging in."""
     if not client.has_only_file or (path := client.file) is None:
         return None
     try:
         stand_ins = credential_stand_ins(path, os.environ)
-        own = peers_on_host(path, load_access(path, os.environ, None, stand_ins)) if stand_ins else []
+        own = peers_on_host(path, load_access(path, os.environ, None, stand_ins))
     except ConfigError:
         return None
     for settings in own if own and _is_locked_out(client) else ():
@@ -134,6 +137,8 @@ def _is_locked_out(client: Client) -> bool:
         if (peers := client.peers("admin")).token:
             peers.find_quorum()
             peers.only(peers.urls[0]).get(REVISIONS)
+        elif client.settings and client.file:  # the revision's admin token may have left the file
+            return bool(stored_number(client.file, client.settings))
     except ConfigError:
         return True
     except NoAnswerError as error:
@@ -323,6 +328,17 @@ def _undo_request(client: Client) -> dict[str, Any]:
     return {"release": True} if is_from_files else {"rollback": applied[1]["number"]}
 
 
+@config.command
+def reload() -> None:
+    """Reload the peer that systemd runs on this host, as `systemctl reload watchtower` does.
+
+    Exits with 1, and prints the reason, if the peer cannot use its file.
+    """
+    if refusal := reload_socket.request(os.environ.get(reload_socket.VARIABLE, reload_socket.INSTALLED_PATH)):
+        fail(without_controls(f"reload failed: {refusal}"))
+    click.echo("Reloaded.")
+
+
 @config.command("use-files")
 @_change_options
 def use_files(*, client: Client, **options: Any) -> None:
@@ -344,8 +360,9 @@ def _change(
     *,
     file: str = "",
     pulled: int = 0,
+    applied: int = 0,
     source: str = REVISION,
-    no_overwrite: bool = False,
+    overwrite: bool = False,
     dry_run: bool,
     yes: bool,
     author: str,
@@ -357,14 +374,21 @@ def _change(
     except NoAnswerError as error:
         fail(f"no peer accepts changes now: {error}")
     body = body | {"author": author or user_name()}
-    query = f"?file={quote(os.fsencode(file))}" if file else ""
-    check_query = f"{query}&pulled={pulled}" if pulled else query
-    plan = peers.post(f"{CONFIG}/check{check_query}", body, timeout_s=TIMEOUT_S)
+    given = {
+        "file": os.fsencode(file),
+        "pulled": pulled,
+        "applied": applied,
+        "overwrite": overwrite and "true",
+    }
+    query = f"?{urlencode({key: one for key, one in given.items() if one}, quote_via=quote)}" if file else ""
+    plan = peers.post(f"{CONFIG}/check{query}", body, timeout_s=TIMEOUT_S)
     _print_plan(plan, source, err=as_json)
-    # A peer of an earlier release cannot tell.
-    if no_overwrite and plan.get("may_overwrite", bool(plan["changes"])) and not plan["refusal"]:
+    # A peer of an earlier release only marks them.
+    if not (overwrite or plan["refusal"]) and any(
+        not one.get("source") for one in plan.get("overwrites", ())
+    ):
         plan["refusal"] = (
-            "it may undo changes that were made meanwhile; if the plan is right, omit --no-overwrite"
+            "the lines marked with ! undo changes. Run `watchtower config pull`, or add --overwrite"
         )
     # A peer of an earlier release shows the new address in a secret file, but compares only the texts.
     plan["is_needed"] |= bool(plan.get("rerouted"))
@@ -391,12 +415,6 @@ def _exit_if_refused(doc: dict[str, Any]) -> None:
         fail(safe_line(f"not applied: {doc['refusal']}"))
 
 
-def _source_text(file: Path, *, is_joined: bool, keep_synced: bool) -> str:
-    includes = " with its includes" if is_joined else ""
-    synced = " plus the synced services" if keep_synced else ""
-    return f"{file}{includes}{synced}"
-
-
 def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
     # A peer of an earlier release sends none of the fields that are read with `get`.
     marks = {one["path"]: one["text"] for one in plan.get("overwrites", ())}
@@ -406,13 +424,10 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
         lines.append(f"A notice goes to {', '.join(plan['notified'])}.")
     if lines:
         click.echo(without_controls("\n".join(("", *lines, ""))), err=err)
+    if kept := plan.get("kept_synced"):
+        click.echo(f"Keeping {plural(kept, 'synced service')} that the file lacks.", err=err)
     for warning in plan["warnings"]:
         click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)
-    if any(not one.get("source") for one in plan.get("overwrites", ())):
-        hint = "To keep them, run `watchtower config pull` before you edit the file"
-        click.echo(
-            f"Warning: the lines marked with ! lose changes that were made meanwhile. {hint}", err=True
-        )
     if plan["error"]:
         click.echo(without_controls(_with_file_name(plan["error"], source)), err=True)
 

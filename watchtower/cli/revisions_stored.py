@@ -36,8 +36,17 @@ def running_access(path: Path) -> Settings:
 
 
 def _with_rules_in_force(path: Path, settings: Settings) -> Settings:
-    """Take the tokens and the ping key from a newer revision that the peer cannot run, as the peer does."""
+    """The tokens and the ping key that the peer on this host accepts."""
     store = _newest_store(path, settings)
+    settings = _with_newer_rules(path, settings, store)
+    if not store.current().latest[1]:
+        return settings
+    tokens = store.current().file_tokens.limited(settings.http.tokens)
+    return replace(settings, http=replace(settings.http, tokens=tokens))
+
+
+def _with_newer_rules(path: Path, settings: Settings, store: TextStore) -> Settings:
+    """Take them from a newer revision that the peer cannot run, as the peer does."""
     if (newer := store.current().newer) is None:
         return settings
     _, text_hash = newer

@@ -13,20 +13,23 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.document import Problem, Table, Tree, parse
+from watchtower.config.document import Problem, Table, Tree, as_content, parse
 from watchtower.config.loader import expand, load, own_name
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.schema import FILE, HTTP, build_settings, file_content
-from watchtower.config.sources import Faults, Sources
+from watchtower.config.sources import Expansion, Faults, Sources, normalized
 from watchtower.config.tolerated import without_placeholders
 from watchtower.core.rules.access import AccessRules
-from watchtower.core.settings import HttpSettings, Settings
+from watchtower.core.settings import HttpSettings, Settings, Token
 
 _NEEDED: Final = ("cluster", "http", "storage", "alerting", "allow")
 """No included file may have these."""
 _CREDENTIALS: Final = (("cluster", "secret"), ("http", "tokens"), ("http", "ping_key"))
 _TOP_LEVEL: Final = re.compile(r"\n(?=[^ \t#\n])")
 _LONG_SECTION: Final = re.compile(r"(services|components):(?:[ \t]+#.*|[ \t]*)\n")
+_HTTP_SECTION: Final = re.compile(r"""["']?http["']?[ \t]*:""")
+_TOKEN_ENTRY: Final = re.compile(r"""(?<![\w.-])([\w.-]+)["']?[ \t]*:(?=[\s{"']*(?:scope|token)\b)""")
+_COMMENT: Final = re.compile(r"(?m)(?:^|[ \t])#.*")
 _ALIAS: Final = re.compile(r"\*([^\s,\[\]{}]+)")
 _ANCHOR: Final = re.compile(r"&(?<![^\s,:\[{]&)([^\s,\[\]{}]+)")
 
@@ -101,6 +104,33 @@ def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> 
             if isinstance(page, dict)
         },
     )
+
+
+def read_tokens(text: str, folder: Path, environ: Mapping[str, str]) -> tuple[Token, ...] | None:
+    """The valid tokens of a main file, whatever its other errors.
+
+    None if the text has no `http` section, and is too broken or short to show that this was meant.
+    """
+    text = normalized(text)
+    section = "\n".join(filter(_HTTP_SECTION.match, _TOP_LEVEL.split(text)))
+    tree, problems = parse(section, 0)
+    if problems or not section:  # it may use an alias, or be indented
+        tree, problems = parse_short_sections(text, 0)
+    keys = tree.entries if isinstance(tree, Table) and not problems else {}
+    if "http" not in keys:
+        return () if section or keys.keys() & {"cluster", "services", "include"} else None
+    expansion, tokens = Expansion(environ, [folder]), list[Token]()
+    http = _mapping(as_content(expansion.expand(keys["http"].value, ("http",)), expanded=True))
+    for name, entry in _mapping(http.get("tokens")).items():
+        values = FILE.read({"http": {"tokens": {name: entry}}}, (), [])
+        if values and not any(at[1:3] == ("tokens", name) for at in expansion.failed):
+            tokens += values["http"].tokens
+    return tuple(tokens)
+
+
+def token_names(text: str) -> set[str]:
+    """The names of all that looks like a token, even behind a syntax error or below a misspelled key."""
+    return set(_TOKEN_ENTRY.findall(_COMMENT.sub("", text)))
 
 
 def load_location(path: Path, environ: Mapping[str, str], peer: str | None) -> Settings:

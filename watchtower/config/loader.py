@@ -154,6 +154,8 @@ class Loader:
         inspect: Callable[[Settings], Iterable[Fault]] = lambda _: (),
     ) -> None:
         self._inspect = inspect
+        self.ended_tokens: Collection[str] = ()
+        """The names of the tokens that were removed from the file."""
         self._secrets: set[str] = set()
         """The cluster's secrets, including former ones: the peer uses them until it restarts."""
         self._path = path
@@ -255,6 +257,7 @@ class Loader:
     ) -> _Checked:
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
+        tolerated.excuse_ended_tokens(self.ended_tokens, sources, expansion, content)
         needed = tolerated.check_placeholders(sources, tree, content, faults)
         read = self._services.read(content, invalid_max=self._invalid_max)
         if len(read.get("services", ())) < len(content.get("services", ())):

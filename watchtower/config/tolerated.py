@@ -16,8 +16,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from watchtower.config.conditions import parse_condition
-from watchtower.config.document import Problem, Table, as_keys, as_list
-from watchtower.config.placeholders import PLACEHOLDER, PLACEHOLDER_START
+from watchtower.config.document import Problem, Table, as_content, as_keys, as_list, find
+from watchtower.config.placeholders import PLACEHOLDER, PLACEHOLDER_START, placeholder_for
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
 from watchtower.config.schema import FILE, file_content
@@ -190,6 +190,21 @@ def without_placeholders(http: HttpSettings) -> HttpSettings:
     tokens = tuple(one for one in http.tokens if not PLACEHOLDER.search(one.token.reveal()))
     has_key = http.ping_key and not PLACEHOLDER.search(http.ping_key.reveal())
     return replace(http, tokens=tokens, ping_key=http.ping_key if has_key else None)
+
+
+def excuse_ended_tokens(
+    names: Collection[str], sources: Sources, expansion: Expansion, content: dict[str, Any]
+) -> None:
+    """A revision may still refer to the file or variable of a token that has left the local file.
+
+    The host no longer has or allows that, and no longer needs it. A placeholder grants nothing.
+    """
+    for path in (("http", "tokens", name, "token") for name in names if sources.has_revision):
+        if path not in expansion.failed or sources.tree is None or sources.local is None:
+            continue
+        if as_content(find(sources.tree, path)) != as_content(find(sources.local, path)):
+            content["http"]["tokens"][path[2]]["token"] = placeholder_for(path[2])
+            expansion.problems = [one for one in expansion.problems if one.path != path_text(path)]
 
 
 def uses_of_secrets(tree: Table, expansion: Expansion, secrets: Collection[str]) -> Iterator[KeyPath]:

@@ -664,11 +664,13 @@ class RunningRevision(Struct, frozen=True, kw_only=True):
     """The revision that a peer runs; `number` is 0 for its local file.
 
     `trouble`: why that is not what is in force. `overridden`: edited keys of its file that have no effect.
+    `reload_error`: why the latest reload has failed for those, as long as there are any.
     """
 
     number: int = 0
     trouble: str = ""
     overridden: tuple[str, ...] = ()
+    reload_error: str = ""
 
     @property
     def warning(self) -> str:
@@ -676,13 +678,19 @@ class RunningRevision(Struct, frozen=True, kw_only=True):
         if self.trouble:
             instead = f"revision {self.number}" if self.number else "its local file"
             return f"{self.trouble.rstrip('.')}. It runs {instead} instead"
-        if self.overridden:
-            return (
-                f"revision {self.number} overrides edits of the local file: {listed(self.overridden, 5)}. "
-                "`watchtower apply` puts the file in force instead. To keep the revision's changes, run "
-                "`watchtower config pull --discard-edits` and repeat the edits first"
-            )
-        return ""
+        return self.overridden_text
+
+    @property
+    def overridden_text(self) -> str:
+        """The overridden edits and how to put them in force, or ""."""
+        if not self.overridden:
+            return ""
+        return (
+            f"revision {self.number} overrides edits of the local file: {listed(self.overridden, 5)}. "
+            "Run `watchtower apply FILE` to put them in force. If the file lacks changes of the revision, "
+            "first run `watchtower config pull --discard-edits` and repeat the edits. "
+            "Or drop the revision with `watchtower config use-files`"
+        )
 
 
 async def no_expiries() -> Expiries:

@@ -147,3 +147,5 @@ MEANINGS_SINCE: Final = 23
 FIRST_PINGS_SINCE: Final = 24
 """A job that has never pinged can be down. Older alerters would close its incident. `apply` does not depend
 on this."""
+LAST_FILE_SINCE: Final = 24
+"""The history keeps the last revision that came from a file, however many edits follow it."""

@@ -37,6 +37,7 @@ class Plan(Struct, frozen=True):
     settings: Settings
     steps: list[Step]
     program: Path
+    variables: Mapping[str, str]
 
 
 def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_new_secret: bool) -> Plan:
@@ -66,7 +67,7 @@ def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_ne
         settings = _validate(host, steps, variables, me)
     _check_same_cluster(host, settings.cluster, variables, is_new_secret=is_new_secret)
     _check_secret_arrives(host, steps, settings.cluster, variables)
-    return Plan(settings, steps + host.plan(own), program)
+    return Plan(settings, steps + host.plan(own), program, variables)
 
 
 @contextmanager

@@ -101,6 +101,12 @@ class RevisionChecks:
         """The access rules of a revision that this peer cannot run."""
         return await asyncio.to_thread(self._file.rules, current, text, self._settings())
 
+    async def without_removed_tokens(self) -> Settings | None:
+        """The running settings without the tokens that have left the local file; None if none has."""
+        await asyncio.to_thread(self._file.end_removed_tokens)
+        settings = self._file.without_ended_tokens(self._settings())
+        return None if settings is self._settings() else settings
+
     async def accept(self, text: str | None) -> Settings:
         """Check a proposed text on this host and store it durably."""
         new = await self._load_proposed(text)

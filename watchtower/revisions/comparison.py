@@ -79,7 +79,7 @@ class _Origin:
 
 
 def _differing(old: dict[str, Any], new: dict[str, Any]) -> list[KeyPath]:
-    # A file need not have the synced services: `apply --keep-synced` adds them.
+    # A file need not have the synced services: `apply` adds them.
     paths = [path for path, (was, now) in differences((), old, new) if now is not None or not source_of(was)]
     if not isinstance(new["notify"], dict):
         return paths

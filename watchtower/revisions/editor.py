@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from asyncio import create_task, gather, to_thread
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Final
@@ -43,6 +43,7 @@ from watchtower.core.revisions.editing import (
     ChannelTest,
     Difference,
     FileComparison,
+    FileOrigin,
     KindForm,
     Overwrite,
     Plan,
@@ -71,7 +72,7 @@ from watchtower.revisions.checks import DryRun, RevisionChecks
 from watchtower.revisions.comparison import compare
 from watchtower.revisions.domains import unlisted_warnings
 from watchtower.revisions.flatten import PULLED, with_running_secrets
-from watchtower.revisions.overwrites import overwrites
+from watchtower.revisions.overwrites import last_from_file, overwrites
 from watchtower.revisions.proposals import Proposer
 from watchtower.revisions.service_edits import (
     Content,
@@ -95,6 +96,7 @@ _BEGINS_TO_OVERRIDE: Final = (
     "To read only the secret files again, reload each peer"
 )
 _WARNINGS_MAX: Final = 20
+_OVERWRITES_MAX: Final = 5
 
 
 class ConfigEditor:
@@ -158,10 +160,11 @@ class ConfigEditor:
         _, kept = await to_thread(with_running_secrets, given, current, self._parse)
         lost = {*kept, *(f"{key}.url" for key in kept)}  # a secret file that is gone is not an edit
         edits = tuple(one for one in found.edits if one not in lost)
-        return replace(found, edits=edits, peer=self._me, revision=revision.number if revision else 0)
+        number, overridden = revision.number if revision else 0, await self._texts.overridden(given)
+        return replace(found, edits=edits, overridden=overridden, peer=self._me, revision=number)
 
-    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
-        """Ask every peer whether it could run the change. A whole `file` has a name, which may be "".
+    async def plan(self, change: ChangeBody, by: str = "", file: FileOrigin | None = None) -> Plan:
+        """Ask every peer whether it could run the change. Without a `file`, a text edits the one in force.
 
         A plan changes nothing. Its warnings begin with what would be lost.
         """
@@ -183,18 +186,16 @@ class ConfigEditor:
         lines = _change_lines(changed, answers)
         runs_files = in_force(revisions) is None
 
-        is_file = file is not None
-        history = revisions if is_file and changed else ()
-        overwritten, unmarked = await overwrites(
-            history, by, old, new, file=file or "", pulled=pulled, read=self._texts.text, parse=self._parse
-        )
-        dropped = await self._dropped(change, old, new, is_file=is_file)
+        overwritten, unmarked = await self._overwrites(by, old, new, file)
+        dropped = await self._dropped(change, old, new, file)
+        refusal = refusal or _overwrite_refusal(overwritten, dropped, file)
         overwritten = _with_dropped(overwritten, dropped)
+        kept_synced = await self._kept_synced(change, old, file)
 
-        warnings = [*unmarked, *_dropped_warnings(dropped, is_file=is_file)]
+        warnings = [*unmarked, *_dropped_warnings(dropped)]
         warnings += _undone_shares(revisions, change, changed)
         only_rereads_secrets = lines and not changed
-        if file and runs_files and only_rereads_secrets:
+        if file and file.name and runs_files and only_rereads_secrets:
             warnings.append(_BEGINS_TO_OVERRIDE)
         warnings += _secret_warnings(settings, answers, kept)
         warnings += _effects(answers, is_return=change.text is None)
@@ -205,12 +206,16 @@ class ConfigEditor:
 
         is_needed = any((change.release, lines, runs_files, _is_needed_by_a_peer(answers, old, new)))
         if not is_needed:
-            is_needed = not await to_thread(is_same, old, new, self._parse, with_comments=pulled != base)
+            is_pulled = file is not None and file.pulled == base
+            is_needed = not await to_thread(is_same, old, new, self._parse, with_comments=not is_pulled)
+        if file and not is_needed and base not in (file.pulled, file.applied):  # the command remembers those
+            is_needed = await self._has_new_edits(file, by, old, kept_synced)
         plan = Plan(
             base=base,
             changes=lines,
             overwrites=overwritten,
             may_overwrite=bool(overwritten or unmarked),
+            kept_synced=len(kept_synced),
             warnings=tuple(warnings),
             refusal=refusal,
             summary=summary,
@@ -219,7 +224,7 @@ class ConfigEditor:
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
     async def propose(
-        self, change: ChangeBody, by: str, *, file: str | None = None, shares: tuple[Share, ...] = ()
+        self, change: ChangeBody, by: str, *, file: FileOrigin | None = None, shares: tuple[Share, ...] = ()
     ) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
         # Check before any await: the caller was authorized under the current revision, not a later one.
@@ -229,6 +234,10 @@ class ConfigEditor:
         given, _ = await self._new_text(change, old, file)
         new = await to_thread(_as_stored, given)
         settings, snap = await self._load(None if change.release else new), self._latest()
+        if file and not file.may_overwrite:
+            overwritten, _ = await self._overwrites(by, old, new, file)
+            if refusal := _overwrite_refusal(overwritten, await self._dropped(change, old, new, file), file):
+                raise ConfigError(refusal)
         local = new if change.release else None
         if in_force(snap.state.revisions) is None:
             local = await to_thread(_as_stored, old)
@@ -239,7 +248,7 @@ class ConfigEditor:
             summary=_summary(change, await to_thread(self._changes, old, new))
             or (_REREAD if settings.secret_files() else _UNCHANGED),
             local=local,
-            file=file,
+            file=file.name if file else None,
             shares=shares,
             handovers=await to_thread(_handovers, snap, settings),
         )
@@ -343,9 +352,49 @@ class ConfigEditor:
             await to_thread(self._unmask, text, await self._current()), name
         )
 
-    async def _dropped(self, change: ChangeBody, old: str, new: str, *, is_file: bool) -> dict[str, str]:
+    async def _overwrites(
+        self, by: str, old: str, new: str, file: FileOrigin | None
+    ) -> tuple[tuple[Overwrite, ...], tuple[str, ...]]:
+        if file is None:
+            return (), ()
+        revisions, read = self._state().revisions, self._texts.text
+        return await overwrites(
+            revisions,
+            by,
+            old,
+            new,
+            file=file.name,
+            pulled=file.pulled,
+            applied=file.applied,
+            read=read,
+            parse=self._parse,
+        )
+
+    async def _kept_synced(self, change: ChangeBody, old: str, file: FileOrigin | None) -> dict[str, str]:
+        if file is None or change.text is None or not change.keep_synced:
+            return {}
+        return await to_thread(sync.dropped, old, normalized(change.text), self._parse)
+
+    async def _has_new_edits(
+        self, file: FileOrigin, by: str, text: str, kept_synced: Collection[str]
+    ) -> bool:
+        """Whether a file that equals the `text` in force has taken over edits since it was last applied.
+
+        A revision records that, so that the file may change them later.
+        """
+        with suppress(MissingTextError):
+            if last := last_from_file(self._state().revisions, file.name, by):
+                before = await self._texts.text(last)
+                since = await to_thread(changes, before, text, self._parse)
+                pruned = await to_thread(sync.dropped, before, text, self._parse)
+                return any(one.path not in kept_synced and one.path not in pruned for one in since)
+        return True
+
+    async def _dropped(
+        self, change: ChangeBody, old: str, new: str, file: FileOrigin | None
+    ) -> dict[str, str]:
         """The synced services that a change removes unseen. Whoever edits the text in force has seen them."""
-        if change.text is not None and not is_file:
+        if change.text is not None and file is None:
             return {}
         return await to_thread(sync.dropped, old, new, self._parse)
 
@@ -407,13 +456,15 @@ class ConfigEditor:
                 return await self._texts.text(revision)
         return await self._texts.running_text()
 
-    async def _new_text(self, change: ChangeBody, old: str, file: str | None) -> tuple[str, list[str]]:
+    async def _new_text(self, change: ChangeBody, old: str, file: FileOrigin | None) -> tuple[str, list[str]]:
         """The text that the change would put in force, and the keys that keep a pulled secret of `old`."""
         if change.text is not None:
             text = await to_thread(self._unmask, normalized(change.text), old)
-            if change.keep_synced:
+            if file and change.keep_synced:
                 text = await to_thread(self._with_synced, text, old)
-            return await to_thread(with_running_secrets, text, old, self._parse) if file else (text, [])
+            if file and file.name:
+                return await to_thread(with_running_secrets, text, old, self._parse)
+            return text, []
         if change.release:
             return await self._texts.text(None), []
         if revision := by_number(self._state().revisions, change.rollback or 0):
@@ -457,11 +508,24 @@ def _with_dropped(overwritten: Sequence[Overwrite], dropped: Mapping[str, str]) 
     return tuple(marks.values())
 
 
-def _dropped_warnings(dropped: Mapping[str, str], *, is_file: bool) -> Iterator[str]:
+def _dropped_warnings(dropped: Mapping[str, str]) -> Iterator[str]:
     if dropped:
         sources = listed(sorted(set(dropped.values())), _WARNINGS_MAX)
-        warning = f"this drops {plural(len(dropped), 'service')} synced from {sources}"
-        yield f"{warning}. To prevent that, use `apply --keep-synced`" if is_file else warning
+        yield f"this drops {plural(len(dropped), 'service')} synced from {sources}"
+
+
+def _overwrite_refusal(
+    overwritten: Sequence[Overwrite], dropped: Collection[str], file: FileOrigin | None
+) -> str:
+    """Why the file must not be applied, or "". Synced services are `dropped` only on request."""
+    lost = [f"{one.path} {one.text}" for one in overwritten if one.path not in dropped]
+    if not lost or file is None or file.may_overwrite:
+        return ""
+    return (
+        f"the file lacks changes that were made meanwhile: {listed(lost, _OVERWRITES_MAX)}. "
+        "To keep them, run `watchtower config pull --discard-edits` and repeat your edits. "
+        "To undo them, use `watchtower apply --overwrite`, or `?overwrite=true` in the API"
+    )
 
 
 def _lacks_by_peer(answers: dict[str, DryRun | None]) -> dict[str, str | None]:

@@ -70,6 +70,9 @@ class Checks(Protocol):
     async def rules(self, current: Current, text: str | None) -> AccessRules:
         """The access rules of a revision that this peer cannot run."""
 
+    async def without_removed_tokens(self) -> Settings | None:
+        """The running settings without the tokens that have left the local file; None if none has."""
+
     async def accept(self, text: str | None) -> Settings:
         """Check a proposed text and store it."""
 
@@ -149,20 +152,30 @@ class RevisionFollower:
     def load(self, file: HostFile) -> Settings:
         """The settings for a reload. Blocks."""
         settings = sharing_services(self._settings(), file.reload(self.text, self._settings()))
-        return under_rules(settings, self._rules) if self._rules else settings
+        return file.without_ended_tokens(under_rules(settings, self._rules)) if self._rules else settings
 
     async def reload(self, reload_peer: Callable[[], Awaitable[str]]) -> str:
-        """Run a reload, which calls `load`, between two switches. Returns its refusal or ""."""
+        """Run a reload, which calls `load`, between two switches. Returns its refusal or "".
+
+        Removed tokens end first, so that no error can keep them valid.
+        """
         async with self._switching:
             self._accepted = None
+            if settings := await self._checks.without_removed_tokens():
+                with suppress(ConfigError):  # the reload then fails in the same way
+                    self._use(settings)
             await self._follow()
             refusal = await reload_peer()
-            await self._record()
-        if self.text is not None:
-            log.info(
-                "revision %d is in force: only this host's own keys are read from the local file",
-                self.running.number,
-            )
+            unwritable = await self._record()
+            if refusal or self.text is None:
+                return refusal
+            refusal = unwritable or self.running.overridden_text
+            refusal += ". The removed tokens have ended on this peer" if refusal and settings else ""
+            self.running = replace(self.running, reload_error=refusal)
+        if refusal:
+            log.error("reload failed, only this host's own keys and secret files were read: %s", refusal)
+        else:
+            log.info("revision %d stays in force", self.running.number)
         return refusal
 
     async def run(self) -> None:
@@ -207,7 +220,9 @@ class RevisionFollower:
             await self._follow_rules(wanted.latest, text)
             return not isinstance(error, MissingTextError)
         self._current, self.text, self._rules, self._record_boot = wanted, text, None, 0.0
-        self.running = RunningRevision(number=number if revision else 0)
+        self.running = RunningRevision(
+            number=number if revision else 0, reload_error=self.running.reload_error
+        )
         log.info("this peer runs %s", f"revision {number}" if revision else "its local file")
         return True
 
@@ -255,10 +270,13 @@ class RevisionFollower:
         outcome = await self._cluster.submit(AnswerRevision(number=revision.number, answer=answer))
         return outcome is not None and outcome.ok
 
-    async def _record(self) -> None:
-        """Store what runs, also into a data folder that was deleted, and report overridden edits."""
+    async def _record(self) -> str:
+        """Store what runs, also into a data folder that was deleted, and report overridden edits.
+
+        Returns why that has failed, or "".
+        """
         if not self.has_ledger or not (self._current.latest[0] or self._had_revision):
-            return
+            return ""
         current = self._current
         if not self.running.trouble:
             current = replace(current, token_hashes=grant_hashes(self._settings().http))
@@ -268,11 +286,15 @@ class RevisionFollower:
             log.warning(
                 "a restart without a majority would not find revision %d: %s", self._current.number, error
             )
-            return
+            return str(error)
         self._record_boot = self._clock.now().boot + RECORD_EVERY_S
-        before, self.running = self.running, replace(self.running, overridden=overridden)
+        before = self.running
+        self.running = replace(
+            before, overridden=overridden, reload_error=before.reload_error if overridden else ""
+        )
         if overridden and self.running != before:
             log.warning("%s", self.running.warning)
+        return ""
 
     async def _prune(self) -> None:
         if self._cluster.session:

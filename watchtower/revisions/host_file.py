@@ -20,14 +20,15 @@ from msgspec.structs import replace
 
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import Current, TextStore
-from watchtower.config.access import load_rules
+from watchtower.config.access import load_rules, read_tokens, token_names
 from watchtower.config.loader import Loader, Parser
-from watchtower.config.sources import Source
-from watchtower.core.formatting import clean
+from watchtower.config.sources import FILE_BYTES_MAX, Source
+from watchtower.core.formatting import clean, listed
 from watchtower.core.keys import Fault, InvalidValue
 from watchtower.core.records.revisions import LACKS_MAX
 from watchtower.core.rules.access import AccessRules, recalled, under_rules
-from watchtower.core.settings import HistorySettings, Settings
+from watchtower.core.rules.file_tokens import FileTokens
+from watchtower.core.settings import HistorySettings, Settings, Token
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.notify import channels
 from watchtower.probes.permissions import check_permissions
@@ -37,6 +38,7 @@ log = logging.getLogger("watchtower.host_file")
 
 _LOADED_KEPT: Final = 3
 """Keep three versions, because after a refused reload an older one still runs."""
+_NAMES_MAX: Final = 10
 _NO_SERVICES: Final = "services: {}\n"
 
 Stored = tuple[Current, Callable[[str], bytes | None]]
@@ -91,6 +93,8 @@ class HostFile:
         self._loading = threading.Lock()
         self._loaded: dict[str, tuple[Source, ...]] = {}
         self._flattened = lru_cache(maxsize=1)(self._flatten)
+        self._changing_tokens = threading.Lock()
+        self.tokens = FileTokens()
 
     def validate(
         self, text: str | None, *, is_in_force: bool = False, running: Settings | None = None
@@ -105,6 +109,7 @@ class HostFile:
         errors = running.errors if running and text is not None else ()
         try:
             with self._loading:
+                self._loader.ended_tokens = self.tokens.ended_names
                 loaded, files = self._loader.load(
                     text, is_in_force=is_in_force, running=kept, running_errors=errors
                 )
@@ -129,8 +134,10 @@ class HostFile:
     def load(
         self, text: str | None, *, is_in_force: bool = False, running: Settings | None = None
     ) -> Settings:
-        """Like `validate`, with the data folder of this peer."""
+        """Like `validate`, with the data folder of this peer, and without its ended tokens."""
+        self.note_added_tokens()
         loaded = located(self.validate(text, is_in_force=is_in_force, running=running), self.path)
+        loaded = self.without_ended_tokens(loaded)
         if self._listen:
             host, port = self._listen
             loaded = replace(loaded, http=replace(loaded.http, listen_host=host, listen_port=port))
@@ -143,6 +150,44 @@ class HostFile:
         if not all(value.removeprefix("\ufeff").strip() for value in new.secret_files().values()):
             new = self.load(text, is_in_force=True, running=running)
         return new if text is not None or set(new.errors) <= set(running.errors) else self.load(None)
+
+    def note_added_tokens(self) -> None:
+        """Remember the tokens that the file has now, so that their removal is noticed. Never raises."""
+        with self._changing_tokens:
+            self.tokens = self.tokens.with_added(self._tokens_in(self._main_text()) or ())
+
+    def end_removed_tokens(self) -> None:
+        """End the tokens that have left the file, even if it has errors. Never raises."""
+        with self._changing_tokens:
+            if (tokens := self._tokens_in(text := self._main_text())) is not None:
+                unreadable = token_names(text) - {one.name for one in tokens}
+                self.tokens = self.tokens.after_reload(tokens, unreadable)
+
+    def without_ended_tokens(self, settings: Settings) -> Settings:
+        """`settings` with what the file has left of their tokens. Does not block."""
+        tokens = self.tokens.limited(settings.http.tokens)
+        if tokens == settings.http.tokens:
+            return settings
+        names = listed([one.name for one in settings.http.tokens if one not in tokens], _NAMES_MAX)
+        caution = f"tokens that are ended or restricted on this peer, as in {self.path}: {names}"
+        cautions = (*settings.cautions, caution)
+        return replace(settings, http=replace(settings.http, tokens=tokens), cautions=cautions)
+
+    def _main_text(self) -> str:
+        with suppress(OSError), self.path.open("rb") as file:  # loading it reports that
+            return file.read(FILE_BYTES_MAX).decode(errors="replace")
+        return ""
+
+    def _tokens_in(self, text: str) -> tuple[Token, ...] | None:
+        return read_tokens(text, self.path.parent, self._environ)
+
+    def _recall_tokens(self, current: Current, read: Callable[[str], bytes | None]) -> None:
+        """The file may have been edited while the peer was stopped."""
+        self.tokens = current.file_tokens
+        # An earlier release has stored only a copy of the file.
+        if self.tokens == FileTokens() and current.local_hash and (copy := read(current.local_hash)):
+            self.tokens = self.tokens.with_added(self._tokens_in(copy.decode()) or ())
+        self.end_removed_tokens()
 
     def local_keys(self) -> Settings:
         """Settings in which only the keys that a revision cannot change are those of the file."""
@@ -169,7 +214,8 @@ class HostFile:
         """The access rules of the latest revision in `current`. `text` is None if that is not at hand."""
         with suppress(ConfigError):
             if text is not None or not current.latest[1]:
-                return load_rules(self.path, self._environ, text)
+                rules = load_rules(self.path, self._environ, text)
+                return replace(rules, tokens=self.tokens.limited(rules.tokens))
         return recalled(instead.http, () if current.newer else current.token_hashes or ())
 
     def start(self, stored: Callable[[Settings], Stored] = _in_data_folder) -> Start:
@@ -194,6 +240,7 @@ class HostFile:
         return self._start(local, *stored(local))
 
     def _start(self, local: Settings, current: Current, read: Callable[[str], bytes | None]) -> Start:
+        self._recall_tokens(current, read)
         start, why = Start(settings=local, current=current), ""
         if current.text_hash and (raw := read(current.text_hash)) is not None:
             try:

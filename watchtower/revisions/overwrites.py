@@ -1,31 +1,47 @@
-"""Finds the changes of a plan that would undo what somebody else has done meanwhile.
+"""Finds the changes of a file that would undo an *edit*: a revision that did not come from that file.
 
-A file does not say which revision it started from. It is assumed to have what it had when its author last
-applied it, and nothing since: even their own edits in the browser or in a copy never reached it.
+Invariant: a file may change whatever came from a file of its name, since its version control settles that.
+It may change an edit only if it is known to have had that edit.
+
+A file does not say which revision it started from. So the history is read backwards, up to a revision that
+the file must stem from: the last one that its author applied from it, or one that it has a change of.
+
+    1  ann applies watchtower.yaml      2  the browser adds shop      3  bob pulls, adds blog, and applies
+
+Ann's file without shop and blog undoes revision 2. With blog it stems from 3, so she has removed shop.
 """
 
 from __future__ import annotations
 
 import json
 from asyncio import to_thread
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from itertools import takewhile
 from typing import Any, Final
 
 from watchtower import installed
 from watchtower.config.document import Parse, as_content, parse
 from watchtower.config.masking import parsed
+from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.sources import is_local
 from watchtower.core.formatting import listed
 from watchtower.core.keys import KeyPath, path_text
-from watchtower.core.records.revisions import Revision, Revisions, RevisionStage, predecessor
-from watchtower.core.revisions.editing import SERVICES, Overwrite
+from watchtower.core.records.revisions import (
+    APPLIED_KEPT,
+    Revision,
+    Revisions,
+    predecessor,
+    since_local_files,
+)
+from watchtower.core.revisions.editing import CHANNELS, SERVICES, Overwrite
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import NAMED, is_same_value, long_form, value_at
+from watchtower.revisions.synced_entry import source_of
 
 COMPARED_CHARACTERS_MAX: Final = 4_000_000
 """Parsing this much takes seconds. Older revisions are compared in one step, and named together."""
 _AUTHORS_MAX: Final = 3
+_PROMETHEUS: Final = "prometheus"
 
 _Planned = dict[KeyPath, tuple[Any, Any]]
 """The current and the new value of each key that a plan changes."""
@@ -39,48 +55,141 @@ async def overwrites(
     *,
     file: str,
     pulled: int = 0,
+    applied: int = 0,
     read: Callable[[Revision], Awaitable[str]],
     parse: Parse = parse,
 ) -> tuple[tuple[Overwrite, ...], tuple[str, ...]]:
     """What `new` from the author `by` overwrites in `old`, and a warning if the history cannot tell all.
 
     Up to the revision that was `pulled`, only undoing counts: an older copy may have replaced the file since.
+    The file has had all up to the revision that it was `applied` as, even if that changed nothing.
     """
-    unseen = _unseen(revisions, by, file)
-    planned = await to_thread(_planned, old, new, parse) if unseen else {}
-    found: list[Overwrite] = []
+    recent = since_local_files(revisions)
+    own = _from_file(recent, file, by)
+    newer = [one for one in recent if one.number > applied]
+    unseen = list(takewhile(lambda one: one.number not in own or one.by != by, newer))
+    while unseen and unseen[-1].number in own:
+        unseen.pop()
+    if not unseen:
+        return (), ()
+    comparison = await to_thread(_Comparison, old, new, pulled, parse)
     step: list[Revision] = []
     for count, revision in enumerate(unseen, 1):
-        if not planned:
+        if not comparison.planned:
             break
         step.append(revision)
-        replaced = _replaced(revisions, revision)
-        can_skip = (
-            count < len(unseen) and _replaced(revisions, unseen[count]) and unseen[count].number != pulled
+        replaced, is_own = _replaced(revisions, revision), revision.number in own
+        older = unseen[count] if count < len(unseen) else None
+        can_join = (
+            older
+            and _replaced(revisions, older)
+            and older.number != pulled
+            and (older.number in own) == is_own
         )
-        if replaced is None or (can_skip and count * len(old) > COMPARED_CHARACTERS_MAX):
+        if replaced is None or (can_join and count * len(old) > COMPARED_CHARACTERS_MAX):
             continue
         try:
-            found += await to_thread(_overwritten, planned, await read(replaced), step, pulled, parse)
+            text = await read(replaced)
         except ConfigError:  # the text is lost, but an older one may not be
             continue
-        step, marked = [], {one.path for one in found}
-        planned = {path: values for path, values in planned.items() if _entry(path) not in marked}
-    if not step or step[0].number <= pulled:
-        return tuple(found), ()
-    warning = f"the history is too short to tell whether this undoes revision {step[0].number} or earlier"
-    return tuple(found), (warning,)
+        is_after_gap = len(recent) > APPLIED_KEPT and revision is recent[-2]
+        await to_thread(comparison.go_back, text, step, own, is_after_gap=is_after_gap)
+        step = []
+    unknown = [one for one in step if one.number not in own and one.number > pulled]
+    if not (unknown and comparison.planned):
+        return tuple(comparison.found), ()
+    warning = f"the history is too short to tell whether this undoes revision {unknown[0].number} or earlier"
+    return (*comparison.found, *_suspected(comparison.planned, unknown)), (warning,)
 
 
-def _unseen(revisions: Revisions, by: str, file: str) -> list[Revision]:
-    """The revisions since `by` last applied this file, or since the local files; newest first."""
-    applied = (one for one in reversed(revisions or ()) if one.stage is RevisionStage.APPLIED)
-    recent = list(takewhile(lambda one: not one.is_release, applied))
-    own = [one for one in recent if one.is_from_file and one.by == by]
-    same = [one for one in own if one.may_be_from(file)]
+def last_from_file(revisions: Revisions, file: str, by: str) -> Revision | None:
+    """The last text that came from this file, or else the local file that the revisions have replaced."""
+    recent = since_local_files(revisions)
+    own = _from_file(recent, file, by)
+    return next((one for one in recent if one.number in own), recent[-1].local_file if recent else None)
+
+
+def _from_file(recent: Sequence[Revision], file: str, by: str) -> set[int]:
+    """The numbers of the revisions that came from this file."""
+    files = [one for one in recent if one.is_from_file]
+    same = [one for one in files if one.has_file_name(file) or (one.has_file_name("") and one.by == by)]
     # A new name is taken for a renamed or temporary file, unless the peers were installed with that name.
-    known = same if same or file == installed.CONFIG.name else own
-    return recent[: recent.index(known[0])] if known else recent
+    return {one.number for one in (same if same or file == installed.CONFIG.name else files)}
+
+
+class _Comparison:
+    """Goes back through the history. `planned` has the changes that may still turn out to undo an edit."""
+
+    def __init__(self, old: str, new: str, pulled: int, parse: Parse) -> None:
+        self._pulled = pulled
+        self._parse = parse
+        self._new = long_content(new, parse)
+        self._after = long_content(old, parse)
+        self.planned: _Planned = dict(differences((), self._after, self._new))
+        self.found: list[Overwrite] = []
+
+    def go_back(
+        self, text: str, step: Sequence[Revision], own: Collection[int], *, is_after_gap: bool
+    ) -> None:
+        """Consider the revisions of `step`, which have replaced `text`."""
+        before, after = long_content(text, self._parse), self._after
+        self._after = before
+        is_own, is_pulled = all(one.number in own for one in step), step[0].number <= self._pulled
+        if is_own:
+            self._forget_changed(before)
+        else:
+            verbs = _verbs(self.planned, before, is_pulled=is_pulled)
+            self.found += _marks(verbs, step, is_after_gap=is_after_gap)
+            self.planned = {path: one for path, one in self.planned.items() if _entry(path) not in verbs}
+        if (is_own or is_pulled) and self._has_change(before, after):
+            self.planned = {}
+
+    def _forget_changed(self, before: dict[str, Any]) -> None:
+        """A value that the file has set is no edit any more. But an edit may have added the entry."""
+        for path, (current, new) in list(self.planned.items()):
+            was = value_at(before, path)
+            if is_same_value(path, was, current):
+                continue
+            if isinstance(was, dict) and isinstance(current, dict):
+                self.planned[path] = was, new
+            else:
+                del self.planned[path]
+
+    def _has_change(self, before: dict[str, Any], after: dict[str, Any]) -> bool:
+        """A removal proves nothing, and neither does a synced service, which is added to every file."""
+        return any(
+            now is not None
+            and is_same_value(path, now, value_at(self._new, path))
+            and not source_of(value_at(after, path[:2]))
+            for path, (_, now) in differences((), before, after)
+        )
+
+
+def unapplied(before: str, after: str, text: str, parse: Parse = parse) -> tuple[str, ...]:
+    """The entries that were edited from `before` to `after`, in a way that `text` lacks."""
+    was, now, running = (long_content(one, parse) for one in (before, after, text))
+    lacking = [
+        _entry(path)
+        for path, (old, new) in differences((), was, now)
+        if _lacks(value_at(running, path), path, old, new)
+    ]
+    firsts = [next(iter(one.get(CHANNELS) or ()), "") for one in (was, now, running)]
+    if firsts[1] not in (firsts[0], firsts[2]):  # it is the default channel
+        lacking.append(CHANNELS)
+    if (_PROMETHEUS in was) == (_PROMETHEUS in running) != (_PROMETHEUS in now):  # even an empty one counts
+        lacking.append(_PROMETHEUS)
+    return tuple(dict.fromkeys(lacking))
+
+
+def _lacks(running: Any, path: KeyPath, old: Any, new: Any) -> bool:
+    """Whether `running` lacks the edit from `old` to `new`. It may have further keys and items."""
+    if is_same_value(path, running, new):
+        return False
+    if isinstance(new, dict) and isinstance(running, dict):
+        return any(_lacks(running.get(key), (*path, key), None, one) for key, one in new.items())
+    if isinstance(new, list) and isinstance(running, list) and _items(old) != _items(new):
+        return _is_lost(old or [], new, running)
+    return True
 
 
 def _replaced(revisions: Revisions, revision: Revision) -> Revision | None:
@@ -96,10 +205,6 @@ def long_content(text: str, parse: Parse = parse) -> dict[str, Any]:
         for section in NAMED
         if isinstance(content.get(section) or {}, dict)
     }
-
-
-def _planned(old: str, new: str, parse: Parse) -> _Planned:
-    return dict(differences((), long_content(old, parse), long_content(new, parse)))
 
 
 def differences(path: KeyPath, was: Any, now: Any) -> Iterator[tuple[KeyPath, tuple[Any, Any]]]:
@@ -118,19 +223,39 @@ def _entry(path: KeyPath) -> str:
     return path_text(path[: 2 if path[0] in NAMED else 1])
 
 
-def _overwritten(
-    planned: _Planned, text: str, step: Sequence[Revision], pulled: int, parse: Parse
-) -> list[Overwrite]:
-    """The entries in which the plan loses something that the revisions of `step` changed in `text`."""
-    content = long_content(text, parse)
+def _verbs(planned: _Planned, before: dict[str, Any], *, is_pulled: bool) -> dict[str, str]:
+    """The entries in which the plan loses something that has changed since `before`, and how."""
     verbs: dict[str, str] = {}
     for path, (current, new) in planned.items():
-        before = value_at(content, path)
-        if is_same_value(path, before, new):
+        was = value_at(before, path)
+        if is_same_value(path, was, new):
             verbs[_entry(path)] = "undoes"
-        elif step[0].number > pulled and _is_lost(before, current, new):
+        elif not is_pulled and _is_lost(was, current, new):
             verbs.setdefault(_entry(path), "overwrites")
+    return verbs
+
+
+def _suspected(planned: _Planned, edits: Sequence[Revision]) -> list[Overwrite]:
+    """Without the earlier text, any removal may undo an edit, and so may a change of an entry that one names.
+
+    To fill in a secret that a restore has lost undoes nothing.
+    """
+    summaries = " ".join(f"{one.summary} " for one in edits)
+    verbs = {
+        _entry(path): "may undo"
+        for path, (current, new) in planned.items()
+        if new is None or (f" {_entry(path)} " in summaries and not PLACEHOLDER.search(str(current)))
+    }
+    return _marks(verbs, edits[:1], is_after_gap=True)
+
+
+def _marks(verbs: dict[str, str], step: Sequence[Revision], *, is_after_gap: bool) -> list[Overwrite]:
     numbers = tuple(one.number for one in reversed(step))
+    if is_after_gap:
+        return [
+            Overwrite(path, numbers, f"{verb} revision {numbers[-1]} or an earlier one")
+            for path, verb in verbs.items()
+        ]
     which = f"one of revisions {numbers[0]} to {numbers[-1]}" if step[1:] else f"revision {numbers[0]}"
     authors: dict[str, list[str]] = {}
     for one in step:
@@ -146,10 +271,14 @@ def _overwritten(
 
 def _is_lost(before: Any, current: Any, new: Any) -> bool:
     """Whether `new` lacks a part of the change from `before` to `current`."""
+    if new is None and isinstance(before, dict) and isinstance(current, dict):
+        # A service is often paused before it is removed, and stays unmonitored.
+        return current not in (before, before | {"enabled": "false"})
     if None in (current, new) or list not in (type(current), type(new)):
         return bool(before != current)
-    was, now, then = (
-        {json.dumps(item, sort_keys=True) for item in (one if isinstance(one, list) else [one])}
-        for one in (before, current, new)
-    )
+    was, now, then = map(_items, (before, current, new))
     return bool((now - was) - then or (was - now) & then)
+
+
+def _items(value: Any) -> set[str]:
+    return {json.dumps(item, sort_keys=True) for item in (value if isinstance(value, list) else [value])}

@@ -20,6 +20,7 @@ from watchtower.cluster.net.frames import CALL_BYTES_MAX
 from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.storage.disk import reason
 from watchtower.cluster.storage.revisions import Current, TextStore, hash_of_text
+from watchtower.config.document import Parse
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.core.records.revisions import (
     Revision,
@@ -32,6 +33,7 @@ from watchtower.core.settings import (
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import changes
 from watchtower.revisions.host_file import HostFile
+from watchtower.revisions.overwrites import unapplied
 from watchtower.revisions.secret_files import changed_pulled
 
 PART_BYTES: Final = CALL_BYTES_MAX
@@ -147,6 +149,8 @@ class RevisionTexts:
 
     def _record(self, current: Current, text: str | None) -> tuple[Current, tuple[str, ...]]:
         edits: tuple[str, ...] = ()
+        self._file.note_added_tokens()
+        current = replace(current, file_tokens=self._file.tokens)
         if not current.text_hash:
             current = replace(current, local_hash="")
         if text is not None:
@@ -158,7 +162,7 @@ class RevisionTexts:
                     loaded = self._file.text_as_loaded().encode()
                     current = replace(current, local_hash=self._store.keep(loaded))
                 local = self._file.text()
-                edits = self._overridden_edits(current, text, local)
+                edits = overridden_edits(self._store, current, text, local, self.parser.parse)
                 if edits and previous and not changes(previous.decode(), local, self.parser.parse):
                     edits = ()  # the file was pulled just before this revision
                 if not edits:
@@ -168,15 +172,12 @@ class RevisionTexts:
         self._store.set_current(current)
         return current, edits
 
-    def _overridden_edits(self, current: Current, text: str, local: str) -> tuple[str, ...]:
-        """The edits of the local file that are not in `text`. A file that is only outdated has none."""
-        before = self._store.read(current.local_hash)
-        if before is None or before == local.encode():
+    async def overridden(self, local: str) -> tuple[str, ...]:
+        """The edits for which a reload would fail, if the local file had this text."""
+        if (revision := in_force(self._cluster.state.revisions)) is None:
             return ()
-        edited = {change.path for change in changes(before.decode(), local, self.parser.parse)}
-        return tuple(
-            change.path for change in changes(text, local, self.parser.parse) if change.path in edited
-        )
+        text, current = await self.text(revision), await asyncio.to_thread(self._store.current)
+        return await asyncio.to_thread(overridden_edits, self._store, current, text, local, self.parser.parse)
 
     def _unwritable(self, error: OSError) -> ConfigError:
         return ConfigError(f"{self._store.path} cannot be written: {reason(error)}")
@@ -259,6 +260,16 @@ class RevisionTexts:
         if (text := await asyncio.to_thread(_verified, bytes(raw), text_hash)) is not None:
             self._exchanged = text_hash, text
         return text
+
+
+def overridden_edits(
+    store: TextStore, current: Current, text: str, local: str, parse: Parse
+) -> tuple[str, ...]:
+    """The edits of the `local` file that are not in `text`. A file that is only outdated has none."""
+    before = store.read(current.local_hash)
+    return (
+        () if before is None or before == local.encode() else unapplied(before.decode(), local, text, parse)
+    )
 
 
 def _verified(received: bytes, text_hash: str) -> bytes | None:

@@ -151,7 +151,7 @@ class Year:
     def _apply(self, content: Content) -> str:
         file = self.hosts.folder / "applied.yaml"
         file.write_text(self.hosts.text(content))
-        self._revise(content, "apply", str(file))
+        self._revise(content, "apply", str(file), "--overwrite")
         return f"revision {self._number}"
 
     def _revise(self, content: Content, *command: str) -> str:
@@ -239,7 +239,9 @@ class Year:
     def back_up(self) -> str:
         """Take a backup, which must contain the history of all peers."""
         file = self.hosts.folder / f"week-{self._week}.backup"
-        done = json.loads(self.hosts.must("cluster", "backup", str(file), "--json", peer=self._any_peer()))
+        result = self.hosts.verb("cluster", "backup", str(file), "--json", peer=self._any_peer())
+        done = json.loads(result.stdout)
+        assert result.returncode == bool(done["missing_secrets"]), result.stderr
         assert not done["history_gap"], done
         has_placeholder = self._number not in self._revisions
         self._backups.append(

@@ -8,7 +8,7 @@ import pytest
 from msgspec import UNSET
 
 from watchtower.core.records.revisions import Revision, RevisionStage, file_id_prefix
-from watchtower.revisions.overwrites import COMPARED_CHARACTERS_MAX, overwrites
+from watchtower.revisions.overwrites import COMPARED_CHARACTERS_MAX, overwrites, unapplied
 from watchtower.revisions.texts import MissingTextError
 
 
@@ -18,6 +18,7 @@ def _marks(
     new: str,
     *,
     file: str = "",
+    pulled: int = 0,
     dropped: int = 0,
     padding: int = 0,
 ) -> list[str]:
@@ -46,7 +47,9 @@ def _marks(
         for number, (by, services) in enumerate(history, 1)
     )
     found, warnings = asyncio.run(
-        overwrites(revisions[dropped:], "jane", text(history[-1][1]), text(new), file=file, read=read)
+        overwrites(
+            revisions[dropped:], "jane", text(history[-1][1]), text(new), file=file, pulled=pulled, read=read
+        )
     )
     return [*(f"{one.path} {one.text}" for one in found), *warnings]
 
@@ -60,6 +63,7 @@ def _marks(
         ("a: {password: x}", "a: {password: y}", "a: {password: x}", "undoes"),
         ("a: u", "a: v", "a: w", "overwrites"),
         ("a: u", "a: v", "", "overwrites"),
+        ("a: u", "a: {url: u, enabled: false}", "", ""),
         ("a: {needs: x}", "a: {needs: [x, y]}", "a: {needs: [x, z]}", "overwrites"),
         ("a: {needs: [x, y]}", "a: {needs: [x]}", "a: {needs: [x, y, z]}", "overwrites"),
         ("a: {needs: [x]}", "a: {needs: [x, y]}", "a: {needs: [z, y, x]}", ""),
@@ -73,7 +77,9 @@ def _marks(
     ],
 )
 def test_only_what_loses_the_other_change_is_marked(before: str, bobs: str, janes: str, verb: str) -> None:
-    assert _marks(before, [("bob", bobs)], janes) == [f"services.a {verb} revision 1 by bob"] * bool(verb)
+    assert _marks(before, [("bob edits", bobs)], janes) == [f"services.a {verb} revision 1 by bob"] * bool(
+        verb
+    )
 
 
 def test_only_an_own_file_shows_what_the_author_knows() -> None:
@@ -96,16 +102,69 @@ def test_a_file_lacks_what_went_into_a_copy(first: str, second: str, file: str, 
     assert _marks("z: u", history, "a: v", file=file) == ["services.b undoes revision 2 by bob"] * is_marked
 
 
+@pytest.mark.parametrize(
+    ("later", "new", "is_marked"),
+    [
+        ([], "a: u", True),
+        ([("jane", "a: u, shop: u")], "a: u", False),
+        ([("bob", "a: u, shop: u, blog: u")], "a: u", True),
+        ([("bob", "a: u, shop: u, blog: u")], "a: u, blog: u", False),
+        ([("bob", "a: u, shop: v")], "a: u", True),
+        ([("bob", "a: u, shop: v")], "a: u, shop: w", False),
+        ([("bob", "a: u")], "a: v", False),
+    ],
+)
+def test_an_edit_is_protected_until_the_file_has_had_it(
+    later: list[tuple[str, str]], new: str, is_marked: bool
+) -> None:
+    history = [("jane", "a: u"), ("cy edits", "a: u, shop: u"), *later]
+    assert _marks("z: u", history, new) == ["services.shop undoes revision 2 by cy"] * is_marked
+
+
+def test_people_who_share_a_file_may_change_what_the_others_wrote() -> None:
+    assert _marks("z: u", [("jane", "a: u"), ("bob", "a: v, b: u")], "a: w") == []
+
+
+@pytest.mark.parametrize(
+    ("new", "marks"),
+    [("a: v, b: u", []), ("b: u", []), ("a: u", ["services.b undoes revision 2 by cy"])],
+)
+def test_a_pull_counts_only_if_the_file_still_shows_it(new: str, marks: list[str]) -> None:
+    assert _marks("", [("cy edits", "a: u"), ("cy edits", "a: u, b: u")], new, pulled=2) == marks
+
+
 def test_a_history_with_gaps_says_what_it_cannot_tell() -> None:
     history = [("ann", "a: u"), ("bob", "a: u, b: u"), ("cy", "lost"), ("di", "a: u, b: u, c: u")]
-    mark, warning = _marks("z: u", history, "", dropped=1)
-    assert mark == "services.c undoes one of revisions 3 to 4 by di, cy"
+    *marks, warning = _marks("z: u", [(f"{by} edits", text) for by, text in history], "a: v", dropped=1)
+    assert marks == [
+        "services.c undoes one of revisions 3 to 4 by di, cy",
+        "services.b may undo revision 2 or an earlier one",
+    ]
     assert "whether this undoes revision 2 or earlier" in warning
 
 
 def test_of_large_texts_only_the_newest_and_the_oldest_are_read() -> None:
-    history = [("ci", ", ".join(f"{name}: u" for name in "abcde"[:count])) for count in range(1, 6)]
+    history = [("ci edits", ", ".join(f"{name}: u" for name in "abcde"[:count])) for count in range(1, 6)]
     assert _marks("z: u", history, "a: u, b: u, d: u", dropped=1, padding=COMPARED_CHARACTERS_MAX // 2) == [
         "services.e undoes revision 5 by ci",
         "services.c undoes one of revisions 3 to 4 by ci",
     ]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "running", "is_lacking"),
+    [
+        ("a: u", "a: u, b: u", "a: u", True),
+        ("a: u, b: u", "b: u", "a: u, b: u", True),
+        ("a: u", "a: v", "a: w", True),
+        ("a: u", "a: {url: u}", "b: u", False),
+        ("a: u", "a: v", "a: {url: v, enabled: false}", False),
+        ("a: u", "a: u, b: u", "b: {url: u, title: t}", False),
+        ("a: {needs: [x]}", "a: {needs: [x, y]}", "a: {needs: [x, y, z]}", False),
+        ("a: {needs: [x, y]}", "a: {needs: [x]}", "a: {needs: [x, y, z]}", True),
+    ],
+)
+def test_an_edit_of_the_local_file_counts_if_the_revision_lacks_it(
+    before: str, after: str, running: str, is_lacking: bool
+) -> None:
+    assert bool(unapplied(*(f"services: {{{one}}}" for one in (before, after, running)))) == is_lacking

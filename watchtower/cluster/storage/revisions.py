@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from watchtower.cluster.storage.disk import FolderDisk
+from watchtower.core.rules.file_tokens import FileTokens
 from watchtower.core.settings import Settings
 
 _log = logging.getLogger("watchtower.cluster.texts")
@@ -33,6 +34,7 @@ class Current(Struct, frozen=True, kw_only=True):
     `local_hash` names the text of the local file before the edits that the revision overrides.
     `token_hashes` are the hashes of what the revision grants over HTTP, or None until it has run here.
     `newer`: the number and text hash of a later revision that is in force, and that the peer could not run.
+    `file_tokens` keeps a token that was removed from the local file from working again after a restart.
     """
 
     number: int = 0
@@ -40,6 +42,7 @@ class Current(Struct, frozen=True, kw_only=True):
     local_hash: str = ""
     token_hashes: tuple[str, ...] | None = None
     newer: tuple[int, str] | None = None
+    file_tokens: FileTokens = FileTokens()
 
     @property
     def latest(self) -> tuple[int, str]:

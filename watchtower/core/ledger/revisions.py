@@ -11,6 +11,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import DONE, Applied, majority, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, Stage, State
 from watchtower.core.records.revisions import (
+    APPLIED_KEPT,
     LACKS_MAX,
     NOTIFIED_MAX,
     SHARE_TEXT_MAX,
@@ -23,13 +24,18 @@ from watchtower.core.records.revisions import (
     base_of,
     by_id,
     in_force,
+    last_file,
     pending,
     to_answer,
     with_newcomers,
 )
-from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE, SHARED_REVISIONS_SINCE
+from watchtower.core.versions import (
+    LAST_FILE_SINCE,
+    REVISION_DETAILS_SINCE,
+    REVISIONS_SINCE,
+    SHARED_REVISIONS_SINCE,
+)
 
-APPLIED_KEPT: Final = 50
 REFUSED_KEPT: Final = 10
 """Refused revisions have their own limit, so that they do not displace the targets of a rollback."""
 _ID_MAX: Final = 128
@@ -221,4 +227,6 @@ def _decided(state: State, revision: Revision, stage: RevisionStage, at_wall: fl
     history = _put(state, revision).revisions or ()
     kept = APPLIED_KEPT if stage is RevisionStage.APPLIED else REFUSED_KEPT
     dropped = [one.number for one in history if one.stage is stage][:-kept]
+    if state.gate >= LAST_FILE_SINCE and (file := last_file(history)):
+        dropped = [number for number in dropped if number != file.number]
     return replace(state, revisions=tuple(one for one in history if one.number not in dropped))

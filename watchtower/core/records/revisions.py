@@ -8,11 +8,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from enum import StrEnum
+from itertools import takewhile
 from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+APPLIED_KEPT: Final = 50
 SUMMARY_MAX: Final = 500
 LACKS_MAX: Final = 500
 NOTIFIED_MAX: Final = 100
@@ -97,9 +99,9 @@ class Revision(Struct, frozen=True, kw_only=True):
         """True if its author has the text in a file, unlike after an edit on the peers or a rollback."""
         return self.id.startswith(FILE_ID_PREFIX)
 
-    def may_be_from(self, file: str) -> bool:
-        """Whether its file had this name, or one of the two names is unknown."""
-        return "/" not in self.id or self.id.startswith(file_id_prefix(file))
+    def has_file_name(self, file: str) -> bool:
+        """Whether its file had this name. Texts that were sent without a name count as one file."""
+        return self.id.startswith(file_id_prefix(file)) and bool(file) == ("/" in self.id)
 
     @property
     def subject(self) -> str:
@@ -123,6 +125,17 @@ def in_force(revisions: Revisions) -> Revision | None:
     """The revision that the peers should run; None if they should run their local files."""
     last = _last_applied(revisions)
     return None if last is None or last.is_release else last
+
+
+def since_local_files(revisions: Revisions) -> list[Revision]:
+    """The revisions that were applied since the peers last ran their local files, newest first."""
+    applied = (one for one in reversed(revisions or ()) if one.stage is RevisionStage.APPLIED)
+    return list(takewhile(lambda one: not one.is_release, applied))
+
+
+def last_file(revisions: Revisions) -> Revision | None:
+    """The last revision that came from a file or replaced the local ones."""
+    return next((one for one in since_local_files(revisions) if one.is_from_file or one.local_hash), None)
 
 
 def is_behind(revisions: Revisions, running: int | UnsetType) -> bool:

@@ -25,8 +25,8 @@ KEPT: Final = "__secret_kept__"
 class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A change: a whole file, the number of an earlier revision, or the return to the local files.
 
-    With `base`, the change is refused if another one was applied since. With `keep_synced`, the synced
-    services that `text` lacks are added to it.
+    With `base`, the change is refused if another one was applied since. The synced services that `text`
+    lacks are added to it, unless `keep_synced` is false.
     """
 
     text: str | None = None
@@ -34,7 +34,16 @@ class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     release: bool = False
     base: Annotated[int, Meta(ge=0)] | None = None
     author: Annotated[str, Meta(max_length=200)] = ""
-    keep_synced: bool = False
+    keep_synced: bool = True
+
+
+class FileOrigin(Struct, frozen=True, kw_only=True):
+    """The file that a text is from, and the revisions that it was last `pulled` from and `applied` as."""
+
+    name: str = ""
+    pulled: int = 0
+    applied: int = 0
+    may_overwrite: bool = False
 
 
 class TextProblem(Struct, frozen=True):
@@ -68,7 +77,7 @@ class Difference(Struct, frozen=True):
 
 
 class Overwrite(Struct, frozen=True):
-    """The change of a plan at `path` loses what one of `revisions` did since the author's last file.
+    """The change of a plan at `path` loses what one of `revisions` did, which the file has never had.
 
     With a `source`, it drops a service that is synced from there.
     """
@@ -84,12 +93,14 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     `rerouted`: whose alerts go elsewhere. `notified`: the channels that get a notice.
     `may_overwrite`: there are `overwrites`, or the history is too short to rule them out.
+    `kept_synced`: the number of synced services that stay although the file lacks them.
     """
 
     base: int
     changes: tuple[str, ...] = ()
     overwrites: tuple[Overwrite, ...] = ()
     may_overwrite: bool = False
+    kept_synced: int = 0
     on_call: tuple[OnCallChange, ...] = ()
     rerouted: tuple[str, ...] = ()
     notified: tuple[str, ...] = ()
@@ -105,7 +116,8 @@ class FileComparison(Struct, frozen=True, kw_only=True):
     """How a file differs from the masked `text` in force. Revision 0 is the local file of `peer`.
 
     `edits`: the keys at which the file is not merely out of date. `secrets`: pairs of a path in `text` and
-    the path at which the file has that value. `local_keys`: those of `peer`, masked.
+    the path at which the file has that value. `local_keys`: those of `peer`, masked. `overridden`: the
+    entries for which a reload of `peer` would fail, if this were its local file.
     """
 
     peer: str = ""
@@ -115,6 +127,7 @@ class FileComparison(Struct, frozen=True, kw_only=True):
     edits: tuple[str, ...]
     secrets: tuple[tuple[tuple[str | int, ...], ...], ...]
     local_keys: dict[str, Any]
+    overridden: tuple[str, ...] = ()
 
 
 ServiceKeys = dict[str, Any]
@@ -227,11 +240,11 @@ class Editor(Protocol):
     async def compare(self, given: str, since: int) -> FileComparison:
         """How the text of a file differs from the one in force."""
 
-    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
-        """Ask every peer whether it could run the change. A whole `file` has a name, which may be ""."""
+    async def plan(self, change: ChangeBody, by: str = "", file: FileOrigin | None = None) -> Plan:
+        """Ask every peer whether it could run the change. Without a `file`, a text edits the one in force."""
 
     async def propose(
-        self, change: ChangeBody, by: str, *, file: str | None = None, shares: tuple[Share, ...] = ()
+        self, change: ChangeBody, by: str, *, file: FileOrigin | None = None, shares: tuple[Share, ...] = ()
     ) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
 

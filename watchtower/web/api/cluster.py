@@ -287,7 +287,7 @@ class ClusterApi(Resource):
 
     @route("POST", "/-/reload", Scope.WRITE, errors=(422,))
     async def reload(self, _request: web.Request) -> Reloaded:
-        """Reload the configuration. If it has errors, 422 lists them and the previous one stays in use."""
+        """Reload the configuration. 422 lists its errors, or the edits that a revision overrides."""
         if refusal := await self._control.reload():
             raise HttpError(422, "config refused", refusal)
         snap = self._snapshot()

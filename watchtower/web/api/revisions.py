@@ -22,13 +22,14 @@ from watchtower.core.records.revisions import (
     by_number,
     in_force,
 )
-from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, FileComparison, Plan
+from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, FileComparison, FileOrigin, Plan
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.web.auth import Scope, author
 from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
+    BadQuery,
     HttpError,
     NotFound,
     Param,
@@ -52,6 +53,10 @@ _FILE: Final = Param(
 )
 """This is not in the body, where earlier releases would refuse it."""
 _PULLED: Final = Param("pulled", "The revision that was last pulled into that file.", Positive)
+_APPLIED: Final = Param(
+    "applied", "The revision that this file was last applied as, or found equal to.", Positive
+)
+_OVERWRITE: Final = Param("overwrite", "Accept a text that undoes changes which were made meanwhile.", bool)
 
 
 class ConfigText(Struct, frozen=True):
@@ -119,7 +124,7 @@ class ConfigApi(Resource):
         "POST",
         CONFIG + "/check",
         Scope.ADMIN,
-        query=(_FILE, _PULLED),
+        query=(_FILE, _PULLED, _APPLIED, _OVERWRITE),
         body=ChangeBody,
         errors=(404, 409),
         bytes_max=ESCAPED_BYTES_MAX,
@@ -127,8 +132,7 @@ class ConfigApi(Resource):
     async def check_config(self, request: web.Request) -> Plan:
         """What a change would do, and whether every peer can run it. Changes nothing."""
         change = await json_body(request, ChangeBody)
-        pulled = parse_number(request.query["pulled"], "pulled") if "pulled" in request.query else 0
-        return await self.plan(change, author(request, change.author), _file(request, change), pulled)
+        return await self.plan(change, author(request, change.author), _file(request, change))
 
     @route(
         "POST",
@@ -159,7 +163,7 @@ class ConfigApi(Resource):
         REVISIONS,
         Scope.ADMIN,
         status=202,
-        query=(_FILE,),
+        query=(_FILE, _PULLED, _APPLIED, _OVERWRITE),
         body=ChangeBody,
         errors=(404, 409),
         bytes_max=ESCAPED_BYTES_MAX,
@@ -185,13 +189,15 @@ class ConfigApi(Resource):
         with self.editor() as editor:
             return await editor.difference(revision, earlier)
 
-    async def plan(self, change: ChangeBody, by: str = "", file: str | None = None, pulled: int = 0) -> Plan:
+    async def plan(self, change: ChangeBody, by: str = "", file: FileOrigin | None = None) -> Plan:
         """Check a change on every peer. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
-            return await editor.plan(change, by, file, pulled)
+            return await editor.plan(change, by, file)
 
-    async def propose(self, request: web.Request, change: ChangeBody, *, file: str | None = None) -> Revision:
+    async def propose(
+        self, request: web.Request, change: ChangeBody, *, file: FileOrigin | None = None
+    ) -> Revision:
         """Begin a revision in the name of the caller. Raises HttpError."""
         await self.validate(change)
         with self.editor() as editor:
@@ -228,8 +234,6 @@ class ConfigApi(Resource):
         """Raises HttpError if the change is malformed or too large, or this peer cannot write."""
         if (change.text is not None) + (change.rollback is not None) + change.release != 1:
             raise BadBody("send exactly one of text, rollback and release")
-        if change.keep_synced and change.text is None:
-            raise BadBody("keep_synced works only with text")
         if change.text and len(change.text.encode()) > TEXT_BYTES_MAX:
             raise HttpError(413, "too large", "a revision may be at most 10 MiB")
         if change.rollback is not None:
@@ -277,5 +281,20 @@ def revision_doc(snap: Snapshot, revision: Revision) -> RevisionDoc:
     )
 
 
-def _file(request: web.Request, change: ChangeBody) -> str | None:
-    return None if change.text is None else request.query.get("file", "")
+def _file(request: web.Request, change: ChangeBody) -> FileOrigin | None:
+    if change.text is None:
+        return None
+    query = request.query
+    if query.get("overwrite", "false") not in ("true", "false"):
+        raise BadQuery("overwrite must be true or false")
+    pulled, applied = (
+        parse_number(query[name], name) if name in query else 0 for name in ("pulled", "applied")
+    )
+    # Whoever names a base has seen its text, or a plan that was made against it.
+    pulled = max(pulled, change.base or 0)
+    return FileOrigin(
+        name=query.get("file", ""),
+        pulled=pulled,
+        applied=applied,
+        may_overwrite=query.get("overwrite") == "true",
+    )

@@ -8,10 +8,23 @@ from msgspec.structs import replace
 from support.core.builders import PEERS, WALL, Book
 
 from watchtower.core import commands as c
-from watchtower.core.ledger.revisions import APPLIED_KEPT, REFUSED_KEPT, running_on
+from watchtower.core.ledger.revisions import REFUSED_KEPT, running_on
 from watchtower.core.model import Outcome
-from watchtower.core.records.revisions import SHARES_MAX, Handovers, PeerAnswer, Share, base_of, in_force
-from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE, SHARED_REVISIONS_SINCE
+from watchtower.core.records.revisions import (
+    APPLIED_KEPT,
+    SHARES_MAX,
+    Handovers,
+    PeerAnswer,
+    Share,
+    base_of,
+    in_force,
+)
+from watchtower.core.versions import (
+    LAST_FILE_SINCE,
+    REVISION_DETAILS_SINCE,
+    REVISIONS_SINCE,
+    SHARED_REVISIONS_SINCE,
+)
 
 PROPOSAL = c.ProposeRevision(id="1", base=0, text_hash="t", by="jane", summary="+ shop", at_wall=WALL)
 ACCEPT = c.AcceptRevision(epoch=2, number=1, away=(), channels=(), at_wall=WALL)
@@ -110,6 +123,20 @@ def test_refusals_do_not_displace_applied_revisions(book: Book) -> None:
         book.must("a", replace(PROPOSAL, id=str(number + 1), base=min(number, 60)))
     kept = [one.number for one in book.state.revisions or ()]
     assert kept == [*range(61 - APPLIED_KEPT, 61), *range(121 - REFUSED_KEPT, 122)]
+
+
+@pytest.mark.parametrize(("version", "older"), [(LAST_FILE_SINCE - 1, []), (LAST_FILE_SINCE, [2])])
+def test_edits_do_not_displace_the_last_file(version: int, older: list[int]) -> None:
+    book = Book()
+    for peer in PEERS:
+        book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
+    book.lease("a")
+    book.must("a", c.Gate(epoch=2, version=version))
+    for number in range(1, 61):
+        book.must("a", replace(PROPOSAL, id="file-" * (number <= 2) + str(number), base=number - 1))
+        answer(book, number=number)
+        book.must("a", replace(ACCEPT, number=number))
+    assert [one.number for one in book.state.revisions or ()] == [*older, *range(61 - APPLIED_KEPT, 61)]
 
 
 @pytest.mark.parametrize("version", [REVISION_DETAILS_SINCE - 1, REVISION_DETAILS_SINCE])
