@@ -1,6 +1,6 @@
 # Three peers in three zones. Create the Secret and enter your image: docs/operations/kubernetes.md.
 # Generated from deploy/helm/watchtower by `python -m tests.manifest`.
-# Checksum: fdf3e7358f81cfd8
+# Checksum: b2452503c10b1ab0
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

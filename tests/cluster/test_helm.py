@@ -94,10 +94,12 @@ def prepare(plane: ControlPlane, namespace: str) -> None:
     )
 
 
-def upgrade(plane: ControlPlane, namespace: str, release: str = "watchtower", **values: Any) -> str:
-    """Install, or change these values. Returns the error, or ""."""
+def upgrade(
+    plane: ControlPlane, namespace: str, release: str = "watchtower", *, hooks: bool = False, **values: Any
+) -> str:
+    """Install, or change these values. Returns the error, or "". Only a kubelet can run the `hooks`."""
     words = ("helm", "upgrade", "--install", "--reuse-values", release, CHART, "-n", namespace, IMAGE)
-    done = plane.attempt(*words, "--values=-", typed=json.dumps(values))
+    done = plane.attempt(*words, f"--no-hooks={not hooks}", "--values=-", typed=json.dumps(values))
     return done.stderr if done.returncode else ""
 
 
@@ -312,7 +314,7 @@ class Release:
         return helm.result()
 
     def upgrade(self, **values: Any) -> str:
-        return self.with_hooks(lambda: upgrade(self.plane, self.namespace, **values))
+        return self.with_hooks(lambda: upgrade(self.plane, self.namespace, hooks=True, **values))
 
     def change(self, **values: Any) -> int:
         """Upgrade and wait. Returns the lowest number of ready peers meanwhile."""
@@ -379,7 +381,9 @@ def test_real_peers_start_and_follow_upgrades(plane: ControlPlane, release: Rele
     release.change(peers=6)
     peers = release.read("status")["peers"]
     assert {peer["name"]: peer["zone"] for peer in peers} == scheduled(plane, "live", 6)
-    plane.run("helm", "rollback", "watchtower", "-n", "live")  # this bypasses the chart's checks
+    plane.run(
+        "helm", "rollback", "watchtower", "-n", "live", "--no-hooks"
+    )  # this bypasses the chart's checks
     release.until(lambda: not kubelet.fetch("0", "/quorum") and len(kubelet.ready) == 1, "the last resort")
     (budget,) = plane.get("live", "poddisruptionbudgets").values()
     assert budget["status"]["disruptionsAllowed"] == 0

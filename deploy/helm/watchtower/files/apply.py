@@ -14,7 +14,7 @@ from pathlib import Path
 FILE = Path(os.environ["WATCHTOWER_CONFIG"])
 PAUSE_S = 5
 OVERWRITES = (
-    "The values are not in force, because they may undo changes that were made outside Helm. "
+    "The values are not in force, because they would undo changes that were made outside Helm. "
     "Copy those into the values, or if the plan is right, upgrade with --set discovery.overwrite="
 )
 
@@ -30,14 +30,14 @@ def attempt(checksum: str, *, overwrite: bool) -> str:
     if checksum not in FILE.with_name("discovery.yaml").read_text():
         return "The ConfigMap in this pod is not that of this upgrade.\n"
     # A peer with an empty volume starts from the file, so that must be valid without the synced services.
-    alone = apply("--dry-run")
+    alone = apply("--dry-run", "--drop-synced", "--overwrite")
     if alone.returncode:
         return json.loads(alone.stdout)["plan"]["refusal"] + "\n" if alone.stdout else cause(alone)
-    done = apply("--keep-synced", *([] if overwrite else ["--no-overwrite"]))
+    done = apply(*(["--overwrite"] if overwrite else []))
     if not done.returncode:
         print(done.stderr, end="")
         return ""
-    if not overwrite and done.stdout and json.loads(done.stdout)["plan"]["may_overwrite"]:
+    if not overwrite and done.stdout and json.loads(done.stdout)["plan"]["overwrites"]:
         sys.exit(done.stderr + OVERWRITES + checksum)
     return cause(done)
 

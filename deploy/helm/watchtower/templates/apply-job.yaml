@@ -1,5 +1,9 @@
-{{- /* Synced services are part of a revision, which overrides the ConfigMap. So new values become a revision too. */}}
-{{- if (.Values.discovery).enabled }}
+{{- /*
+A revision overrides the ConfigMap. Synced services are part of one, so with discovery new values become a revision too.
+Without it, an upgrade only fails if a revision overrides its changes.
+*/}}
+{{- $applies := (.Values.discovery).enabled }}
+{{- if or $applies .Release.IsUpgrade }}
 {{- $name := include "watchtower.name" . }}
 {{- /* Volumes outlast `helm uninstall`, and so does their revision. */}}
 {{- $hasVolumes := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print "data-" $name "-0") }}
@@ -9,7 +13,7 @@ kind: Job
 metadata:
   {{- include "watchtower.metadata" (list . (print $name "-apply")) | nindent 2 }}
   annotations:
-    helm.sh/hook: {{ if $hasVolumes }}post-install,{{ end }}post-upgrade,post-rollback
+    helm.sh/hook: {{ if and $applies $hasVolumes }}post-install,{{ end }}post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -28,13 +32,17 @@ spec:
       containers:
         - name: apply
           {{- include "watchtower.containerDefaults" . | nindent 10 }}
+          {{- if $applies }}
           command: [python, -c, {{ .Files.Get "files/apply.py" | quote }}]
           args: [{{ dict "checksum" (include "watchtower.valuesChecksum" .) "rollout_s" $rollout "overwrite" .Values.discovery.overwrite | toJson | quote }}]
+          {{- else }}
+          command: [python, -c, {{ .Files.Get "files/overridden.py" | quote }}]
+          {{- end }}
           env:
             {{- include "watchtower.adminEnv" . | nindent 12 }}
             - {name: WATCHTOWER_CONFIG, value: /etc/watchtower/watchtower.yaml}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
-          resources: {{ toJson .Values.discovery.resources }}
+          resources: {{ (.Values.discovery).resources | default dict | toJson }}
           volumeMounts:
             - {name: config, mountPath: /etc/watchtower, readOnly: true}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
