@@ -47,8 +47,8 @@ class Revised(Operated):
         return self.file("a").read_text().replace("services:\n", f"services:\n{line}")
 
     def propose(self, peer: str = "a", **body: object) -> int:
-        """The number of a new revision."""
-        return int(self.act(peer, REVISIONS, body, timeout_s=90)["number"])
+        """The number of a new revision, which replaces whatever another test has left."""
+        return int(self.act(peer, f"{REVISIONS}?overwrite=true", body, timeout_s=90)["number"])
 
     def outcome(self, number: int, peer: str = "a") -> Any:
         """The revision, once it is applied or refused."""
@@ -152,7 +152,7 @@ def noise(lines: int) -> str:
 def test_a_file_that_is_edited_on_one_host_is_applied_to_all(cluster: Revised) -> None:
     """The diff is against what runs, and every peer keeps the text for its own user only."""
     cluster.file("a").write_text(cluster.text_with("checkout"))
-    said = cluster.must("apply", str(cluster.file("a")), "--yes")
+    said = cluster.must("apply", str(cluster.file("a")), "--yes", "--overwrite")
     assert "+ services.checkout" in said
     assert "in force on a, b, c" in said
     cluster.wait_verdict("checkout", "up")
@@ -180,7 +180,7 @@ def test_a_service_has_votes_throughout_a_switch(cluster: Revised) -> None:
 def test_a_peer_that_lacks_a_variable_refuses_for_all(cluster: Revised) -> None:
     """Both the dry run and the revision name the peer and the variable."""
     before, text = cluster.runs("a"), cluster.text_with("team", "?team=${TEAM}")
-    dry = cluster.act("a", "/api/v1/config/check", {"text": text}, timeout_s=60)
+    dry = cluster.act("a", "/api/v1/config/check?overwrite=true", {"text": text}, timeout_s=60)
     for refusal in (dry["refusal"], cluster.outcome(cluster.propose(text=text))["refusal"]):
         assert refusal.startswith("c cannot run it")
         assert "TEAM" in refusal
@@ -407,7 +407,7 @@ def test_a_new_base_path_waits_for_a_restart_and_locks_nobody_out(cluster: Revis
     """The command reads the new path from the data folder, while the peers serve the old one."""
     moved = cluster.folder / "moved.yaml"
     moved.write_text(cluster.text_with("moved").replace("http:\n", "http:\n  base_path: /wt\n"))
-    done = cluster.verb("apply", str(moved), "--yes")
+    done = cluster.verb("apply", str(moved), "--yes", "--overwrite")
     assert "http.base_path takes effect only after a restart of a, b and c" in done.stderr
     doc = cluster.get("a", "/api/v1/cluster")
     assert (doc["waits_for_start"], "/wt" in str(doc["peers"])) == (["http.base_path"], False)

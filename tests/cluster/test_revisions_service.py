@@ -231,9 +231,9 @@ def test_a_pipeline_that_has_taken_over_an_edit_may_change_it(peers: Cluster) ->
     apply(without := peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"])
     call(peers, "PUT", "adopted", {"heartbeat": "1d"})
     pulled = peers.get("a", CONFIG, token=ADMIN_TOKEN)["text"]
-    assert ("--overwrite" in plan(without)["refusal"], plan(pulled)["is_needed"]) == (True, True)
+    assert ("--overwrite" in plan(without)["refusal"], plan(pulled)["has_new_edits"]) == (True, True)
     apply(pulled)
-    assert (plan(without)["refusal"], plan(pulled)["is_needed"]) == ("", False)
+    assert (plan(without)["refusal"], plan(pulled)["has_new_edits"]) == ("", False)
 
 
 @pytest.mark.full

@@ -392,6 +392,8 @@ def _change(
         )
     # A peer of an earlier release shows the new address in a secret file, but compares only the texts.
     plan["is_needed"] |= bool(plan.get("rerouted"))
+    # A pipeline may remember nothing, so the history must show that its file has had the edits.
+    plan["is_needed"] |= yes and bool(plan.get("has_new_edits"))
     if plan["refusal"] or dry_run or not plan["is_needed"]:
         if as_json:
             print_json({"plan": plan, "revision": None})

@@ -208,8 +208,9 @@ class ConfigEditor:
         if not is_needed:
             is_pulled = file is not None and file.pulled == base
             is_needed = not await to_thread(is_same, old, new, self._parse, with_comments=not is_pulled)
+        has_new_edits = False
         if file and not is_needed and base not in (file.pulled, file.applied):  # the command remembers those
-            is_needed = await self._has_new_edits(file, by, old, kept_synced)
+            has_new_edits = await self._has_new_edits(file, by, old, kept_synced)
         plan = Plan(
             base=base,
             changes=lines,
@@ -220,6 +221,7 @@ class ConfigEditor:
             refusal=refusal,
             summary=summary,
             is_needed=is_needed,
+            has_new_edits=has_new_edits,
         )
         return await to_thread(_with_recipients, plan, self._latest(), settings)
 
@@ -378,10 +380,7 @@ class ConfigEditor:
     async def _has_new_edits(
         self, file: FileOrigin, by: str, text: str, kept_synced: Collection[str]
     ) -> bool:
-        """Whether a file that equals the `text` in force has taken over edits since it was last applied.
-
-        A revision records that, so that the file may change them later.
-        """
+        """Whether a file that equals the `text` in force has taken over edits since it was last applied."""
         with suppress(MissingTextError):
             if last := last_from_file(self._state().revisions, file.name, by):
                 before = await self._texts.text(last)

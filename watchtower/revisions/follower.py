@@ -170,10 +170,12 @@ class RevisionFollower:
             if refusal or self.text is None:
                 return refusal
             refusal = unwritable or self.running.overridden_text
-            refusal += ". The removed tokens have ended on this peer" if refusal and settings else ""
+            if refusal:
+                ended = ", and the removed tokens have ended on it" if settings else ""
+                refusal += f". This peer has read its own keys and secret files{ended}"
             self.running = replace(self.running, reload_error=refusal)
         if refusal:
-            log.error("reload failed, only this host's own keys and secret files were read: %s", refusal)
+            log.error("reload failed: %s", refusal)
         else:
             log.info("revision %d stays in force", self.running.number)
         return refusal

@@ -94,6 +94,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     `rerouted`: whose alerts go elsewhere. `notified`: the channels that get a notice.
     `may_overwrite`: there are `overwrites`, or the history is too short to rule them out.
     `kept_synced`: the number of synced services that stay although the file lacks them.
+    `has_new_edits`: no revision is needed, but one would record that the file has taken over edits.
     """
 
     base: int
@@ -110,6 +111,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     refusal: str = ""
     summary: str = ""
     is_needed: bool = True
+    has_new_edits: bool = False
 
 
 class FileComparison(Struct, frozen=True, kw_only=True):
