@@ -8,8 +8,6 @@ cluster:
     a: {raft: 10.0.1.10:7700, http: "http://10.0.1.10:8080", zone: eu-west-1a}
     b: {raft: 10.0.2.10:7700, http: "http://10.0.2.10:8080", zone: eu-west-1b}
     c: {raft: 10.9.0.10:7700, http: "http://10.9.0.10:8080", zone: hel1, provider: hetzner}
-  # A peer that reaches none of these doubts itself, not your services.
-  reference: ["tcp://1.1.1.1:53", "tcp://8.8.8.8:53"]
 
 http:
   listen: 0.0.0.0:8080

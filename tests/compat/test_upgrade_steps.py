@@ -166,7 +166,9 @@ class Team(Cluster):
         return requests.get(f"http://127.0.0.1:{self.http[peer]}/metrics", headers=headers, timeout=30)
 
     def ping(self, peer: str) -> None:
-        requests.get(f"http://127.0.0.1:{self.http[peer]}/ping/{PING_KEY}/backup", timeout=30).raise_for_status()
+        requests.get(
+            f"http://127.0.0.1:{self.http[peer]}/ping/{PING_KEY}/backup", timeout=30
+        ).raise_for_status()
 
     def statuses(self) -> dict[str, str]:
         services = self.get("a", "/api/v1/services")["services"]
@@ -211,7 +213,14 @@ def test_with_the_steps_nobody_is_paged_and_all_stays_monitored(team: Team) -> N
     team.succeed("config pull --yes", is_old=True)
     code, output = team.command("check")
     assert code == 1
-    for key in ("http.anonymous_read", "chaos.cache-off", "services.intranet", "services.shop", "services.backup"):
+    for key in (
+        "http.anonymous_read",
+        "chaos.cache-off",
+        "services.intranet",
+        "services.airflow",
+        "services.shop",
+        "services.backup",
+    ):
         assert key in output
 
     token = secrets.token_hex(32)
@@ -248,7 +257,12 @@ def test_without_them_each_break_is_an_error_that_names_its_step_or_a_true_alert
     wait_for(lambda: team.alerts().keys() == {"intranet", "airflow", "planned"}, 120, "the alerts")
     assert "status == 401" in team.alerts()["intranet"]
     assert "scheduler" in team.alerts()["airflow"]
-    assert {name for name, status in team.statuses().items() if status == "up"} == {"shop", "backup", "blog", "wiki"}
+    assert {name for name, status in team.statuses().items() if status == "up"} == {
+        "shop",
+        "backup",
+        "blog",
+        "wiki",
+    }
 
     refused = team.scrape("a")
     assert (refused.status_code, "scope read under http.tokens" in refused.text) == (401, True)

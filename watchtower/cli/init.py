@@ -68,7 +68,7 @@ cluster:
   # Choose hosts in different zones, or better with different providers. Two of three must be running.
   peers:
 {peers}
-  # A peer that reaches none of these has a network problem of its own, and its timeouts do not count.
+  # A peer checks its own network against the hosts of the channels. To use other targets instead:
   # reference: ["tcp://1.1.1.1:53", "tcp://8.8.8.8:53"]
 
 http:
@@ -95,7 +95,7 @@ notify:
 {notify}
   # mail: ${{file:secrets/mail}}   # mailtos://user:password@smtp.example.com/?from=...&to=...
 
-# The time zone of messages, schedules and the days on status pages.
+# The time zone of messages, routes, maintenance and status pages. A job's schedule has its own `tz`.
 {alerting}
 
 # Services to monitor. The scheme selects the probe: http https tcp tls dns ... A URL is enough.
