@@ -5,6 +5,7 @@ pamqp encodes and decodes the frames; their size and number are limited here, be
 
 from __future__ import annotations
 
+import asyncio
 import math
 import struct
 from functools import partial
@@ -42,6 +43,8 @@ _EXPLANATIONS: Final = {
     541: "internal error",
 }
 """Explanations by reply code; the broker's own text is appended."""
+_CHANNEL_END_S: Final = 0.05
+"""RabbitMQ may log an error if the socket closes while it is still ending a channel that was left open."""
 _NOWHERE: Final = "watchtower.nowhere"
 
 
@@ -184,6 +187,7 @@ async def _why_publishing_is_blocked(connection: Connection, *, has_channel: boo
         await _expect(connection, commands.Connection.CloseOk)
     except _BlockedError as error:
         return str(error)
+    await asyncio.sleep(_CHANNEL_END_S)  # noqa: TID251 - no frame tells when the channel has ended
     return ""
 
 
