@@ -72,9 +72,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Laptop]:
 def test_commands_follow_the_revision_or_say_that_they_do_not(laptop: Laptop) -> None:
     """Also where reading needs a token, and after the ping key or the token has changed."""
     job = "job: {heartbeat: 2h, alert: bob, needs: [nat], labels: {team: '${TEAM}'}}"
-    text = laptop.text.replace("old: {heartbeat: 1d}", job).replace(
-        "\nhttp:\n", "\nhttp:\n  anonymous_read: false\n"
-    )
+    text = laptop.text.replace("old: {heartbeat: 1d}", job).replace("  anonymous_read: true\n", "")
     text += "alerting: {timezone: Asia/Tokyo}\ncomponents: {nat: {kind: nat_gateway}}\n"
     laptop.apply(text)
     address = f"--url 127.0.0.1:{laptop.peers.http['b']}"

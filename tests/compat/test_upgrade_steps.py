@@ -210,18 +210,19 @@ def team(tmp_path: Path) -> Iterator[Team]:
 
 def test_with_the_steps_nobody_is_paged_and_all_stays_monitored(team: Team) -> None:
     assert "`watchtower config pull`" in UPGRADING
-    team.succeed("config pull --yes", is_old=True)
+    team.succeed("config pull", is_old=True)
     code, output = team.command("check")
     assert code == 1
     for key in (
         "http.anonymous_read",
         "chaos.cache-off",
         "services.intranet",
-        "services.airflow",
         "services.shop",
         "services.backup",
     ):
         assert key in output
+
+    assert [team.command(f"probe {name}")[0] for name in ("blog", "airflow", "intranet")] == [0, 1, 2]
 
     token = secrets.token_hex(32)
     for folder in (team.folder, team.checkout.parent):
@@ -271,7 +272,7 @@ def test_without_them_each_break_is_an_error_that_names_its_step_or_a_true_alert
         "check": "(?s)straight quotes.*tz",
         "apply watchtower.yaml --yes": "(?s)blog.*config pull",
         f"cluster backup {team.folder}/saved": "--secrets-key",
-        "chaos run cache-off": "environment: staging",
+        "chaos run cache-off --force outage": "environment: staging",
     }.items():
         code, output = team.command(line)
         assert code != 0

@@ -17,7 +17,6 @@ from watchtower.core.alerting import routing
 from watchtower.core.formatting import HIDDEN
 from watchtower.core.model import Level
 from watchtower.core.probing.conditions import Clause, is_negative
-from watchtower.core.probing.health import is_health_url
 from watchtower.core.records.certificates import CERTIFICATE_PREFIX
 from watchtower.core.rules import expiries, matching
 from watchtower.core.rules.reachability import must_be_unreachable
@@ -26,7 +25,6 @@ from watchtower.core.schema.chaos import BuiltIn
 from watchtower.core.schema.routes import Inhibition
 from watchtower.core.settings import Service, Settings
 from watchtower.outbound.proxies import is_loopback
-from watchtower.probes.kinds.http import HttpTarget, reads_body
 from watchtower.probes.kinds.mail import MailTarget
 from watchtower.probes.kinds.mqtt import ANY_MESSAGE, MqttTarget, accepts_retained
 
@@ -87,11 +85,6 @@ def _steps(settings: Settings) -> Iterator[ChangedMeaning]:
         services(_accepted_errors),
     )
     yield ChangedMeaning(
-        "Health documents",
-        "One that says down is degraded. To decide otherwise, add a condition such as `warn: health.db == up`.",
-        services(_ignored_health),
-    )
-    yield ChangedMeaning(
         "MQTT",
         f"A retained message is not enough. If it should be, add `{ANY_MESSAGE}` to `expect`.",
         services(_took_retained),
@@ -147,12 +140,6 @@ def _needs_success(clause: Clause, kind: str) -> bool:
     if kind == "ws":
         return clause.field.startswith(("message", "json"))
     return clause.field in ("answers", "ttl") and not is_negative(clause)
-
-
-def _ignored_health(service: Service) -> bool:
-    clauses = (clause for line in (*service.expect, *service.warn) for clause in line.clauses)
-    target = service.target
-    return isinstance(target, HttpTarget) and is_health_url(target.url) and not any(map(reads_body, clauses))
 
 
 def _took_retained(service: Service) -> bool:

@@ -53,12 +53,6 @@ def service(keys: str) -> str:
             service("dns: a.test, expect: answers contains 192.0.2.1"),
         ),
         (
-            "Health documents",
-            "services.it",
-            service("url: 'http://h/health'"),
-            service("url: 'http://h/health', warn: health.db == up"),
-        ),
-        (
             "MQTT",
             "services.it",
             service("url: 'mqtt://h', topic: a"),

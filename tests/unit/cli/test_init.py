@@ -77,7 +77,7 @@ def test_prometheus_gets_a_token_that_only_reads(tmp_path: Path) -> None:
     written = write(answers(), tmp_path / "watchtower.yaml", force=False)
     scopes = {one.token.reveal(): one.scope for one in written.settings.http.tokens}
     assert scopes[(tmp_path / "watchtower.prometheus-token").read_text().strip()] == "read"
-    assert "Reading" not in [one.step for one in changed_meanings(written.settings)]
+    assert changed_meanings(written.settings) == []
 
 
 @pytest.mark.system
