@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 from asyncio import to_thread
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from itertools import takewhile
 from typing import Any, Final
 
@@ -68,11 +69,15 @@ async def overwrites(
     own = _from_file(recent, file, by)
     newer = [one for one in recent if one.number > applied]
     unseen = list(takewhile(lambda one: one.number not in own or one.by != by, newer))
+    start = _replaced(revisions, unseen[-1]) if unseen else None
     while unseen and unseen[-1].number in own:
         unseen.pop()
     if not unseen:
         return (), ()
-    comparison = await to_thread(_Comparison, old, new, pulled, parse)
+    known = "{}"
+    with suppress(ConfigError):  # the text is lost
+        known = await read(start) if start else known
+    comparison = await to_thread(_Comparison, old, new, known, pulled, parse)
     step: list[Revision] = []
     for count, revision in enumerate(unseen, 1):
         if not comparison.planned:
@@ -120,7 +125,9 @@ def _from_file(recent: Sequence[Revision], file: str, by: str) -> set[int]:
 class _Comparison:
     """Goes back through the history. `planned` has the changes that may still turn out to undo an edit."""
 
-    def __init__(self, old: str, new: str, pulled: int, parse: Parse) -> None:
+    def __init__(self, old: str, new: str, known: str, pulled: int, parse: Parse) -> None:
+        self._known = long_content(known, parse)
+        """What the author of the file had before all these revisions."""
         self._pulled = pulled
         self._parse = parse
         self._new = long_content(new, parse)
@@ -156,10 +163,11 @@ class _Comparison:
                 del self.planned[path]
 
     def _has_change(self, before: dict[str, Any], after: dict[str, Any]) -> bool:
-        """A removal proves nothing, and neither does a synced service, which is added to every file."""
+        """A removal or a return to a known value proves nothing. Nor does a synced service: all get it."""
         return any(
             now is not None
             and is_same_value(path, now, value_at(self._new, path))
+            and not is_same_value(path, now, value_at(self._known, path))
             and not source_of(value_at(after, path[:2]))
             for path, (_, now) in differences((), before, after)
         )

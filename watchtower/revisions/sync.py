@@ -29,7 +29,14 @@ from watchtower.revisions.discovered import (
     read_entry,
 )
 from watchtower.revisions.service_edits import NULL, Content, with_services
-from watchtower.revisions.synced_entry import conflict, is_taken_over, new_entry, source_of, update
+from watchtower.revisions.synced_entry import (
+    conflict,
+    is_taken_over,
+    is_unedited,
+    new_entry,
+    source_of,
+    update,
+)
 
 _T = TypeVar("_T")
 _Alternatives = Mapping[str, Mapping[str, str]]
@@ -80,7 +87,9 @@ def synced(text: str, request: SyncRequest, parser: Parser, refusal: str = "") -
 
 
 def with_synced(new: str, old: str, parser: Parser) -> str:
-    """`new` with the synced services of `old` that it lacks. Raises ConfigError."""
+    """`new` with the synced services of `old` that it lacks or has outdated. Raises ConfigError."""
+    if outdated := _outdated_copies(old, new, parser.parse):
+        new = parser.unmask(with_services(new, dict.fromkeys(outdated), parser), new)
     lacking = _lacking(old, new, parser.parse)
     return parser.unmask(with_services(new, lacking, parser), new) if lacking else new
 
@@ -100,6 +109,25 @@ def _lacking(old: str, new: str, parse: Parse) -> dict[str, ServiceKeys]:
     present = services.keys() | _former_names(services).keys()
     before = _services(_content(old, parse))
     return {name: entry for name, entry in before.items() if source_of(entry) and name not in present}
+
+
+def _outdated_copies(old: str, new: str, parse: Parse) -> list[str]:
+    """The services that `config pull` has copied into `new`, and that have changed or gone since.
+
+    If their source has no service in force, as after the loss of all data, the copies are all that is left.
+    """
+    if SOURCE_LABEL not in old or SOURCE_LABEL not in new:
+        return []
+    content, before = _content(new, parse), _services(_content(old, parse))
+    sources = set(map(source_of, before.values()))
+    return [
+        name
+        for name, entry in (_services(content) if isinstance(content.get(SERVICES), dict) else {}).items()
+        if entry != before.get(name)
+        and source_of(entry) in sources
+        and source_of(before.get(name, entry))
+        and is_unedited(entry)
+    ]
 
 
 def _read(request: SyncRequest) -> dict[str, Discovered]:

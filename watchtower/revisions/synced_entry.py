@@ -70,6 +70,15 @@ def new_entry(found: Discovered, source: str) -> ServiceKeys:
     return found.entry() | {"labels": found.labels | {SOURCE_LABEL: source, KEYS_LABEL: str(record)}}
 
 
+def is_unedited(entry: ServiceKeys) -> bool:
+    """Whether a service is exactly as its source has written it at some time."""
+    if not source_of(entry):
+        return False
+    labels = {name: one for name, one in entry["labels"].items() if name not in (SOURCE_LABEL, KEYS_LABEL)}
+    found = Discovered(str(entry.get("url")), _Record.of(entry).statuses, labels)
+    return new_entry(found, source_of(entry)) == entry
+
+
 def conflict(entry: ServiceKeys, found: Discovered) -> str:
     """Why somebody has to decide on the new URL of a service, or ""."""
     url, last = _url(entry, found), _Record.of(entry)

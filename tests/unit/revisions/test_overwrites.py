@@ -143,6 +143,16 @@ def test_a_history_with_gaps_says_what_it_cannot_tell() -> None:
     assert "whether this undoes revision 2 or earlier" in warning
 
 
+def test_a_change_that_was_taken_back_does_not_show_that_the_file_has_seen_it() -> None:
+    history = [
+        ("jane x", "z: u"),
+        ("ann edits", "z: u, a: u"),
+        ("bob x", "z: v, a: u"),
+        ("bob x", "z: u, a: u"),
+    ]
+    assert _marks("z: w", history, "z: u", file="x") == ["services.a undoes revision 2 by ann"]
+
+
 def test_of_large_texts_only_the_newest_and_the_oldest_are_read() -> None:
     history = [("ci edits", ", ".join(f"{name}: u" for name in "abcde"[:count])) for count in range(1, 6)]
     assert _marks("z: u", history, "a: u, b: u, d: u", dropped=1, padding=COMPARED_CHARACTERS_MAX // 2) == [

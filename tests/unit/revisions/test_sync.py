@@ -279,3 +279,13 @@ def test_a_file_drops_or_keeps_the_synced_services():
     kept = with_synced(new, old, parser)
     assert services(kept) == services(new) | {"a": services(old)["a"]}
     assert dropped(old, kept, parser.parse) == {}
+
+
+@given(_ENTRIES)
+def test_a_pulled_copy_undoes_no_later_sync(entry):
+    pulled, _ = sync(FILE, {"a": entry, "b": "https://b.test"})
+    in_force, _ = sync(pulled, {"a": "https://moved.test"}, prune=True)
+    assert services(with_synced(pulled, in_force, Parser())) == services(in_force)
+    assert with_synced(pulled, FILE, Parser()) == pulled
+    edited = with_services(pulled, {"a": {"title": "Mine"}})
+    assert services(with_synced(edited, in_force, Parser()))["a"]["title"] == "Mine"
