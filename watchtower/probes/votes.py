@@ -231,7 +231,7 @@ class Vantage:
         recheck_s = track.take(result, now.boot)
         self._proof.take(result, track, now.boot)
         self.uplink.take(result, track.service, now.boot)
-        if result.opinion is not Opinion.UP:
+        if result.opinion is not Opinion.UP and not self.uplink.is_inside(result.service):
             self.uplink.note_failing(max(track.failing_since_boot, track.down_since_boot))
         self._follow_uplink()
         return track.service.confirm.recheck_s if awaits_check else recheck_s
