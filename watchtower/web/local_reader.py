@@ -20,8 +20,11 @@ from watchtower.outbound.proxies import is_loopback
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip", "x-remote-")
 """The beginnings of their names."""
-_PEOPLE: Final = range(1000, 60_001)
-"""The user ids of people, as in login.defs. Proxies run under system accounts, such as www-data."""
+_SYSTEM_USERS: Final = frozenset((*range(1, 1000), *range(61_184, 65_535)))
+"""The ids of accounts such as www-data, of systemd's dynamic users, and of nobody.
+
+Under the shipped unit, every user but root appears as nobody.
+"""
 _IS_LOCAL: Final = web.RequestKey("is_local", bool)
 
 
@@ -72,5 +75,5 @@ def _is_from_system_account(request: web.Request) -> bool:
         with suppress(FileNotFoundError), Path("/proc/self/net", table).open(encoding="ascii") as rows:
             for _, local, remote, _, _, _, _, user, *_ in (row.split() for row in rows if client in row):
                 if local.endswith(client) and remote.endswith(server):
-                    return int(user) not in (0, os.geteuid()) and int(user) not in _PEOPLE
+                    return int(user) != os.geteuid() and int(user) in _SYSTEM_USERS
     return False

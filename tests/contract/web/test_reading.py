@@ -117,7 +117,9 @@ def test_nginx_is_not_the_owner_although_it_adds_no_header(tmp_path: Path) -> No
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can connect as another user")
-@pytest.mark.parametrize(("user", "code"), [(0, b"200"), (1000, b"200"), (33, b"401"), (65_534, b"401")])
+@pytest.mark.parametrize(
+    ("user", "code"), [(0, b"200"), (1000, b"200"), (200_000, b"200"), (33, b"401"), (65_534, b"401")]
+)
 def test_a_system_account_is_not_the_owner(tmp_path: Path, user: int, code: bytes) -> None:
     async def main() -> bytes:
         async with serving(_world(tmp_path, "")) as (server, _):
