@@ -26,11 +26,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
             tmp_path, services="job: {heartbeat: 1h}", notify=f"chat: json://127.0.0.1:{sink.port}/"
         )
         for file in map(made.file, made.names):
-            file.write_text(
-                file.read_text().replace(
-                    "\nhttp:\n", "\nhttp:\n  base_path: /watch\n  anonymous_read: false\n"
-                )
-            )
+            file.write_text(file.read_text().replace("  anonymous_read: true\n", "  base_path: /watch\n"))
         yield made
         made.kill()
         assert not [one for one in sink.received if "Test" in one.json["title"]]

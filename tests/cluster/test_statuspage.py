@@ -47,7 +47,7 @@ def _cluster(folder: Path, target: Target, sink: HttpSink, mail: MailSink) -> Cl
     )
     for file in map(cluster.file, cluster.names):
         text = file.read_text().replace("name: test", "name: planted-cluster")
-        file.write_text(text.replace("  ping_key:", "  anonymous_read: false\n  ping_key:"))
+        file.write_text(text.replace("anonymous_read: true", "anonymous_read: false"))
     return cluster
 
 

@@ -231,7 +231,7 @@ def test_with_the_steps_nobody_is_paged_and_all_stays_monitored(team: Team) -> N
         assert f"`{words}`" in UPGRADING
         team.edit(line, f"{line}{indentation}{words}\n")
     team.edit("“Fatal error”", '"Fatal error"')
-    assert json.loads(team.succeed("check --json"))["changed"] == []
+    assert json.loads(team.succeed("check --json").splitlines()[0])["changed"] == []
     team.succeed("apply watchtower.yaml --yes", is_old=True)
 
     all_up = dict.fromkeys(("shop", "intranet", "airflow", "backup", "blog", "wiki"), "up")
@@ -255,7 +255,9 @@ def test_with_the_steps_nobody_is_paged_and_all_stays_monitored(team: Team) -> N
 def test_without_them_each_break_is_an_error_that_names_its_step_or_a_true_alert(team: Team) -> None:
     for peer in team.upgrade():
         team.ping(peer)
-    wait_for(lambda: team.alerts().keys() == {"intranet", "airflow", "planned"}, 120, "the alerts")
+    wait_for(lambda: team.alerts().keys() >= {"intranet", "airflow", "planned"}, 60, "the alerts")
+    # Until the last peer is upgraded, a warning about the cluster may name the job.
+    assert team.alerts().keys() - {"cluster"} == {"intranet", "airflow", "planned"}
     assert "status == 401" in team.alerts()["intranet"]
     assert "scheduler" in team.alerts()["airflow"]
     assert {name for name, status in team.statuses().items() if status == "up"} == {

@@ -41,8 +41,7 @@ def _installation(folder: Path, watched: str, ca_file: Path) -> Iterator[Cluster
     peers = f"127.0.0.1:{cluster.raft['a']}"
     _command(folder, "init", "--force", "--peers", peers, "--watch", watched)
     file = cluster.file("a")
-    text = file.read_text().replace(":8080", f":{cluster.http['a']}")
-    file.write_text(text.replace("0.0.0.0", "127.0.0.1"))
+    file.write_text(file.read_text().replace(":8080", f":{cluster.http['a']}"))
     cluster.command_version = 0  # a user does not wait for it
     cluster.environ["a"] = {"SSL_CERT_FILE": str(ca_file)}
     with running(cluster, timeout_s=WITHIN_S):
@@ -154,6 +153,7 @@ def test_from_init_to_a_mail_and_a_status_page(tmp_path: Path) -> None:
         pulled = _command(tmp_path, "config", "pull")
         assert "My Blog" in cluster.file("a").read_text()
         assert "Nothing to change" in _command(tmp_path, "apply", "watchtower.yaml", "--yes")
-        assert cluster.status("a")["config"]["revision"] == 6
+        token = (tmp_path / "watchtower.prometheus-token").read_text().strip()
+        assert cluster.get("a", "/api/v1/status", token=token)["config"]["revision"] == 6
         assert cluster.log("a").count("channel hook tried by") == 1
         assert "hunter" not in pulled + cluster.log("a")

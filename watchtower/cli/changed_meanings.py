@@ -68,8 +68,8 @@ def _steps(settings: Settings) -> Iterator[ChangedMeaning]:
     )
     yield ChangedMeaning(
         "Loopback",
-        "Peers whose addresses are all on loopback listen only there. If other machines need them, write "
-        "`http.listen: 0.0.0.0:8080`.",
+        "Peers whose addresses are all on loopback listen only there, at that address's port. If other "
+        "machines need them, or a proxy has that port, write `http.listen: 0.0.0.0:8080`.",
         ["http.listen"] if not http.has_listen and is_loopback(http.listen_host) else [],
     )
     yield ChangedMeaning(

@@ -73,5 +73,6 @@ def note_http_differences(result: Result) -> None:
         )
     if web:
         result.note(
-            "Requests have watchtower's User-Agent and use HTTP/1.1, unless a service says otherwise."
+            "Requests have watchtower's User-Agent and use HTTP/1.1, unless a service says otherwise. "
+            "A health document that says down, at a path that does not look like one, is degraded."
         )
