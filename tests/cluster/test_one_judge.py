@@ -79,6 +79,9 @@ def by_reload(peer, text: str) -> str:
             return json.load(refused.value)["detail"]
     finally:
         peer.file("a").write_text(before)
+        # A text without the token has ended it, until a reload finds it again.
+        peer.signal("a", signal.SIGHUP)
+        wait_for(lambda: "text" in peer.get("a", "/api/v1/config", token=ADMIN_TOKEN), 30, "the token")
 
 
 def by_editor(peer, text: str) -> str:

@@ -292,7 +292,7 @@ def test_changes_that_wait_together_share_a_revision_and_keep_their_authors(peer
     assert needless["revision"] is None
     revision = latest(peers)
     history, undo = typed(peers, "config history"), typed(peers, "config rollback --dry-run")
-    plan = typed(peers, "apply before.yaml --dry-run --author newcomer")
+    plan = typed(peers, "apply before.yaml --dry-run --overwrite --author newcomer")
     with urllib.request.urlopen(f"http://127.0.0.1:{peers.http['a']}/config", timeout=60) as response:
         page = response.read().decode()
     for number, (status, doc) in enumerate(answers):

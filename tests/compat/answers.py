@@ -202,8 +202,9 @@ class Answers:
     def _from_the_start(self) -> Iterator[bytes]:
         """The lines of the event stream from the oldest event on: some are sent only as the peer starts."""
         for index in itertools.count():
-            url, headers = f"http://{self._host}/api/v1/events", {"Last-Event-ID": str(index)}
-            with urllib.request.urlopen(urllib.request.Request(url, headers=headers)) as stream:
+            headers = {"Last-Event-ID": str(index), "Authorization": f"Bearer {ADMIN_TOKEN}"}
+            request = urllib.request.Request(f"http://{self._host}/api/v1/events", headers=headers)
+            with urllib.request.urlopen(request) as stream:  # noqa: S310 - it begins with http
                 stream.readline()
                 if not stream.readline().startswith(b"id:"):  # else the peer cannot resume from that far back
                     yield from stream

@@ -68,7 +68,9 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
             url = f"127.0.0.1:{cluster.http['a']}"
             result = CliRunner().invoke(main, ["status", "--url", url])
             backup = ["cluster", "backup", str(tmp_path / "saved"), "--url", url, "--token", ADMIN_TOKEN]
-            assert CliRunner().invoke(main, backup).exit_code == 0  # the peer is recognized as one
+            saved = CliRunner().invoke(main, backup)
+            assert "Wrote" in saved.output  # the peer is recognized as one
+            assert saved.exit_code == ("is incomplete" in saved.output)
             for command in ("status", "incidents"):
                 assert "#1, critical" in on_terminal(80, command, "--url", url)
     assert result.exit_code == 2

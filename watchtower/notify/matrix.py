@@ -208,7 +208,7 @@ class Matrix(NotifyMatrix):  # type: ignore[no-untyped-call] # apprise is untype
 
     def _e2ee_room_encrypted(self, room_id: str) -> bool:
         """True for an encrypted room, whose messages are never sent in clear."""
-        if not self._look_up(f"/rooms/{quote(room_id, safe='')}/state/m.room.encryption"):
+        if "algorithm" not in self._look_up(f"/rooms/{quote(room_id, safe='')}/state/m.room.encryption"):
             return False
         if not self._publish_keys() and not self._must_encrypt:
             self._unreadable_in = room_id

@@ -141,7 +141,7 @@ def test_a_damaged_body_proves_no_absence(coding: str) -> None:
 def test_repeated_headers_and_a_status_above_599(line: str, opinion: str) -> None:
     """One value has to fit; with `not` or `!=` none may."""
     answer = http(999, Set_Cookie="session=a", set_cookie="lang=de; Secure", Age="1", age="20")
-    assert see(answer, line).opinion == opinion
+    assert see(answer, line, "status > 599").opinion == opinion
 
 
 def test_a_failure_shows_every_value_of_a_header() -> None:

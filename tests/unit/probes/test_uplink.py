@@ -77,3 +77,8 @@ def test_only_a_new_failure_asks_for_a_check() -> None:
     assert play("chat answers, shop is silent", alone=True).vantage.uplink.is_check_due
     lasting = play("chat answers, shop is silent, chat answers, shop is silent", alone=True)
     assert not lasting.vantage.uplink.is_check_due
+
+
+@pytest.mark.parametrize(("service", "is_due"), [("shop", True), ("db", False)])
+def test_only_a_failure_at_a_public_address_asks_for_a_check(service: str, *, is_due: bool) -> None:
+    assert play(f"chat answers, {service} is silent", alone=True).vantage.uplink.is_check_due is is_due

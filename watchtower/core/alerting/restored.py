@@ -66,7 +66,9 @@ def _still_fails(context: Context, incident: Incident) -> bool:
     held = context.view.held_verdicts.get(incident.service)
     if held is None:
         return False
-    if incident.service in context.settings.heartbeats:
+    last = context.state.heartbeats.get(incident.service)
+    has_reported_failure = held.level is Level.DOWN and last is not None and bool(last.failed_wall)
+    if incident.service in context.settings.heartbeats and not has_reported_failure:
         # A job's next deadline may be weeks away, and only a ping ends its incident.
         return held.level is not Level.UP and wait_s(context, incident) <= 0
     if held.verdict.level is not incident.level:
