@@ -181,10 +181,9 @@ def test_an_ingress_is_not_put_in_front_of_peers_that_anyone_can_read(plane: Con
     prepare(plane, "open")
     ingress = EXPOSED["ingress"]
     assert upgrade(plane, "open", http={"anonymous_read": True}) == ""
-    assert "anyone could read" in upgrade(plane, "open", ingress=ingress)
     assert "anyone could read" in upgrade(plane, "open", ingress=ingress, http={"anonymous_read": False})
     assert not plane.get("open", "ingresses")
-    assert upgrade(plane, "open") == ""
+    assert upgrade(plane, "open", http={"anonymous_read": False}) == ""
     for is_open in (False, True, False):
         assert upgrade(plane, "open", ingress=ingress, http={"anonymous_read": is_open}) == ""
 
@@ -201,8 +200,8 @@ def test_a_load_balancer_is_not_put_in_front_of_peers_that_anyone_can_read(plane
     }
     assert upgrade(plane, "balanced", http={"anonymous_read": True}) == ""
     for one in (service, {"type": "NodePort"}):
-        assert "anyone could read" in upgrade(plane, "balanced", service=one)
-    assert upgrade(plane, "balanced") == ""
+        assert "anyone could read" in upgrade(plane, "balanced", service=one, http={"anonymous_read": False})
+    assert upgrade(plane, "balanced", http={"anonymous_read": False}) == ""
     assert upgrade(plane, "balanced", service=service) == ""
     live = plane.get("balanced", "services")["watchtower"]
     assert live["metadata"]["annotations"]["example.com/internal"] == "true"

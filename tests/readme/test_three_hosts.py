@@ -204,7 +204,7 @@ def _replace(hosts, alerts, *, dead, new, address):
     wait_for(lambda: "[RECOVERED]" in alerts.read_text()[seen:], 90, "the recovery of c")
 
     assert [hosts.output(name, PROCESS) for name in "ab"] == processes
-    own = f"--url http://{address}:8080"
+    own = f"--url http://{address}:8080 --token $(sudo cat /etc/watchtower/watchtower.admin-token)"
     assert "outlasts-the-host" in hosts.output(new, f"sudo watchtower silence {own}")
     hosts.output(new, f"sudo watchtower status added {own}")
     log = hosts.output(new, "sudo journalctl --unit watchtower")

@@ -164,7 +164,8 @@ def _back_up_from_cron(hosts):
     hosts.output("a", "sudo install zone /etc/localtime && sudo systemctl restart cron")
 
     def last_ping():
-        answer = hosts.run(OWN, "curl -fsS http://host-a:8080/api/v1/services/watchtower-backup")
+        curl = "curl -fsS --oauth2-bearer $(cat watchtower.admin-token)"
+        answer = hosts.run(OWN, f"{curl} http://host-a:8080/api/v1/services/watchtower-backup")
         return json.loads(answer.stdout)["last_beat_at"]
 
     before = wait_for(last_ping, 30, "the ping by hand")
