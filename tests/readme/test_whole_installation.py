@@ -107,7 +107,9 @@ def _set_up_proxy(hosts, networks):
     hosts.output(OWN, "cp watchtower.yaml first.yaml; sed -i '/^http:/r /dev/stdin' watchtower.yaml", added)
     hosts.output(OWN, f"{WATCHTOWER} apply --yes watchtower.yaml")
     assert "401" in hosts.output(OWN, f"! curl -fsS https://{NAME}/")
-    hosts.output(OWN, f"curl -fsS -o /dev/null --user jane:open-sesame https://{NAME}/")
+    jane = "curl -sS --user jane:open-sesame"
+    hosts.output(OWN, f"{jane} -f -o /dev/null https://{NAME}/login")
+    assert "reading needs a token" in hosts.output(OWN, f"{jane} https://{NAME}/api/v1/services")
 
 
 @contextlib.asynccontextmanager
