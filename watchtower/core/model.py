@@ -114,6 +114,10 @@ class ResultKind(StrEnum):
     PENDING = "pending"
 
 
+UNANSWERED: Final = (ResultKind.TIMEOUT, ResultKind.UNREACHABLE, ResultKind.DNS)
+"""The failures that the prober's own network may cause."""
+
+
 class Basis(StrEnum):
     """What the failed conditions test: the content of the response, a date in it, or its transport."""
 

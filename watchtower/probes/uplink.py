@@ -16,7 +16,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
-from watchtower.core.model import Basis, Opinion, Result, ResultKind
+from watchtower.core.model import UNANSWERED, Basis, Opinion, Result
 from watchtower.core.settings import Service
 from watchtower.outbound.proxies import is_loopback
 
@@ -24,7 +24,6 @@ _PRIVATE: Final = re.compile(
     r"(10|192\.168|169\.254|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7]))\.[\d.]+"
     r"|(f[cd]\w\w|fe80):.*"
 )
-_UNANSWERED: Final = (ResultKind.TIMEOUT, ResultKind.UNREACHABLE, ResultKind.DNS)
 _BEFORE_CONNECTED: Final = frozenset(("resolve", "connect"))
 
 
@@ -129,6 +128,6 @@ class Uplink:
 
 def _is_answer(result: Result) -> bool:
     """Whether anything came back. A server that accepts a connection and then hangs has answered."""
-    if result.kind not in _UNANSWERED:
+    if result.kind not in UNANSWERED:
         return result.basis is not Basis.ABSENCE
     return "connect" in result.phases_ms and not _BEFORE_CONNECTED.issuperset(result.phases_ms)

@@ -33,6 +33,7 @@ from watchtower.core.formatting import coarse_duration
 from watchtower.core.meanings import PLAIN, VOTE_COUNT, VoteMeaning
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
+    UNANSWERED,
     Awaited,
     Instant,
     Level,
@@ -46,7 +47,6 @@ from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.view import STILL_S, View, is_clock_off
 
 _NONE: Final = dict.fromkeys(Opinion, 0)
-_UNANSWERED: Final = (ResultKind.TIMEOUT, ResultKind.UNREACHABLE, ResultKind.DNS)
 FRESH_S: Final = 15.0
 ONLY_LOGIN: Final = "only a login was seen"
 NO_QUORUM: Final = "no majority"
@@ -138,7 +138,7 @@ def _intermittent(votes: Sequence[Vote]) -> list[Vote]:
     Probes that get no answer from one peer alone may be lost on that peer's way to it.
     """
     counting = [vote for vote in votes if vote.failed_probes]
-    return [vote for vote in counting if len(counting) > 1 or vote.kind not in _UNANSWERED]
+    return [vote for vote in counting if len(counting) > 1 or vote.kind not in UNANSWERED]
 
 
 def failed_probes_text(counted: tuple[int, int]) -> str:
