@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import re
 import sys
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
@@ -20,12 +19,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.planted", description="Score the planted faults.")
     parser.add_argument("name", nargs="*", help="faults to plant (default: all)")
     parser.add_argument("--jobs", type=int, help="number of processes (default: one for each core)")
-    parser.add_argument("--part", default="1/1", metavar="K/N", help="only the K-th of N equal parts")
     arguments = parser.parse_args()
-    part = re.fullmatch(r"([1-9]\d*)/(\d+)", arguments.part)
-    if part is None or int(part[1]) > int(part[2]):
-        parser.error("--part takes a part and the number of parts, such as 1/2")
-    names = arguments.name or list(FAULTS)[int(part[1]) - 1 :: int(part[2])]
+    names = arguments.name or list(FAULTS)
     if unknown := [name for name in names if name not in FAULTS]:
         parser.error(f"no such fault: {', '.join(unknown)}")
     counts: Counter[str] = Counter()

@@ -38,20 +38,7 @@ class PlanFile(Struct, frozen=True):
     name: str
 
 
-class Scenario(Struct, frozen=True):
-    """A scenario. Its channels must receive something else than its golden trace says."""
-
-    name: str
-
-
-class UnitTest(Struct, frozen=True):
-    """A test without arguments, for a rule that runs rarely reach or that another rule backs up."""
-
-    module: str
-    name: str
-
-
-Finder = Walk | Seed | PlanFile | Scenario | UnitTest
+Finder = Walk | Seed | PlanFile
 
 
 class Fault(Struct, frozen=True):

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import ast
 from contextlib import suppress
-from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from planted.faults import FAULTS
-from planted.planting import Fault, PlanFile, StalePatchError, UnitTest
+from planted.planting import Fault, PlanFile, StalePatchError
 from simulation import plans
 from simulation.shrink import SEEDS
 from support.repo.source import python_files, tree_of
@@ -29,14 +28,6 @@ def test_private_attributes_that_patches_use_exist() -> None:
     known = {getattr(node, field, None) for node in nodes for field in ("attr", "name", "id")}
     used = {getattr(node, "attr", "") for node in ast.walk(tree_of(Path(__file__).with_name("faults.py")))}
     assert [name for name in used - known if name.startswith("_")] == []
-
-
-def test_unit_tests_that_find_faults_exist() -> None:
-    """They are named in strings, which a move or a rename does not update."""
-    for fault in FAULTS.values():
-        for finder in fault.found_by:
-            if isinstance(finder, UnitTest):
-                assert hasattr(import_module(finder.module), finder.name), fault.name
 
 
 def test_every_plan_with_a_fault_is_among_its_finders() -> None:

@@ -1,15 +1,15 @@
-"""The scoring works. `python -m tests.planted` scores all faults."""
+"""Every planted fault is found. `python -m tests.planted` prints what finds each."""
 
 from __future__ import annotations
 
 import pytest
 from planted.faults import FAULTS
-from planted.planting import Fault, PlanFile, Scenario, Seed, UnitTest, Walk
-from planted.score import find
+from planted.planting import Fault, PlanFile, Seed, Walk
+from planted.score import find, score
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", [Walk, Seed, PlanFile, Scenario, UnitTest])
+@pytest.mark.parametrize("kind", [Walk, Seed, PlanFile])
 def test_each_kind_of_finder_finds_a_fault(kind: type) -> None:
     """It fails with the fault and passes without."""
     fault, finder = next(
@@ -19,8 +19,12 @@ def test_each_kind_of_finder_finds_a_fault(kind: type) -> None:
 
 
 @pytest.mark.slow
-def test_a_scenario_finds_nothing_without_a_fault() -> None:
-    """The comparison with the golden trace raises no false alarm."""
-    assert not find(
-        Fault("none", (), lambda _patch: None), Scenario("escalation/escalation_outlives_the_alerter")
-    )
+def test_nothing_is_found_without_a_fault() -> None:
+    assert not find(Fault("none", (), lambda _patch: None), Walk("lease", 0))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", FAULTS)
+def test_the_fault_is_found(name: str) -> None:
+    result, detail = score(name)
+    assert result == "found", f"{detail}: {FAULTS[name].apply.__doc__}"

@@ -357,7 +357,6 @@ def test_amendments_sees_what_is_missing_early_or_repeated() -> None:
 
 
 def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
-    """The wait, the inhibition and the status have planted faults."""
     history = World(load(SEEDS / "groups-and-inhibitions.txt")).run()
     assert who_objects(history) == set()
     sent = history.deliveries
