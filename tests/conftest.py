@@ -17,17 +17,24 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
+from hypothesis.database import DirectoryBasedExampleDatabase, ReadOnlyDatabase
 from support import loopback
 
 from watchtower.outbound import patches
 
-# The same examples in every run, so that a test fails for what a change does and for nothing else. Others are
-# tried with --hypothesis-profile=fresh. The limits on time would fail on a busy machine.
+EXAMPLES = DirectoryBasedExampleDatabase(Path(__file__).parent / "property" / "examples")
+# The limits on time would fail on a busy machine.
+PATIENT = settings(print_blob=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# The same examples in every run, so that a test fails for what a change does and for nothing else.
+settings.register_profile("same", PATIENT, derandomize=True)
+# The search saves what fails. It reuses nothing, since hypothesis would delete the examples that now pass.
 settings.register_profile(
-    "fresh", print_blob=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "fresh", PATIENT, derandomize=False, database=EXAMPLES, phases=[Phase.generate, Phase.shrink]
 )
-settings.register_profile("same", settings.get_profile("fresh"), derandomize=True)
+settings.register_profile(
+    "saved", PATIENT, derandomize=False, database=ReadOnlyDatabase(EXAMPLES), phases=[Phase.reuse]
+)
 settings.load_profile("same")
 
 SYSTEM_FOLDERS = ("cluster", "compat", "readme", "e2e", "contract")
@@ -38,7 +45,7 @@ CPU_AT_START_S = pytest.StashKey[float]()
 ALLOWED_SKIP = re.compile(r"\bkernel\b|terraform is missing")
 LEFT_OUT = """\
 Left out: the tests that need servers, a browser or root, and the slow ones. To run them: .ci/run
-Left out: the long runs, the promised times and the planted faults. To run them: .ci/run long"""
+Left out: the release check, and the long tests that are run by name. To list them: tests/run parts"""
 
 sys.addaudithook(loopback.refuse_others)
 # It comes before any test replaces a function of socket, since undoing that would remove a later patch.
@@ -224,7 +231,7 @@ def full(request: pytest.FixtureRequest) -> bool:
 
 @pytest.fixture(params=[False, pytest.param(True, marks=pytest.mark.timing)], ids=["untimed", "timed"])
 def is_timed(request: pytest.FixtureRequest) -> bool:
-    """Runs a test once for its outcome, and in the long run once more, alone, for the times it promises."""
+    """Runs a test once for its outcome, and with --full once more, alone, for the times it promises."""
     return request.param
 
 

@@ -1,10 +1,11 @@
-# The long tests, the promised times, the planted faults and fresh seeds: a job for each part of tests/long-parts.txt.
+# The release check, with a job for each part, and the search. A release runs only the check.
 name: nightly
 
 on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -20,9 +21,9 @@ jobs:
         with:
           persist-credentials: false
       - id: list
-        run: echo "names=$(tests/run parts | jq -cnR '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "names=$(tests/run parts | sed -n 's/^release //p' | jq -cnR '[inputs]')" >>"$GITHUB_OUTPUT"
 
-  long:
+  release-check:
     needs: parts
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -40,9 +41,30 @@ jobs:
           persist-credentials: false
       # One test builds the release from the last commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The newer database servers, Kubernetes and Helm come from conda-forge.
+      # Kubernetes and Helm come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run long ${{ matrix.part }}
+      - run: .ci/run release ${{ matrix.part }}
+
+  search:
+    if: github.workflow == 'nightly'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: python:3.11-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/run search 1h
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: saved-cases
+          path: |
+            tests/simulation/seeds
+            tests/property/saved_walks.txt
+            tests/property/examples

@@ -13,6 +13,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  check:
+    uses: ./.github/workflows/nightly.yml
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -35,7 +38,7 @@ jobs:
   # One job for each registry, so that one that failed can be repeated alone.
   image:
     if: github.event_name == 'push'
-    needs: [test, build]
+    needs: [test, check, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -55,7 +58,7 @@ jobs:
 
   packages:
     if: github.event_name == 'push'
-    needs: [test, build]
+    needs: [test, check, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:

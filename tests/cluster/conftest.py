@@ -15,6 +15,6 @@ def one_authority(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(autouse=True)
 def few_roots(request: pytest.FixtureRequest, one_authority: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A peer spends a tenth of its start on the system's roots. The long run keeps them, for true times."""
+    """A peer spends a tenth of its start on the system's roots. With --full they stay, for true times."""
     if not request.config.option.full:
         monkeypatch.setenv("SSL_CERT_FILE", str(one_authority))

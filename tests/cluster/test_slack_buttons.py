@@ -91,7 +91,7 @@ class Rig:
 
 @pytest.fixture
 def rig(tmp_path, full):
-    """In the long run, all settings have their defaults."""
+    """With --full, all settings have their defaults."""
     with contextlib.ExitStack() as stack:
         made = Rig(stack, tmp_path, "" if full else ", interval: 3s")
         yield made

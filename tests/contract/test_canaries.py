@@ -321,7 +321,7 @@ def run_verbs(rig: Rig, made: Told, *, full: bool) -> None:
     with pytest.MonkeyPatch.context() as patch:
         for name, value in here.items():
             patch.setenv(name, value)
-        # Only a process shows what libraries log, but starting so many is left to the long run.
+        # Only a process shows what libraries log, but starting so many is left to --full.
         ends = [(watchtower if full else in_process)(*call) for call in light]
         with ThreadPoolExecutor(3) as pool:
             ends += list(pool.map(lambda call: watchtower(*call), calls))

@@ -64,7 +64,7 @@ def test_what_a_run_selects(start, arguments, expected):
     files = {"tests/unit/test_a.py": MARKED, "tests/cluster/test_b.py": SYSTEM}
     output, _ = start(files, *arguments).communicate()
     assert set(re.findall(r"::test_(\w+) PASSED", output)) == expected
-    assert output.endswith(".ci/run long\n") == (not arguments)
+    assert output.endswith("tests/run parts\n") == (not arguments)
 
 
 def test_skips_and_name_lookups_fail_a_test(start):

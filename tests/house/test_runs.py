@@ -1,4 +1,4 @@
-"""Every long test is in one part of the long run, and what users rely on most is not left to that run."""
+"""Every long test is in one part that tests/run lists, and what users rely on most is in .ci/run."""
 
 from __future__ import annotations
 
@@ -52,11 +52,12 @@ def tests(tmp_path_factory: pytest.TempPathFactory) -> Tests:
     return json.loads(file.read_text())
 
 
-def rows_of(kind: str) -> list[list[str]]:
-    """The arguments of each row of this kind."""
-    lines = text_of(ROOT / "tests/long-parts.txt").replace("\\\n", "").splitlines()
+def rows_of(*kinds: str, groups: tuple[str, ...] = ("release", "long")) -> list[list[str]]:
+    """The part, the kind and the arguments of each row of these kinds."""
+    text = "".join(text_of(ROOT / f"tests/{group}-parts.txt") for group in groups)
+    lines = text.replace("\\\n", "").splitlines()
     rows = [line.split() for line in lines if line and not line.startswith("#")]
-    return [row[2:] for row in rows if row[1] == kind]
+    return [row for row in rows if not kinds or row[1] in kinds]
 
 
 def selects(path: str, test: str) -> bool:
@@ -67,25 +68,45 @@ def runs_in_ci(path: str, tests: Tests) -> bool:
     return any(selects(path, test) and {"full", "timing"}.isdisjoint(marks) for test, marks in tests.items())
 
 
-@pytest.mark.parametrize("kind", ["long", "timing"])
-def test_every_long_test_is_in_exactly_one_part(kind: str, tests: Tests) -> None:
-    wanted = [test for test, marks in tests.items() if kind in marks]
-    if kind == "long":
-        wanted = [test for test in wanted if "timing" not in tests[test]]
-    paths = [path for row in rows_of(kind) for path in row]
+@pytest.mark.parametrize("kinds", [("real", "virtual"), ("timing",)], ids=["long", "timing"])
+def test_every_long_test_is_in_exactly_one_part(kinds: tuple[str, ...], tests: Tests) -> None:
+    wanted = [test for test, marks in tests.items() if "timing" in marks]
+    if "timing" not in kinds:
+        wanted = [test for test, marks in tests.items() if "long" in marks and "timing" not in marks]
+    paths = [path for row in rows_of(*kinds) for path in row[2:]]
     refuse(
         (test for test in wanted if sum(selects(path, test) for path in paths) != 1),
-        f"tests that are not in exactly one `{kind}` row of tests/long-parts.txt",
+        f"tests that are not in exactly one row of the kinds {kinds} in tests/*-parts.txt",
     )
     refuse(
         (path for path in paths if not any(selects(path, test) for test in wanted)),
-        f"paths in tests/long-parts.txt without a `{kind}` test",
+        f"paths in rows of the kinds {kinds} in tests/*-parts.txt without such a test",
     )
 
 
 def test_every_row_of_host_faults_is_in_exactly_one_part() -> None:
-    named = [name for module, *names in rows_of("module") if module == "tests.host_faults" for name in names]
+    named = [name for row in rows_of("module") if row[2] == "tests.host_faults" for name in row[3:]]
     assert sorted(named) == sorted(ROWS)
+
+
+def test_the_release_check_replays_the_saved_examples_of_every_property(tests: Tests) -> None:
+    paths = [path for row in rows_of("examples", groups=("release",)) for path in row[2:]]
+    properties = [test for test, marks in tests.items() if "hypothesis" in marks]
+    assert properties
+    refuse(
+        (test for test in properties if not any(selects(path, test) for path in paths)),
+        "properties that are in no `examples` row of tests/release-parts.txt",
+    )
+
+
+def test_every_row_is_one_that_runs() -> None:
+    """tests/run would pass over an unknown kind, and join two `module` rows into one command."""
+    untimed = {"download", "real", "virtual", "examples", "module"}
+    assert {row[1] for row in rows_of(groups=("release",))} <= untimed
+    assert {row[1] for row in rows_of(groups=("long",))} <= untimed | {"timing"}
+    assert len(rows_of("module", groups=("release",))) <= 1
+    parts = [row[0] for row in rows_of("module")]
+    assert len(parts) == len(set(parts))
 
 
 def test_guarantees_keep_real_processes_in_ci(tests: Tests) -> None:
@@ -95,7 +116,7 @@ def test_guarantees_keep_real_processes_in_ci(tests: Tests) -> None:
     assert any(named.values())
     refuse(
         (number for number, paths in named.items() if paths and not any(runs_in_ci(p, tests) for p in paths)),
-        "guarantees whose system tests are all in the long run",
+        "guarantees whose system tests are all long",
     )
 
 

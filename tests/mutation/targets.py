@@ -13,7 +13,7 @@ from msgspec import Struct
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
 CORE: Final = ROOT / "watchtower" / "core"
 
-# The random walks are left out, because the planted faults already measure them.
+# The random walks are left out, because they take too long for each mutant.
 _LEDGER_TESTS: Final = (
     "tests/unit/core",
     "tests/scenarios",

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 from scenarios.script import Event
+from support.walks import saved
 from support.walks.claims import ClaimsWalk
 from support.walks.driver import search
 from support.walks.kinds import WALKS
@@ -17,57 +18,35 @@ from support.walks.quorum_loss import QuorumLossWalk
 pytestmark = pytest.mark.timeout(1_800)
 
 SEEDS = {
-    "lease": (600, 1_200),
-    "claims": (60, 200),
-    "protocol": (60, 20_000),
-    "protocol-calm": (20, 250),
-    "protocol-stormy": (60, 20_000),
-    "digests": (20, 400),
-    "digests-stormy": (20, 600),
-    "digests-silenced": (40, 500),
-    "digests-bad-channel": (20, 200),
-    "muting": (4, 50),
-    "quorum-loss": (20, 200),
-    "quorum-loss-of-five": (8, 200),
-    "quorum-loss-impaired": (12, 200),
+    "lease": 600,
+    "claims": 60,
+    "protocol": 60,
+    "protocol-calm": 20,
+    "protocol-stormy": 60,
+    "digests": 20,
+    "digests-stormy": 20,
+    "digests-silenced": 40,
+    "digests-bad-channel": 20,
+    "muting": 4,
+    "quorum-loss": 20,
+    "quorum-loss-of-five": 8,
+    "quorum-loss-impaired": 12,
 }
-"""How many seeds each walk gets, in .ci/run and in the long run."""
-SHARES = 8
-"""The seeds of the long run take over an hour of CPU time, so they are divided among several tests."""
+"""How many seeds each walk gets. The search tries others."""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", WALKS)
 def test_invariants_hold(name: str) -> None:
     """The module of each walk lists its invariants."""
-    violation = search(WALKS[name], range(SEEDS[name][0]))
+    violation = search(WALKS[name], range(SEEDS[name]))
     assert violation is None, str(violation)
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("share", range(SHARES))
-def test_invariants_hold_for_more_seeds(share: int) -> None:
-    for name, walk in WALKS.items():
-        violation = search(walk, range(share, SEEDS[name][1], SHARES))
-        assert violation is None, f"{name}, {violation}"
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [129, 171])
-def test_a_restarted_peer_does_not_repeat_the_alert_of_another(seed: int) -> None:
-    """In these walks it restarts out of reach of the sender."""
-    WALKS["quorum-loss-of-five"](seed).run()
-
-
-@pytest.mark.parametrize(("name", "seed"), [("quorum-loss", 105), ("quorum-loss-of-five", 65)])
-def test_what_the_ledger_has_sent_is_not_repeated_in_a_later_loss(name: str, seed: int) -> None:
-    """In these walks its incident is not the first one."""
-    WALKS[name](seed).run()
-
-
-def test_a_new_outage_is_sent_after_a_peer_has_ended_the_alert_of_the_ledger() -> None:
-    """In this walk the ledger had taken that alert over from the same peer."""
-    WALKS["quorum-loss"](135).run()
+@pytest.mark.parametrize(("name", "seed"), saved.read())
+def test_saved_walks(name: str, seed: int) -> None:
+    violation = search(WALKS[name], [seed])
+    assert violation is None, str(violation)
 
 
 @pytest.mark.slow

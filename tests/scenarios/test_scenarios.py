@@ -56,7 +56,7 @@ FURTHER_VARIANTS = (
     "verdicts/heartbeat_instead_of_probe",
     "verdicts/one_unjudged_service_hides_no_others",
 )
-"""These are left to the long run: each takes seconds, and a script of the same topic shows the basic rule."""
+"""These are long tests: each takes seconds, and a script of the same topic shows the basic rule."""
 
 
 def case_of(path: Path):

@@ -16,11 +16,32 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import combinations
 
 from msgspec import Struct
-from simulation import exemptions, outcome, together
+from simulation import exemptions, losses, outcome, placement, plans, together
+from simulation.ordinary import drawing
 from simulation.outcome import Outcome
 from simulation.plans import Plan
 
 SHARES = (0.5, 0.9, 0.99)
+
+
+class Family(Struct, frozen=True, kw_only=True):
+    """A kind of random plan. README.md describes each."""
+
+    level: str = "ideal"
+    peers: int = 3
+    is_together: bool = False
+    is_placed: bool = False
+    is_lost: bool = False
+    is_ordinary: bool = False
+
+    def draw(self, seed: int) -> Plan:
+        """The plan of this seed."""
+        if self.is_ordinary:
+            return drawing.draw_plan(seed)
+        if self.is_lost:
+            return losses.draw_plan(seed, self.peers, self.level)
+        plan = (together if self.is_together else plans).draw_plan(seed, self.peers, self.level)
+        return placement.placed_plan(plan) if self.is_placed else plan
 
 
 class Campaign(Struct, kw_only=True):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import gc
-import secrets
 import sys
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
@@ -14,30 +13,17 @@ from pathlib import Path
 
 from msgspec.structs import replace
 from planted.faults import FAULTS
-from simulation import (
-    campaign,
-    exemptions,
-    losses,
-    outcome,
-    placement,
-    plans,
-    recording,
-    sabotage,
-    shrink,
-    together,
-)
-from simulation.campaign import Campaign
+from simulation import campaign, exemptions, outcome, placement, plans, recording, sabotage, shrink
+from simulation.campaign import Campaign, Family
 from simulation.coverage import Coverage
 from simulation.histories import playing
 from simulation.histories.table import TableError, load
-from simulation.ordinary import drawing
 from simulation.plans import Plan
 
 from watchtower.core.model import COMMAND_VERSION
 
 FULL = {"three": 1_000, "five": 200, "ideal": 10_000}
 ORDINARY_DAYS = 4
-FRESH_BELOW = 10**9
 HISTORY_OPTIONS = ("history", "command_version", "seed", "without", "jobs")
 
 
@@ -55,7 +41,6 @@ def main(parser: argparse.ArgumentParser) -> int:
         help=f"ordinary days and their twins; {ORDINARY_DAYS} without a number",
     )
     parser.add_argument("--base", type=int, default=0, help="the first seed")
-    parser.add_argument("--fresh", action="store_true", help="begin at a seed that nobody has chosen")
     parser.add_argument("--full", action="store_true", help="all of it, with the coverage floors")
     parser.add_argument("--seed", type=int, help="one seed")
     parser.add_argument("--trace", action="store_true", help="with --seed or --plan: every line of it")
@@ -87,9 +72,6 @@ def main(parser: argparse.ArgumentParser) -> int:
     if arguments.command_version:
         parser.error("--command-version needs --history")
     _choose_plans(parser, arguments)
-    if arguments.fresh:
-        arguments.base = secrets.randbelow(FRESH_BELOW)
-        _say([f"the first seed is {arguments.base}; the same again: --base {arguments.base}"])
     if arguments.record:
         recording.write(arguments.record)
         return 0
@@ -129,12 +111,15 @@ def _plan(arguments: argparse.Namespace) -> Plan:
 
 
 def _drawn(arguments: argparse.Namespace, seed: int, peers: int, level: str) -> Plan:
-    if arguments.ordinary:
-        return drawing.draw_plan(seed)
-    if arguments.lost:
-        return losses.draw_plan(seed, peers, level)
-    plan = (together if arguments.together else plans).draw_plan(seed, peers, level)
-    return placement.placed_plan(plan) if arguments.placed else plan
+    family = Family(
+        level=level,
+        peers=peers,
+        is_together=arguments.together,
+        is_placed=arguments.placed,
+        is_lost=arguments.lost,
+        is_ordinary=arguments.ordinary,
+    )
+    return family.draw(seed)
 
 
 def _one(plan: Plan, denied: list[str], *, with_trace: bool) -> int:

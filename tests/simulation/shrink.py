@@ -1,13 +1,11 @@
-"""Shrinks the fault plan of a failing run, and writes it to a file that is ready to commit.
+"""Shrinks the fault plan of a failing run, and saves it in seeds/, where the tests run every file.
 
 Faults are dropped while the same checker still fails: first halves, then single ones; then the durations of
-what is left are cut. The result names the checker that it fails. Copy it to seeds/, where the tests run every
-file.
+what is left are cut. The result names the checker that it fails.
 """
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
@@ -73,13 +71,21 @@ def _with(plan: Plan, place: int, fault: Fault) -> Plan:
 
 def report(bad: Outcome) -> str:
     """Shrink the plan of a failing run, save it, and return a report."""
-    plan = smallest(bad.plan, bad.checkers[0])
-    name = f"{bad.checkers[0]}-{plan.level}-{plan.peers}-{plan.seed}.txt"
-    path = Path(tempfile.mkdtemp(prefix="simulation-")) / name
-    path.write_text(plan.text())
+    checker = bad.checkers[0]
+    # Shrinking takes minutes, and may be interrupted.
+    save(bad.plan, checker)
+    plan = smallest(bad.plan, checker)
+    path = save(plan, checker)
+    text = next(one.text for one in bad.violations if one.checker == checker)
     return (
-        f"seed {plan.seed} with {plan.peers} peers ({plan.level}) fails {bad.checkers[0]}: "
-        f"{bad.violations[0].text}\n"
-        f"smallest plan, in {path} (copy it to {SEEDS.name}/ to keep it):\n{plan.text()}"
+        f"seed {plan.seed} with {plan.peers} peers ({plan.level}) fails {checker}: {text}\n"
+        f"{plan.text()}saved in {path}\n"
         f"again: python -m tests.simulation --plan {path} --trace"
     )
+
+
+def save(plan: Plan, what_fails: str) -> Path:
+    """Write the plan to seeds/."""
+    path = SEEDS / f"{what_fails}-{plan.level}-{plan.peers}-{plan.seed}.txt"
+    path.write_text(plan.text())
+    return path

@@ -18,7 +18,7 @@ IN_CI = (
     "outage-ends-in-warning", "flapping-hides-outage", "overload-floods", "recovers-again-and-again",
     "reminder-lists-an-acknowledged-alert",
 )  # fmt: skip
-"""The other saved plans are long tests."""
+"""The other saved plans are in the release check."""
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Logins, URLs and statements, given to our probe and to psycopg, PyMySQL and redis-py on real servers.
 
 Where the driver succeeds so do we, with the same rows and value, and where it is refused so are we. Each row
-says which it is, so that two failures cannot pass for agreement. The long run adds conda-forge's servers.
+says which it is, so that two failures cannot pass for agreement. --full adds conda-forge's servers.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """MySQL probes against a real MariaDB and against misbehaving servers.
 
-SHA-2 logins are played by the test here; test_drivers.py meets MySQL itself in the long run.
+SHA-2 logins are played by the test here; test_drivers.py meets MySQL itself with --full.
 """
 
 from __future__ import annotations

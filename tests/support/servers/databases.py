@@ -25,9 +25,9 @@ TOO_MANY = "the probe reads at most 200,000 rows: narrow the query"
 
 
 def downloaded(package: str) -> Path:
-    """Where `tests/run long` has installed a package of conda-forge."""
+    """Where tests/run has installed a package of conda-forge."""
     prefix = Path(sys.prefix, "downloads", package)
-    assert prefix.is_dir(), f"{package} is missing; `tests/run long` downloads it"
+    assert prefix.is_dir(), f"{package} is missing; the part of tests/run that has this test downloads it"
     return prefix
 
 
