@@ -157,7 +157,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     report = yield
     # Only the report reaches the main process.
     report.cpu_s = _cpu_s() - item.stash[CPU_AT_START_S]
-    if report.skipped and not hasattr(report, "wasxfail") and not ALLOWED_SKIP.search(report.longrepr[2]):
+    if report.skipped and not hasattr(report, "wasxfail") and not _may_skip(item, report.longrepr[2]):
         report.outcome, report.longrepr = "failed", f"{report.longrepr[2]}; .ci/run installs what tests need"
     if loopback.REFUSED and not report.failed:
         report.outcome, report.longrepr = (
@@ -166,6 +166,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
         )
     loopback.REFUSED.clear()
     return report
+
+
+def _may_skip(item: pytest.Item, reason: str) -> bool:
+    """Hypothesis skips a property for which the search has saved no example."""
+    is_replay = item.config.option.hypothesis_profile == "saved"
+    return bool(ALLOWED_SKIP.search(reason)) or (is_replay and "told to run no" in reason)
 
 
 class Report:
