@@ -23,6 +23,7 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
+import pytest
 from simulation import campaign, outcome, placement, shrink
 from simulation.campaign import Family
 from support.repo.source import ROOT
@@ -69,7 +70,8 @@ def try_properties(seed: int) -> str:
     command = [sys.executable, "-m", "pytest", "--quiet", "-m", "hypothesis", file]
     fresh = ["--hypothesis-profile=fresh", f"--randomly-seed={seed}"]
     done = subprocess.run([*command, *fresh], cwd=ROOT, capture_output=True, text=True, check=False)
-    if done.returncode == 0:
+    # A file may have properties only inside other tests, or only long ones.
+    if done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
         return ""
     return (
         f"{done.stdout}{done.stderr}failing examples are saved in {ROOT / 'tests/property/examples'}\n"
