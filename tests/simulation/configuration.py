@@ -45,6 +45,8 @@ from watchtower.probes.kinds.tcp import TcpTarget
 CLUSTER: Final = "simulated"
 PING_EVERY_S: Final = 4.0
 BEATS: Final = HeartbeatTarget(period_s=PING_EVERY_S * 2, grace_s=4.0)
+DAILY_BEATS: Final = HeartbeatTarget(period_s=86_400.0, grace_s=4.0)
+"""For a service that becomes a heartbeat. Nothing pings it, so its first ping must not fall due in a run."""
 CHANNEL_KINDS: Final = {
     "chat": "plain", "hook": "searchable", "mail": "plain", "pager": "merging", "standby": "merging",
     "boss": "plain", **dict.fromkeys(grouping.CHANNELS, "plain"),
@@ -206,7 +208,7 @@ def _plain(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Setti
         alerting=Alerting(flap=NEVER_FLAPS, repeat_s=shape.repeat or Alerting().repeat_s),
         breakers=TOUCHY,
         services={
-            one.name: replace(one, target=BEATS) if one.name == heartbeat else _closed(one, shape)
+            one.name: replace(one, target=DAILY_BEATS) if one.name == heartbeat else _closed(one, shape)
             for one in (*_watched(voters, shared(version), shape.partial), *_peers(peers, voters))
         },
     )
