@@ -129,9 +129,15 @@ class Resize(Struct, frozen=True, kw_only=True, tag="resize"):
 
 
 class Gate(Struct, frozen=True, kw_only=True, tag="gate"):
-    """From here on entries are written in command version `version`, which every member knows."""
+    """How releases up to 0.20.0 raised the gate: to a `version` that every member knew."""
 
     epoch: int
+    version: int
+
+
+class Upgrade(Struct, frozen=True, kw_only=True, tag="upgrade"):
+    """Raise the gate to `version`. The entry has that version too, so every older peer stops at it."""
+
     version: int
 
 
@@ -711,6 +717,7 @@ Command = (
     | Leaving
     | Resize
     | Gate
+    | Upgrade
     | Forget
     | Arm
     | SetReadings

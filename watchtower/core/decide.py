@@ -27,7 +27,7 @@ from watchtower.core.alerting.groups_flushes import flushes
 from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
-from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
+from watchtower.core.commands import Activate, Command, Forget, Gone, SweepAlerts
 from watchtower.core.ledger import peers, prometheus
 from watchtower.core.model import Instant, Level, State
 from watchtower.core.placement import replacements
@@ -84,12 +84,10 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
     if activation is not None:
         return (activation,), False
     if context.settings.reported_hash(state.gate) != state.config.hash:
-        # In a newer command version the peers may find that they run the same configuration.
-        return tuple(_gate(context)), False
+        return (), False
     stages = (
         _departures,  # end the sessions of peers that stopped reporting
         replacements,  # give the services of absent peers to substitutes, and back
-        _gate,  # raise the command version to what all members support
         rollout,  # accept, refuse or apply the pending revision
         _drills,  # start the fire drill that is due
         digests,  # group what is queued for a busy channel, and split what it refuses
@@ -203,12 +201,6 @@ def _departures(context: Context) -> Iterator[Command]:
         silent_s = quorum.silent_s(name, view, context.now)
         if name != view.me and row.boot_id and silent_s > quorum.FRESH_S:
             yield Gone(epoch=state.lease.epoch, peer=name, peer_session=row.session)
-
-
-def _gate(context: Context) -> Iterator[Command]:
-    version = peers.version_of_all(context.state)
-    if version > context.state.gate:
-        yield Gate(epoch=context.state.lease.epoch, version=version)
 
 
 def _drills(context: Context) -> Iterator[Command]:

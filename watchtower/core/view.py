@@ -74,7 +74,7 @@ class View(Struct, frozen=True, kw_only=True):
     - `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
     - `links`, `namesakes`, `has_quorum`: as in ClusterStatus.
     - `unlinked_boot`: since when its link is down.
-    - `alone_boot`: when it last had no majority.
+    - `alone_boot`: when it last had no majority. `unwritable_boot`: when it last had no leader to write to.
     - `steady_boot`: for a replaced peer, since when it has reported without trouble.
     - `vote_counts`: the size of its row. `flooded_boot`: when a row last grew by FLOOD_VOTES at once.
     """
@@ -111,6 +111,7 @@ class View(Struct, frozen=True, kw_only=True):
     namesakes: dict[str, str] = {}
     has_quorum: bool = True
     alone_boot: float = float("-inf")
+    unwritable_boot: float = float("-inf")
     steady_boot: dict[str, float] = {}
     vote_counts: dict[str, int] = {}
     flooded_boot: float = float("-inf")

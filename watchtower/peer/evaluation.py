@@ -13,8 +13,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.clock import IDLE_TICK_S, until_tick
+from watchtower.core import upgrade
 from watchtower.core.alerting.context import Context
-from watchtower.core.commands import Command, Release
+from watchtower.core.commands import Command, Release, Upgrade
 from watchtower.core.decide import is_idle, lease_refusal
 from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import Instant, State
@@ -50,6 +51,7 @@ class EvaluationLoop:
         self._tasks = tasks
         self._deciding: asyncio.Task[None] | None = None
         self._is_idle = False
+        self._mixed_releases = ""
 
     async def run(self) -> None:
         """Run passes until cancelled."""
@@ -84,7 +86,7 @@ class EvaluationLoop:
             state,
             self._parts.session(state, self._local.settings.me),
             now,
-            refusal=self._shutdown.phase or refusal,
+            refusal=self._shutdown.phase or upgrade.lease_refusal(state) or refusal,
             new_id=parts.new_id,
         )
         # Between two slow syncs a renewal can still get out. It would come too late to let this peer alert,
@@ -129,6 +131,21 @@ class EvaluationLoop:
         if is_free:
             self._decide(context, may_decide=may_decide and self._may_decide(now))
         self._tasks.once("proposing the lease", self.step_lease(state, now))
+        self._upgrade_if_due(state, now)
+
+    def _upgrade_if_due(self, state: State, now: Instant) -> None:
+        cluster, settings = self._parts.cluster, self._local.settings
+        mixed = upgrade.mixed_releases(state, self._local.view, now)
+        if mixed and mixed != self._mixed_releases:
+            log.error("%s", mixed)
+        self._mixed_releases = mixed
+        has_joined = bool(self._parts.session(state, settings.me))
+        command = upgrade.due(state, settings, self._local.view, now, has_joined=has_joined)
+        if command and cluster.status().can_write and not (self._is_proposing or self._shutdown.phase):
+            self._deciding = self._tasks.once("raising the gate", self._raise_gate(command))
+
+    async def _raise_gate(self, command: Upgrade) -> None:
+        await _propose(command, self._parts.cluster.submit)
 
     async def _give_way_if_long(self, state: State, since: Instant) -> tuple[State, Instant]:
         """The state and the time with which the pass goes on."""
@@ -159,6 +176,7 @@ class EvaluationLoop:
             namesakes=self._duplicate_peer_names(),
             has_quorum=has_quorum,
             alone_boot=alone_boot,
+            unwritable_boot=self._local.view.unwritable_boot if status.can_write else now.boot,
         )
         held_verdicts = parts.observer.observe(state, self._local.settings, self._local.view, now)
         self._local.view = replace(self._local.view, held_verdicts=held_verdicts)

@@ -16,6 +16,7 @@ import logging
 from msgspec.structs import replace
 
 from watchtower import __version__
+from watchtower.core import upgrade
 from watchtower.core.decide import is_as_before
 from watchtower.core.dependencies.dependency_map import map_of
 from watchtower.core.history.run_probes import ProbeLog
@@ -245,6 +246,7 @@ class Peer:
                 self._local.settings,
                 session=parts.session(state, self._me),
                 drain_reason=self._shutdown.phase,
+                gate_reason=upgrade.write_refusal(state, self._local.view, now),
             ),
             results=self._local.results,
             sightings=parts.certificates.sightings,

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from watchtower import __version__
 from watchtower.clock import IDLE_TICK_S, until_tick
 from watchtower.cluster.raft.node import Cluster
+from watchtower.core import upgrade
 from watchtower.core.commands import Command, Found, Join, Leaving, Report
 from watchtower.core.ledger import peers
 from watchtower.core.model import COMMAND_VERSION, Instant, State
@@ -150,7 +151,7 @@ class Reporter:
         if reason := peers.foreign_ledger(state, settings.cluster):
             raise ClusterError(reason)
         self._log_mismatch(peers.mismatch(state, settings.cluster))
-        if settings.me not in state.members:
+        if settings.me not in state.members or upgrade.is_shut_out(state, settings.me):
             return None
 
         row = state.row(settings.me)

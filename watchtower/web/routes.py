@@ -17,11 +17,11 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from watchtower.core import upgrade
 from watchtower.core.commands import Answer, Command
 from watchtower.core.dependencies.inferred import Inferences
 from watchtower.core.diagnostics.doctor import Examiner
 from watchtower.core.formatting import clean
-from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.revisions.editing import Editor
 from watchtower.core.rules.access import HostToken, Knowledge
@@ -40,9 +40,6 @@ BODY_S: Final = 30.0
 PROPOSE_S: Final = 5.0
 NOT_KNOWN: Final = "not known"
 CLOCK_IS_OFF: Final = "clock is off"
-VERSION_S: Final = 8.0
-FOUNDING_S: Final = 30.0
-VERSION_STEP_S: Final = 0.05
 PAGE_MAX: Final = 200
 
 Content = type[Struct] | type[list[Any]] | str
@@ -182,26 +179,6 @@ class Control:
     host_token: Callable[[], Awaitable[HostToken | None]] | None = None
 
 
-async def await_command_version(snapshot: Callable[[], Snapshot]) -> None:
-    """Wait while the command version is about to be raised.
-
-    A new cluster is ready a moment before that, even before its last member has joined. A write would be
-    refused as if a peer ran an older release, and Prometheus does not try again.
-    """
-    for _ in range(round(VERSION_S / VERSION_STEP_S)):
-        snap = snapshot()
-        state, links = snap.state, snap.cluster.links
-        is_joining = (
-            state.gate == 1
-            and not version_of_all(state)
-            and abs(snap.now.wall - state.founded_wall) < FOUNDING_S
-            and all(links.values())
-        )
-        if not snap.cluster.can_write or not (is_joining or state.gate < version_of_all(state)):
-            return
-        await asyncio.sleep(VERSION_STEP_S)  # noqa: TID251 - a snapshot has no event
-
-
 class Resource:
     """Base of the handler classes that can change something."""
 
@@ -215,6 +192,8 @@ class Resource:
         if not snap.cluster.can_write:
             detail = "this peer has no majority and cannot write: send it to another peer"
             raise HttpError(503, "no majority", detail)
+        if reason := upgrade.write_refusal(snap.state, snap.view, snap.now):
+            raise HttpError(503, "not ready", reason)
         if is_clock_off(snap.view.me, snap.view):
             off_s = abs(clock_error_s(snap.view.me, snap.view))
             detail = f"the clock of this peer is off by {off_s:.0f} s: send it to another peer"

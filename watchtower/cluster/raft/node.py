@@ -31,6 +31,7 @@ from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage import snapshot
 from watchtower.cluster.storage.disk import DiskTimes, TimedDisk
 from watchtower.cluster.storage.folder import Storage, disk_name, open_folder
+from watchtower.core import upgrade
 from watchtower.core.commands import Answer, Command, Entry, encode
 from watchtower.core.model import Checkpoint, State
 from watchtower.core.quorum_loss.progress import MajorityProgress
@@ -141,10 +142,14 @@ class Cluster:
     async def submit(self, command: Command, *, timeout_s: float = WRITE_S) -> Answer | None:
         """The answer, once the entry is visible in `state`; None if the outcome is unknown.
 
+        It is None too if the gate does not allow the command yet, so that the caller tries again.
         Raises only ValueError, for a command longer than commands.ENTRY_BYTES_MAX.
         """
+        version = upgrade.entry_version(self.state, command)
+        if version is None:
+            return None
         entry = Entry(
-            v=self.state.gate,
+            v=version,
             by=self._settings.me,
             boot=self._boot_id,
             seq=next(self._numbers),

@@ -67,7 +67,7 @@ def proposer_refusal(state: State, entry: Entry) -> str:
     if entry.by not in state.members:
         return f"{entry.by} is not a member of the cluster"
     exempt = c.Join | c.Ping | c.SetSilence | c.EndSilence | c.Acknowledge | c.AcknowledgeDigest | c.AddNote
-    sessionless = isinstance(command, exempt) or (
+    sessionless = isinstance(command, exempt | c.Upgrade) or (
         isinstance(command, c.Settle) and command.outcome is Outcome.ACCEPTED
     )
     if not sessionless and (entry.session == 0 or entry.session != state.row(entry.by).session):
@@ -230,12 +230,23 @@ def activate(state: State, command: c.Activate) -> Applied:
 
 
 def gate(state: State, command: c.Gate) -> Applied:
-    """Raise the command version."""
+    """Raise the command version to one that every member knows."""
     if not state.gate < command.version <= version_of_all(state):
         return state, refuse(f"version {command.version} is in force already, or not every member knows it")
-    if state.runs and state.gate < CHAOS_HASHES_SINCE <= command.version:
+    return _at_version(state, command.version), DONE
+
+
+def upgrade(state: State, command: c.Upgrade) -> Applied:
+    """Raise the command version. Who knows it is not checked: a refusal would stop the older peers too."""
+    if command.version <= state.gate:
+        return state, refuse(f"version {command.version} is in force already")
+    return _at_version(state, command.version), DONE
+
+
+def _at_version(state: State, version: int) -> State:
+    if state.runs and state.gate < CHAOS_HASHES_SINCE <= version:
         state = replace(state, runs=tuple(map(masked_run, state.runs)))
-    return replace(state, gate=command.version), DONE
+    return replace(state, gate=version)
 
 
 # Membership

@@ -294,6 +294,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Leaving: peers.leaving,
     c.Resize: peers.resize,
     c.Gate: _by_alerter(peers.gate),
+    c.Upgrade: _by_any_peer(peers.upgrade),
     c.Report: peers.report,
     c.Activate: _by_alerter(peers.activate),
     c.Ping: peers.ping,

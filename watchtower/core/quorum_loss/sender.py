@@ -165,9 +165,8 @@ class QuorumLossSender:
     def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
         state, now = context.state, context.now
         verdicts = self.posted.verdicts(state, now)
-        # A peer that has lost its ledger still groups and inhibits: none of that is written.
-        gate = state.gate if state.entries else COMMAND_VERSION
-        known = replace(state, alerts=overlaid(self.posted.kept, state, now.wall), gate=gate)
+        # The gate cannot rise without a majority, but nothing of this copy is written.
+        known = replace(state, alerts=overlaid(self.posted.kept, state, now.wall), gate=COMMAND_VERSION)
         if not self._turns.majority.is_held:
             self.posted.note_expired(verdicts, state, now.wall)
         return Context(known, context.settings, context.view, now), with_posted(own, verdicts)

@@ -36,6 +36,7 @@ from watchtower.core.rules import oncall, schedules
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.status import ClusterStatus, Snapshot
+from watchtower.core.upgrade import JOINING
 from watchtower.core.verdicts.quorum import NO_QUORUM
 
 WITHIN_S: Final = 900.0
@@ -343,11 +344,17 @@ def _is_disproved(item: Notification, accepted_wall: float, now_wall: float) -> 
 
 
 def unready(
-    state: State, status: ClusterStatus, settings: Settings, *, session: int, drain_reason: str
+    state: State,
+    status: ClusterStatus,
+    settings: Settings,
+    *,
+    session: int,
+    drain_reason: str,
+    gate_reason: str,
 ) -> str:
     """Why this peer is not ready, the most basic reason first, or "". The protocol does not depend on it.
 
-    `session` is this process's, 0 before it has joined.
+    `session` is this process's, 0 before it has joined. `gate_reason` is `upgrade.write_refusal`.
     """
     reasons = (
         drain_reason,
@@ -356,7 +363,8 @@ def unready(
         _founding(status) if not state.cluster else "",
         outsider(state, settings.cluster, settings.me),
         "" if status.can_write else NO_QUORUM,
-        "" if session else "joining",
+        gate_reason,
+        "" if session else JOINING,
     )
     return next(filter(None, reasons), "")
 
