@@ -57,12 +57,10 @@ class Script(Struct, kw_only=True):
     until_s: float = 60.0
     config: str = ""
     starts_wall: float = WALL
-    command_version: int = 1
 
 
 _STARTS = re.compile(r"starts (?P<date>\S+ \S+) (?P<zone>\S+)")
 _PEERS = re.compile(r"peers (?P<names>.+?)(?: founded by (?P<founders>.+))?")
-_VERSION = re.compile(r"command version (?P<version>\d+)")
 _WITNESS = re.compile(r"witness (?P<names>.+)")
 _SERVICE = re.compile(
     r"service (?P<name>\S+)(?: in config (?P<config>\S+))?(?: seen by (?P<voters>.+?))?"
@@ -89,7 +87,6 @@ _EVENTS: Final = (
     ("restores", re.compile(r"peer (?P<subject>\S+) starts from the backup")),
     ("leaves", re.compile(r"peer (?P<subject>\S+) leaves for (?P<number>\S+)")),
     ("drains", re.compile(r"peer (?P<subject>\S+) drains for (?P<number>\S+)")),
-    ("upgrades", re.compile(r"peer (?P<subject>\S+) starts with command version (?P<args>\S+)")),
     ("resizes", re.compile(r"peer (?P<subject>\S+) resizes to (?P<args>.+)")),
     ("differs", re.compile(r"peer (?P<subject>\S+) holds another ledger")),
     ("doubts", re.compile(r"peer (?P<subject>\S+) doubts itself: (?P<args>.+)")),
@@ -153,9 +150,6 @@ def _words(text: str | None) -> tuple[str, ...]:
 
 
 def _understood(script: Script, statement: str) -> bool:
-    if match := _VERSION.fullmatch(statement):
-        script.command_version = int(match["version"])
-        return True
     if match := _STARTS.fullmatch(statement):
         at = datetime.fromisoformat(match["date"]).replace(tzinfo=ZoneInfo(match["zone"]))
         script.starts_wall = at.timestamp()

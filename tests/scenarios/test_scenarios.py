@@ -18,7 +18,7 @@ from support.core.checked_passes import full_pass
 from watchtower.core.agenda import Agenda
 from watchtower.core.alerting.unnotified import Deliveries
 from watchtower.core.history.archive import Archive
-from watchtower.core.model import Arrival, Stage
+from watchtower.core.model import Arrival, NoticeKind, Stage
 from watchtower.core.verdicts import evaluate
 from watchtower.core.verdicts.observer import Observer
 
@@ -91,15 +91,25 @@ def check_promises(world: World) -> None:
         lanes: dict[str, int] = {}
         for item in channel.received:
             assert item.id not in first or item.arrival is Arrival.MAYBE, "a repeat that does not say so"
-            assert item.order >= lanes.get(item.lane, 0), "out of order"
             first.setdefault(item.id, item.order)
-            lanes[item.lane] = item.order
+            # Digests of different services may overtake each other, so the order is that of their members.
+            members = filter(None, map(world.state.notifications.get, item.members))
+            for one in (
+                sorted(members, key=lambda one: one.order) if item.kind is NoticeKind.DIGEST else [item]
+            ):
+                assert one.order >= lanes.get(one.lane, 0), "out of order"
+                lanes[one.lane] = one.order
         for item in world.state.notifications.values():
             assert item.stage is not Stage.CANCELLED or item.id not in first, "cancelled, yet it was sent"
     received = [item for channel in world.channels.values() for item in channel.received]
     members = (world.state.notifications.get(key) for item in received for key in item.members)
-    numbers = {item.incident for item in (*received, *members) if item}
-    notified = [one for one in world.state.incidents.values() if one.number in numbers]
+    sent = {(item.incident, bool(item.outage_number)) for item in (*received, *members) if item}
+    # The message of a warning says nothing of an outage that followed it.
+    notified = [
+        one
+        for one in world.state.incidents.values()
+        if (one.number, bool(one.course and (one.course.outage or one.course.ended))) in sent
+    ]
     deliveries = Deliveries(world.state, Archive(), notified)
     assert not any(map(deliveries.unnotified, notified)), "said to have reached nobody, yet it was sent"
 

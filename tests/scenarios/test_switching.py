@@ -14,13 +14,12 @@ from support.probes.vantage import DOWN, UNKNOWN, UP, Watch, result, watching
 
 from watchtower.core import commands as c
 from watchtower.core import decide
-from watchtower.core.model import COMMAND_VERSION, Level, Opinion, ResultKind
+from watchtower.core.model import Level, Opinion, ResultKind
 from watchtower.core.records.revisions import base_of
 from watchtower.core.rules.switching import LEASE_KEPT_S, SWITCH_S
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate, other_configs
 from watchtower.core.verdicts.observer import Observer
-from watchtower.core.versions import KEPT_VOTES_SINCE
 from watchtower.core.view import View, listen
 from watchtower.probes import votes
 from watchtower.probes.kinds.tcp import TcpTarget
@@ -38,9 +37,8 @@ def at_port(name: str, port: int) -> Service:
 class Peers:
     """The votes of all peers and the passes of the alerter `a`, with the services that each has touched."""
 
-    def __init__(self, gate: int = COMMAND_VERSION, *, is_pinned: bool = False) -> None:
+    def __init__(self, *, is_pinned: bool = False) -> None:
         self.boot, self.book = 100.0, Book()
-        self.book.state = replace(self.book.state, gate=gate)
         self.settings = self.new = watching(*(service(one, is_pinned=is_pinned) for one in HEALTHY + FAILING))
         self.vantages = {me: Vantage(replace(self.settings, me=me), instant(self.boot)) for me in PEERS}
         self.running = dict.fromkeys(PEERS, 0)
@@ -107,8 +105,7 @@ class Peers:
         self.judged.update(call.args[0].name for call in judging.call_args_list)
         self.decided.update(*(call.args[0].subjects for call in deciding.call_args_list))
         for command in commands:
-            if not isinstance(command, c.Gate):
-                self.book.do("a", command)
+            self.book.do("a", command)
 
     def lease_refusal(self) -> str:
         """Why `a` would give up the lease."""
@@ -173,9 +170,8 @@ def test_a_peer_that_does_not_follow_lists_its_votes_like_any_with_another_file(
     assert peers.view.held_verdicts["up1"].verdict.reason == "2 of 3 peers see it up"
 
 
-@pytest.mark.parametrize(("gate", "added"), [(KEPT_VOTES_SINCE - 1, 1), (COMMAND_VERSION, VOTES_MAX + 1)])
-def test_the_row_is_replaced_beside_older_peers_and_after_a_large_change(gate: int, added: int) -> None:
-    peers, names = Peers(gate), [f"added{n}" for n in range(added)]
+def test_the_row_is_replaced_after_a_large_change() -> None:
+    peers, names = Peers(), [f"added{n}" for n in range(VOTES_MAX + 1)]
     peers.revise(*(at_port(name, 1) for name in names))
     peers.switch(PEERS)
     assert peers.reported >= set(FAILING)
@@ -191,7 +187,6 @@ def test_no_vote_is_about_another_target_however_reports_and_reloads_overlap(
     monkeypatch.setattr(votes, "COMPARISONS_MAX", comparisons)
     random, watch = Random(seed), Watch(alone=True)  # noqa: S311 - repeated by its seed
     book, vantage = watch.book, watch.vantage
-    book.state = replace(book.state, gate=COMMAND_VERSION)
     book.revise(watch.now.wall)
     ports = [{name: random.randrange(2) for name in random.sample("uvwxyz", 5)} for _ in range(3)]
     configs: list[Settings] = [

@@ -49,8 +49,6 @@ def _revision(before: State, new: Revision) -> Iterator[str]:
 
 
 def _peers(before: State, after: State) -> Iterator[str]:
-    if after.gate != before.gate:
-        yield f"command version {after.gate} is in force"
     if after.members_gen > before.members_gen > 0:
         yield f"the members are {' '.join(after.members)}"
     for name, row in after.peers.items():

@@ -28,6 +28,7 @@ from watchtower.core.commands import Answer, Command, Entry
 from watchtower.core.decide import lease_refusal
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import (
+    COMMAND_VERSION,
     HOUR_S,
     Acknowledgement,
     ChannelRow,
@@ -88,7 +89,6 @@ class Process:
         self.revision = 0
         self.is_leaving = False
         self.drained_until_boot = 0.0
-        self.command_version = 1
 
     @property
     def session(self) -> int:
@@ -102,7 +102,7 @@ class World:
 
     def __init__(self, script: Script) -> None:
         self.script = script
-        self.state = self.backup = State()
+        self.state = self.backup = State(gate=COMMAND_VERSION)
         self.trace: list[str] = []
         self.now_s = 0.0
         self.event_s = 0.0
@@ -218,8 +218,9 @@ class World:
     def report(self, process: Process, now: Instant) -> None:
         """Join first; then whatever differs from the own row, and something every five seconds."""
         if process.session == 0:
-            version = process.command_version
-            join = c.Join(boot_id=process.boot_id, version="1", command_version=version, at_wall=now.wall)
+            join = c.Join(
+                boot_id=process.boot_id, version="1", command_version=COMMAND_VERSION, at_wall=now.wall
+            )
             self.submit(process, join)
         if process.state.row(process.name).leaving_until_wall and now.boot >= process.drained_until_boot:
             self.submit(process, c.Leaving(for_s=0.0, at_wall=now.wall))
@@ -373,7 +374,6 @@ class World:
         dispatcher = Dispatcher(name, boot_id, self.channels, self.note)
         boot = START_BOOT + self.now_s
         self.alive[name] = Process(name, boot_id, self.settings_of(name), dispatcher, boot)
-        self.alive[name].command_version = self.script.command_version
         self.unseen_since_s.pop(name, None)
 
     def on_backup(self, _event: Event) -> None:
@@ -407,11 +407,6 @@ class World:
         process.drained_until_boot = now.boot + event.number
         self.govern(process, now)
         self.submit(process, c.Leaving(for_s=event.number, at_wall=now.wall))
-
-    def on_upgrades(self, event: Event) -> None:
-        """The peer is started again with another program."""
-        self.on_starts(event)
-        self.alive[event.subject].command_version = int(event.args[0])
 
     def on_resizes(self, event: Event) -> None:
         """Somebody asks this peer for other members."""
@@ -636,4 +631,4 @@ def configured(text: str, peer: str, peers: tuple[str, ...], config_hash: str) -
     with TemporaryDirectory() as folder:
         path = Path(folder, "watchtower.yaml")
         path.write_text(cluster + text)
-        return replace(load(path, peer=peer, environ={}), config_hash=config_hash, file_hash="")
+        return replace(load(path, peer=peer, environ={}), config_hash=config_hash)

@@ -17,6 +17,7 @@ from watchtower.core.decide import decide
 from watchtower.core.ledger import state_machine
 from watchtower.core.ledger.outbox import notification_id
 from watchtower.core.model import (
+    COMMAND_VERSION,
     Instant,
     Level,
     Notice,
@@ -125,10 +126,15 @@ def unchanged(before: State, after: State) -> bool:
 
 
 class Book:
-    """A founded cluster: all peers joined and reporting all up, config in force, `a` the alerter."""
+    """A founded cluster: all peers joined and reporting all up, config in force, `a` the alerter.
 
-    def __init__(self, *, peers: tuple[str, ...] = PEERS, config_hash: str = HASH) -> None:
-        self.state = State()
+    An older `gate` is for tests of `apply`, which alone knows other command versions.
+    """
+
+    def __init__(
+        self, *, peers: tuple[str, ...] = PEERS, config_hash: str = HASH, gate: int = COMMAND_VERSION
+    ) -> None:
+        self.state = State(gate=gate)
         self.peers = peers
         self.entries: list[Entry] = []
         self.must(peers[0], c.Found(cluster="test", members=peers, at_wall=WALL))
@@ -143,7 +149,7 @@ class Book:
         """The entry as the current process of `by` would propose it."""
         row = self.state.row(by)
         return Entry(
-            v=1,
+            v=self.state.gate,
             by=by,
             boot=row.boot_id,
             seq=len(self.entries),
@@ -168,7 +174,7 @@ class Book:
     def join(self, peer: str, boot_id: str = "") -> None:
         """A process of `peer` starts."""
         boot = boot_id or f"{peer}-{self.state.row(peer).session + 1}"
-        self.must(peer, c.Join(boot_id=boot, version="1", command_version=1, at_wall=WALL))
+        self.must(peer, c.Join(boot_id=boot, version="1", command_version=self.state.gate, at_wall=WALL))
 
     def report(self, peer: str, votes: Mapping[str, Vote | None] | None = None, **fields: Any) -> None:
         """A report of `peer`: a full row of exceptions unless `full=False`."""
