@@ -50,7 +50,7 @@ def main(arguments: list[str]) -> int:
     """Measure, and print each row as soon as it is known."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks speed")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
-    releases = [release.name for release in RELEASES]
+    releases = [release.name for release in RELEASES if release.code.exists()]
     parser.add_argument("--baseline", choices=releases, default=BASELINE, help="the release to compare with")
     parser.add_argument("--no-baseline", action="store_true", help="measure only the working tree")
     parser.add_argument("--rounds", type=int, default=1, help="repeat each part, and print the means")

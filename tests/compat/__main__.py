@@ -50,9 +50,9 @@ def main() -> None:
             # The ledger is written by the release's own tests, everything else by what stands here.
             ledger = pool.submit(run, [home, home / "tests"], HERE / "record_ledger.py", folder)
             run([home], HERE / "record_data.py", folder)
-            run([home], HERE / "record_interfaces.py", folder)
             run([home], HERE / "notices.py", folder)
             ledger.result()
+        run([home], HERE / "record_interfaces.py", folder)
         shutil.copytree(folder, goal)
     sys.stderr.write(f"Wrote {goal.relative_to(ROOT)}\n")
 

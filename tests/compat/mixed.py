@@ -1,4 +1,4 @@
-"""Three peers on loopback, each of today's release or of an earlier one, with plenty to write down.
+"""Peers on loopback, each of today's release or of an earlier one, with plenty to write down.
 
 Says who leads and who alerts, and watches the checkpoints by which peers compare their ledgers.
 """
@@ -16,9 +16,9 @@ from types import TracebackType
 from typing import Any, Self
 
 from compat import stored
-from compat.release import Release
+from compat.release import ROOT, Release
 from compat.shop import subject_of, without_slow_peers
-from support.cluster.processes import TESTS, Cluster, Target, wait_for
+from support.cluster.processes import PEERS, TESTS, Cluster, Target, wait_for
 from support.sinks.http import HttpSink
 
 from watchtower.core.commands import COMMAND_VERSION
@@ -58,7 +58,7 @@ SHARED = tuple(f"shared{number}" for number in range(8))
 
 
 class Mixed(Cluster):
-    """Within `with`: a, b and c watch two sites and many jobs, and notify a hook; `old` run the release.
+    """Within `with`: the peers watch two sites and many jobs, and notify a hook; `old` run the release.
 
     `services`, `notify` and `extra` are added to the file.
     """
@@ -70,12 +70,14 @@ class Mixed(Cluster):
         old: Collection[str],
         *,
         full: bool,
+        names: tuple[str, ...] = PEERS,
+        witness: str = "",
         services: str = "",
         notify: str = "",
         extra: str = "",
     ) -> None:
         self._check_every = CHECK_EVERY if full else CHECK_SOON
-        self._release, self._old = release, set(old)
+        self._release, self._old = release, set[str]()
         self._code = release.unpack_code(folder / "release")
         self.at_first = ["lost DOWN", "lost DOWN"]
         """What users learn in the beginning: a site that stays down is notified and escalated."""
@@ -90,6 +92,8 @@ class Mixed(Cluster):
         )
         super().__init__(
             folder,
+            names=names,
+            peer_extra={witness: ", witness: true"},
             services=f"web: {{url: {self.target.url}, interval: 2s, timeout: 2s}}\n"
             f"lost: {{url: {self.lost.url}, interval: 2s, timeout: 2s, alert: oncall}}\n{jobs}\n{shared}\n"
             f"{services}",
@@ -98,6 +102,8 @@ class Mixed(Cluster):
             extra=SECTIONS + SECTIONS_SINCE_4 * release.has_revisions + extra,
         )
         self.program = ["-c", PROGRAM.format(usual=CHECK_EVERY, every=self._check_every)]
+        for peer in names:
+            self.install(peer, is_old=peer in old)
 
     def __enter__(self) -> Self:
         return self
@@ -110,19 +116,19 @@ class Mixed(Cluster):
         self.target.close()
         self.lost.close()
 
+    def install(self, peer: str, *, is_old: bool = False) -> None:
+        """From its next start on, the peer runs today's code, or that of the release."""
+        self._old = self._old | {peer} if is_old else self._old - {peer}
+        # Else Python takes the package of the folder in which the tests were started.
+        self.environ[peer] = {
+            "PYTHONPATH": f"{self._code if is_old else ROOT}:{TESTS}",
+            "PYTHONSAFEPATH": "1",
+        }
+
     def launch(self, *peers: str) -> None:
-        """Start peers, and make sure that the old ones, and only they, run the code of the release."""
-        for peer in peers:
-            path = f"{self._code}:{TESTS}" if peer in self._old else str(TESTS)
-            # Else Python takes the package of the folder in which the tests were started.
-            self.environ[peer] = {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
+        """Start peers, and wait until they have settled."""
         self.start(*peers)
         self.settle()
-        for row in self.rows():
-            is_old = row["name"] in self._old
-            assert row["command_version"] == (self._release.command_version if is_old else COMMAND_VERSION)
-            code = re.findall(r"^code: (.+)$", self.log(row["name"]), re.MULTILINE)[-1]
-            assert Path(code).is_relative_to(self._code) == is_old
 
     def begin(self) -> None:
         """Start all peers, and have them store something of every kind that the release knows."""
@@ -137,26 +143,29 @@ class Mixed(Cluster):
         self.at_first.append("alert/DiskFull FIRING")
         wait_for(lambda: self.notified() == self.at_first, 60, "the alert from Prometheus is sent")
 
-    def upgrade(self, peer: str) -> None:
-        """Stop the peer as an operator does, and start today's code on its disk."""
-        self.stop(peer, timeout_s=60)
-        self._old.remove(peer)
-        self.launch(peer)
-
     def settle(self) -> None:
-        """Until every peer is ready and every vote counts."""
+        """Until every peer that runs is ready and has votes that count. Only the old ones run the release."""
         self.wait_ready(timeout_s=90)
         wait_for(lambda: all(row["eligible"] for row in self.rows()), 60, "all votes count")
         wait_for(lambda: all(map(self.is_placed_alike, self._shared)), 60, "all peers choose the same prober")
+        for row in self.rows():
+            is_old = row["name"] in self._old
+            assert row["command_version"] == (self._release.command_version if is_old else COMMAND_VERSION)
+            code = re.findall(r"^code: (.+)$", self.log(row["name"]), re.MULTILINE)[-1]
+            assert Path(code).is_relative_to(self._code) == is_old
+
+    def gate(self) -> int:
+        """The command version in force."""
+        return int(self.answer("/api/v1/cluster")["gate"])
 
     def is_placed_alike(self, service: str) -> bool:
         """True when all peers name the same one to probe the service."""
-        answers = (stored.ask(self, peer, f"/api/v1/services/{service}") for peer in self.names)
+        answers = (stored.ask(self, peer, f"/api/v1/services/{service}") for peer in self.processes)
         return len({vote["peer"] for answer in answers for vote in answer["votes"]}) == 1
 
     def rows(self) -> list[dict[str, Any]]:
-        """The peers as the first of them sees them."""
-        return list(self.answer("/api/v1/peers")["peers"])
+        """The peers that run, as the first of them sees them."""
+        return [row for row in self.answer("/api/v1/peers")["peers"] if row["name"] in self.processes]
 
     def answer(self, path: str) -> Any:
         """What the first peer says."""
@@ -218,24 +227,6 @@ class Mixed(Cluster):
                 urllib.request.urlopen(url, timeout=10).close()
             except OSError:  # the leader has just changed: another call is as good
                 continue
-
-    def outage(self) -> None:
-        """The site fails and is repaired. Each time users are notified, and every peer counts all votes."""
-        for status, opinion, state in ((500, "down", "DOWN"), (200, "up", "RECOVERED")):
-            count = self.notified().count(f"web {state}")
-            self.target.status = status
-            wait_for(lambda: self.notified().count(f"web {state}") > count, 90, f"web {state}")  # noqa: B023 - used at once
-            wait_for(lambda: self.all_vote(opinion), 90, f"every peer votes {opinion}")  # noqa: B023 - used at once
-
-    def all_vote(self, opinion: str) -> bool:
-        """True when each peer counts this opinion of the site from each peer."""
-        for peer in self.names:
-            votes = stored.ask(self, peer, "/api/v1/services/web")["votes"]
-            if {one["peer"] for one in votes if one["counted"] and one["opinion"] == opinion} != set(
-                self.names
-            ):
-                return False
-        return True
 
     def notified(self) -> list[str]:
         """Subject and state of everything that users were notified of."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from compat import facts
 from compat.facts import Facts
-from compat.release import RELEASES, Release
+from compat.release import INTERFACES, RELEASES
 
 INTENDED = Path(__file__).with_name("intended.md")
 INTENDED_LINES = re.findall(r"^- `([^`]+)`\n  > ", INTENDED.read_text(), re.MULTILINE)
@@ -25,9 +25,9 @@ TOPICS = {
 """A subject belongs to the first topic that matches its beginning."""
 
 
-def offered(*releases: Release) -> Facts:
-    """What the records of these releases hold; without arguments, of all."""
-    return facts.merged(*(facts.read(one.interfaces.read_text()) for one in releases or RELEASES))
+def offered() -> Facts:
+    """What any release has offered to programs."""
+    return facts.read(INTERFACES.read_text())
 
 
 def sent_without_majority() -> Facts:

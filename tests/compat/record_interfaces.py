@@ -1,4 +1,4 @@
-"""Runs with the code of a release, in its source folder: writes what it offers beyond earlier releases."""
+"""Runs with the code of a release, in its source folder: adds what it offers to the interfaces."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from pathlib import Path
 from compat.answers import lived
 from compat.command_line import command_line
 from compat.configuration import recorded
-from compat.facts import Facts, common, merged, missing, written
+from compat.facts import Facts, common, merged, written
 from compat.promised import offered
 from compat.python_names import listed
-from compat.release import Release
+from compat.release import INTERFACES, Release
 from compat.routes import declared_metrics, routes
 
 KEYS = Path("docs/reference/config.md")
@@ -33,7 +33,7 @@ def main(release: Release) -> None:
         runs = pool.map(_run, [release] * RUNS)
         keys = recorded(KEYS.read_text(), earlier)
         declared = merged(command_line(), keys, routes(), declared_metrics(), listed(Path.cwd()))
-        release.interfaces.write_text(written(missing(merged(declared, answers(runs)), earlier)))
+        INTERFACES.write_text(written(merged(earlier, declared, answers(runs))))
 
 
 def answers(runs: Iterable[Facts]) -> Facts:

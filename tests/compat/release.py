@@ -9,17 +9,18 @@ from typing import Any, Final
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 RECORDED: Final = Path(__file__).resolve().parent / "recorded"
+INTERFACES: Final = RECORDED / "interfaces.txt"
+"""What any release has offered to programs."""
 
 
 class Release:
-    """The records of one release."""
+    """The records of one release. Its `code` is kept only while a test or a benchmark runs it."""
 
     def __init__(self, folder: Path) -> None:
         self.name = folder.name
         self.code = folder / "release.tar.xz"
         self.config = folder / "watchtower.yaml"
         self.data = folder / "data.tar.xz"
-        self.interfaces = folder / "interfaces.txt"
         self.ledger = folder / "ledger.xz"
         self.notices = folder / "notices.txt"
         self.unconfirmed = folder / "unconfirmed.json"

@@ -9,22 +9,22 @@ import pytest
 from compat.answers import lived
 from compat.facts import merged
 from compat.promised import about, keep, offered, unexpected
-from compat.release import RELEASES, Release
+from compat.release import RELEASES
 from support.cluster.processes import wait_for
 
 LATER = {"webhook": {"kind=reminder", "state=STILL", "kind=digest", "state=DIGEST"}}
 """A restore announces everything anew, so the next reminder and a group's next digest are due only later."""
-WITH_NEW_ANSWERS = [release for release in RELEASES if about("answers", offered(release))]
-"""A record holds only what its release has added, which may be nothing that a running peer says."""
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", WITH_NEW_ANSWERS, ids=str)
-def test_a_running_peer(release: Release, tmp_path: Path) -> None:
+def test_a_running_peer(tmp_path: Path) -> None:
     """Paths, fields of JSON, metrics, webhooks, events and exit codes are there, and of the same type."""
-    answers = about("answers", offered(release))
+    answers = about("answers", offered())
     later = LATER | {"webhook members[]": answers.get("webhook members[]", set())}
-    with lived(tmp_path, release) as peer, contextlib.suppress(AssertionError):  # `keep` says what is missing
+    with (
+        lived(tmp_path, RELEASES[-1]) as peer,
+        contextlib.suppress(AssertionError),
+    ):  # `keep` says what is missing
         wait_for(lambda: not unexpected(answers, merged(peer.look(), later)), 60, "most answers", every_s=1)
         if unexpected(answers, peer.facts):
             peer.restart_later(5 * 3_600)

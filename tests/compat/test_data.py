@@ -29,12 +29,13 @@ IN_EVERY_RUN = ("d0e6523", "259d969", "ca969ae", "80a10fd", previous_release().n
 
 
 def at_each_age() -> Iterator[object]:
-    """Every release at every age. Without `--full`, those IN_EVERY_RUN are opened once."""
+    """Every release once. `--full` opens those IN_EVERY_RUN at every age."""
     for release in RELEASES:
         usual = "months later" if release is RELEASES[0] else "an hour later"
         for name, age_s in AGES_S.items():
             marks = () if name == usual and release.name in IN_EVERY_RUN else pytest.mark.full
-            yield pytest.param(release, age_s, id=f"{name}-{release}", marks=marks)
+            if name == usual or release.name in IN_EVERY_RUN:
+                yield pytest.param(release, age_s, id=f"{name}-{release}", marks=marks)
 
 
 @pytest.mark.parametrize(("release", "age_s"), list(at_each_age()))
@@ -47,6 +48,27 @@ def test_three_peers_go_on(release: Release, tmp_path: Path, age_s: float) -> No
         for peer in shop.names:
             (window,) = stored.ask(shop, peer, f"/api/v1/services/invoices/uptime?window={days}d")["windows"]
             assert window["down_s"] > 0, "the probe results of the release are lost"
+
+
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(one, marks=() if one is RELEASES[0] else pytest.mark.full) for one in RELEASES],
+    ids=str,
+)
+def test_two_peers_go_on_without_the_third(release: Release, tmp_path: Path) -> None:
+    """The ledger knows the third as a peer of the release, which must not keep the others from alerting."""
+    known = release.unpack_data(tmp_path)
+    with Shop(tmp_path, release, ahead_s=known["at_wall"] + HOUR_S - time.time()) as shop:
+        failing = ["checkout", "payments", "reports", "intranet", "login", "wiki"]
+        shop.fails(*failing)
+        shop.start("a", "b")
+        shop.wait_ready(timeout_s=90)
+        shop.wait_command_version(30)
+        due = {"chat: payments STILL", "boss: payments DOWN", "chat: invoices RECOVERED"}
+        wait_for(lambda: due <= set(shop.notified()), 90, "what was due")
+        look_back(shop, known["answers"])
+        shop.fails(*failing, "search")
+        wait_for(lambda: "chat: search DOWN" in shop.notified(), 60, "a new outage")
 
 
 @pytest.mark.parametrize(

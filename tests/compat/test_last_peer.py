@@ -1,7 +1,7 @@
 """The last of three peers reports a database outage, and the returning majority its end. No timer is set.
 
 Chat and mail get the alert, its confirmation and one recovery, and no page stays open, also in the middle
-of an upgrade. Releases before 0.12.0 send no confirmation.
+of an upgrade.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ import contextlib
 import re
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from compat.release import RECORDED, Release
+from compat.release import previous_release
 from support.cluster.dependents import Database, applications
 from support.cluster.processes import TESTS, Cluster, Target, running, wait_for
 from support.cluster.storms import named_in, owed
@@ -25,7 +26,7 @@ from watchtower.core.commands import COMMAND_VERSION
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-OLDER = (Release(RECORDED / "ca969ae"), Release(RECORDED / "80a10fd"))
+RELEASE = previous_release()
 WITHIN_S = 60.0
 QUIET_S = 65.0
 """Longer than a rate limit or a retry delays a message without a majority."""
@@ -67,17 +68,16 @@ def stack() -> Iterator[contextlib.ExitStack]:
 
 
 @pytest.mark.parametrize(
-    ("old", "release", "has_witness"),
+    ("old", "has_witness"),
     [
-        pytest.param("", OLDER[-1], True, id="all new"),
-        pytest.param("", OLDER[-1], False, id="only loopback responds"),
-        *(pytest.param("bc", release, True, id=f"the last is new-{release}") for release in OLDER),
-        *(pytest.param("a", release, True, id=f"the last is old-{release}") for release in OLDER),
+        pytest.param("", True, id="all new"),
+        pytest.param("", False, id="only loopback responds"),
+        pytest.param("bc", True, id="the last is new"),
+        pytest.param("a", True, id="the last is old"),
     ],
 )
 def test_an_alert_its_confirmation_and_one_recovery(
     old: str,
-    release: Release,
     has_witness: bool,
     *,
     tmp_path: Path,
@@ -92,14 +92,12 @@ def test_an_alert_its_confirmation_and_one_recovery(
     services |= {"database": f"url: '{database.url}'", "blog": f"url: '{blog.url}'"}
     lines = (f"{name}: {{{keys}, alert: [chat, mail, pager]}}" for name, keys in services.items())
     cluster = Cluster(tmp_path, services="\n".join(lines), notify=channels.section)
-    start(cluster, old, release, stack)
+    start(cluster, old, stack)
     for name in services:
         cluster.wait_verdict(name, "up")
 
     cluster.kill("b", "c")
-    # ca969ae does not wait for a cause that is being confirmed, so it must know all before it sends.
-    if "a" not in old:
-        channels.wait_for("[test] MONITORING", "chat")
+    channels.wait_for("[test] MONITORING", "chat")
     with database.killed():
         failed_wall = time.time()
         channels.wait_for("[DOWN] database", "chat", "mail")
@@ -115,9 +113,8 @@ def test_an_alert_its_confirmation_and_one_recovery(
     assert subjects["chat"].pop(0) == "[test] MONITORING"
     subjects["chat"].remove("[RECOVERED] Monitoring")  # before or after the confirmation
     for channel, attempt in ledger_attempts(cluster).items():
-        is_confirmed = attempt["peer"] not in old
-        assert (attempt["detail"] == "already sent while there was no majority") is not is_confirmed
-        assert subjects[channel] == ["[DOWN] database"] * (1 + is_confirmed) + ["[RECOVERED] database"]
+        assert attempt["detail"] != "already sent while there was no majority"
+        assert subjects[channel] == ["[DOWN] database"] * 2 + ["[RECOVERED] database"]
     events = channels.page_events()
     first, second = (key for _, key in events[:2])
     assert events == [("open", first), ("open", second), ("close", first), ("close", second)]
@@ -127,18 +124,29 @@ def test_an_alert_its_confirmation_and_one_recovery(
     page = "{summary}\n{details}".format_map(channels.pager.received[0].json).replace("\\", "")
     for text in (channels.chat.received[1].body, mail, page):
         assert "unconfirmed" in text
-        if "a" not in old:
-            assert named_in(text, set(dependents)) == set(dependents), text
+        assert named_in(text, set(dependents)) == set(dependents), text
 
 
-def start(cluster: Cluster, old: str, release: Release, stack: contextlib.ExitStack) -> None:
+def start(cluster: Cluster, old: str, stack: contextlib.ExitStack) -> None:
     """Start all peers, the `old` ones with the code of the release."""
-    code = release.unpack_code(cluster.folder / "release")
-    cluster.environ = {peer: {"PYTHONPATH": f"{code}:{TESTS}", "PYTHONSAFEPATH": "1"} for peer in old}
-    versions = [release.command_version if peer in old else COMMAND_VERSION for peer in cluster.names]
-    cluster.command_version = min(versions)
+    code = RELEASE.unpack_code(cluster.folder / "release")
+    if old:  # a majority of new peers would found the cluster at their own command version
+        environ = {"PYTHONPATH": f"{code}:{TESTS}", "PYTHONSAFEPATH": "1"}
+        cluster.environ, cluster.command_version = (
+            dict.fromkeys(cluster.names, environ),
+            RELEASE.command_version,
+        )
     stack.enter_context(running(cluster, timeout_s=WITHIN_S))
-    assert [row["command_version"] for row in cluster.get("a", "/api/v1/peers")["peers"]] == versions
+    for peer in sorted(cluster.environ.keys() - set(old)):
+        cluster.stop(peer)
+        del cluster.environ[peer]
+        cluster.start(peer)
+        cluster.wait_ready(peer, timeout_s=WITHIN_S)
+    versions = [RELEASE.command_version if peer in old else COMMAND_VERSION for peer in cluster.names]
+    rows = partial(cluster.get, "a", "/api/v1/peers")
+    wait_for(
+        lambda: [row["command_version"] for row in rows()["peers"]] == versions, WITHIN_S, "the versions"
+    )
 
 
 def wait_incidents(cluster: Cluster, names: set[str]) -> None:

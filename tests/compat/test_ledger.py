@@ -1,7 +1,7 @@
-"""The ledger of each release: today's code makes the same state of the same log while old peers may be there.
+"""The ledger of each release: today's code makes the same state of the same log.
 
-Peers compare hashes of their states. One field more, or one command that does something else, and a cluster
-reports in the middle of its upgrade that its ledgers differ.
+Each peer replays its own journal from its own snapshot. One field more, or one command that does something
+else, and their ledgers differ after an upgrade.
 """
 
 from __future__ import annotations
@@ -80,6 +80,9 @@ def test_every_entry_leads_to_the_state_of_the_release(release: Release, name: s
 
 def differences(release: Release, lines: list[str], folder: Path) -> Iterator[str]:
     """Where the states of the release and of today differ after a first state and entries."""
+    if not release.code.exists():
+        yield f"to see the fields, save `git archive {release.name} watchtower | xz` as {release.code}"
+        return
     command = [sys.executable, "-P", str(Path(__file__).with_name("state_after.py"))]
     environ = {**os.environ, "PYTHONPATH": str(release.unpack_code(folder))}
     done = subprocess.run(

@@ -1,12 +1,14 @@
-"""An upgrade, host by host: peers of a release and of today in one cluster, and users notice nothing.
+"""An upgrade from the previous release, host by host: each outage meanwhile is alerted once, and in time.
 
-The recorded code of the release runs in today's environment. In each mix the ledgers are compared at two
-checkpoints, and every peer votes on an outage that is notified once.
+The recorded code of the release runs in today's environment.
 """
 
 from __future__ import annotations
 
 import contextlib
+import threading
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,7 +16,7 @@ from benchmarks.table import Build
 from click.testing import CliRunner
 from compat import stored
 from compat.mixed import Mixed
-from compat.release import RELEASES, Release, previous_release
+from compat.release import previous_release
 from support.cluster.busy_day import on_terminal
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, wait_for
 from support.ports import free_port
@@ -24,44 +26,227 @@ from watchtower.cli.main import main
 
 pytestmark = pytest.mark.timeout(900)
 
-OUTAGE = ["web DOWN", "web RECOVERED"]
+RELEASE = previous_release()
+SENT_WITHIN_S = 5.0
+"""Guarantee 14: from the detection of an outage to its alert, when the alerter changes."""
+POLL_S = 0.25
+SITES_PER_PEER = 3
 
 
-def full_except(usual: Release) -> list[object]:
-    """All releases as the parameters of a test, which runs without `--full` only for `usual`."""
-    return [one if one is usual else pytest.param(one, marks=pytest.mark.full) for one in RELEASES]
+class Upgrade:
+    """Peers of the previous release, and sites that fail in turn, each with a channel of its own."""
+
+    def __init__(
+        self, stack: contextlib.ExitStack, folder: Path, names: str, *, full: bool, witness: str = ""
+    ) -> None:
+        self._sites, self._alerts = stack.enter_context(HttpSink()), stack.enter_context(HttpSink())
+        self._healthy = [f"site{number}" for number in range(SITES_PER_PEER * len(names))]
+        self._steps: dict[str, str] = {}
+        self._detected_wall: dict[str, float] = {}
+        keys = "interval: 2s, timeout: 2s"
+        cluster = Mixed(
+            folder,
+            RELEASE,
+            old=names,
+            names=tuple(names),
+            witness=witness,
+            full=full,
+            services="\n".join(
+                f"{name}: {{url: {self._sites.url}/{name}, {keys}, alert: {name}}}" for name in self._healthy
+            ),
+            notify="\n".join(
+                f"{name}: json://127.0.0.1:{self._alerts.port}/{name}" for name in self._healthy
+            ),
+        )
+        self.cluster = stack.enter_context(cluster)
+        self._can_spare_a_vote = len(names) - len(witness) > 2
+        is_over = threading.Event()
+        watcher = threading.Thread(target=self._watch, args=(is_over,), daemon=True)
+        watcher.start()
+        stack.callback(watcher.join)
+        stack.callback(is_over.set)
+
+    def fail(self, step: str) -> None:
+        """The next site fails. Returns at its first failed probe, a second before the peers agree."""
+        name = self._healthy.pop(0)
+        self._steps[name] = step
+        self._sites.mode_of = dict.fromkeys((f"/{one}" for one in self._steps), "500")
+        seen = len(self._sites.received)
+        wait_for(lambda: any(one.path == f"/{name}" for one in self._sites.received[seen:]), 30, "a probe")
+
+    def replace(self, peer: str, *, is_old: bool = False) -> None:
+        """Stop the peer, and start the other code on its disk. A site fails at each step."""
+        self.fail(f"{peer} stops")
+        assert self.cluster.stop(peer, timeout_s=60) == {peer: 0}
+        self.restart(peer, is_old=is_old)
+
+    def restart(self, peer: str, *, is_old: bool = False) -> None:
+        if self._can_spare_a_vote:
+            self.fail(f"{peer} is away")
+            self.wait_alerts()
+        self.cluster.install(peer, is_old=is_old)
+        self.cluster.start(peer)
+        self.fail(f"{peer} starts")
+        self.cluster.settle()
+        self.wait_alerts()
+
+    def wait_alerts(self) -> None:
+        wanted = {f"/{name}" for name in self._steps}
+        wait_for(lambda: {one.path for one in self._alerts.received} == wanted, 60, "an alert of each outage")
+
+    def check(self, measured) -> None:
+        """Each outage has had one message, a confirmed alert, in time."""
+        wait_for(lambda: self._detected_wall.keys() == self._steps.keys(), 30, "each outage is shown")
+        got = [(one.path[1:], one.json["kind"], one.json["state"]) for one in self._alerts.received]
+        assert sorted(got) == sorted((name, "firing", "DOWN") for name in self._steps)
+        delays_s = {
+            self._steps[one.path[1:]]: round(one.at_wall - self._detected_wall[one.path[1:]], 1)
+            for one in self._alerts.received
+        }
+        measured(f"seconds from detection to alert: {delays_s}")
+        assert max(delays_s.values()) <= SENT_WITHIN_S, delays_s
+
+    def _watch(self, is_over: threading.Event) -> None:
+        """An outage is detected when the first peer shows it."""
+        while not is_over.wait(POLL_S):
+            for name in self._steps.keys() - self._detected_wall.keys():
+                if any(self.cluster.verdict(peer, name) == "down" for peer in tuple(self.cluster.processes)):
+                    self._detected_wall[name] = time.time()
 
 
-@pytest.mark.parametrize("release", full_except(previous_release()), ids=str)
-def test_an_upgrade_peer_by_peer(release: Release, tmp_path: Path, full: bool) -> None:
-    """Led by the first new peer, then by the last old one; each time somebody of the other release alerts."""
-    with Mixed(tmp_path, release, old="abc", full=full) as cluster:
-        cluster.begin()
-        answers = stored.since_version_4(cluster, "c") if release.has_revisions else {}
-        cluster.upgrade("a")
-        cluster.seat(leader="a", alerters="bc")
-        live_on(cluster)
-        cluster.upgrade("b")
-        cluster.seat(leader="c", alerters="ab")
-        live_on(cluster)
-        answers |= stored.uptime(cluster, "c", "lost") if release.has_revisions else {}
-        cluster.upgrade("c")
-        cluster.wait_command_version(60)
-        cluster.outage()
-        assert cluster.notified() == cluster.at_first + OUTAGE * 3
-        for peer in cluster.names:
-            assert stored.lost(cluster, peer, answers) == []
+@pytest.fixture
+def stack() -> Iterator[contextlib.ExitStack]:
+    with contextlib.ExitStack() as stack:
+        yield stack
 
 
-@pytest.mark.parametrize("release", full_except(RELEASES[0]), ids=str)
-def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tmp_path: Path) -> None:
-    """In a pipe it asks only for what is not up, with a filter that 0.1.0 does not know."""
+def test_three_peers(stack: contextlib.ExitStack, tmp_path: Path, full: bool, measured) -> None:
+    """Each peer is the alerter when it stops, and the last one leads Raft too. Ledgers agree in each mix."""
+    upgrade = Upgrade(stack, tmp_path, "abc", full=full)
+    cluster = upgrade.cluster
+    cluster.begin()
+    answers = stored.since_version_4(cluster, "c")
+    for peer, leader in ("ab", "ba"):
+        cluster.seat(leader=leader, alerters=peer)
+        upgrade.replace(peer)
+        cluster.pass_checkpoint()
+        assert cluster.gate() == RELEASE.command_version
+    cluster.seat(leader="c", alerters="c")
+    answers |= stored.uptime(cluster, "c", "lost")
+    upgrade.replace("c")
+    cluster.wait_command_version(60)
+    cluster.pass_checkpoint()
+    upgrade.check(measured)
+    assert cluster.notified() == cluster.at_first
+    for peer in cluster.names:
+        assert stored.lost(cluster, peer, answers) == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("names", "witness"),
+    [("a", ""), ("ab", ""), ("abcde", ""), ("abc", "a"), ("abc", "b"), ("abc", "c")],
+    ids=["one peer", "two peers", "five peers", "witness first", "witness second", "witness last"],
+)
+def test_other_clusters(
+    stack: contextlib.ExitStack, tmp_path: Path, measured, names: str, witness: str
+) -> None:
+    upgrade = Upgrade(stack, tmp_path, names, witness=witness, full=False)
+    cluster = upgrade.cluster
+    cluster.launch(*names)
+    for peer in names:
+        if peer == witness == names[-1]:
+            # It leaves the lease to the others, so they have raised the gate, at which it stops.
+            assert cluster.processes.pop(peer).wait(60) == 1
+            assert "upgrade this peer" in cluster.log(peer)
+            upgrade.restart(peer)
+        else:
+            upgrade.replace(peer)
+    cluster.wait_command_version(60)
+    cluster.pass_checkpoint()
+    upgrade.check(measured)
+
+
+@pytest.mark.full
+def test_an_old_peer_dies_after_the_first_host(stack: contextlib.ExitStack, tmp_path: Path, measured) -> None:
+    """It is the alerter. One upgraded peer is no majority, so the other old one takes over."""
+    upgrade = Upgrade(stack, tmp_path, "abc", full=False)
+    cluster = upgrade.cluster
+    cluster.launch(*"abc")
+    upgrade.replace("a")
+    cluster.seat(leader="a", alerters="b")
+    upgrade.fail("b dies")
+    cluster.kill("b")
+    upgrade.wait_alerts()
+    assert (cluster.alerter(), cluster.gate()) == ("c", RELEASE.command_version)
+    upgrade.restart("b")
+    upgrade.replace("c")
+    cluster.wait_command_version(60)
+    upgrade.check(measured)
+
+
+@pytest.mark.full
+def test_the_last_old_peer_dies_and_returns(stack: contextlib.ExitStack, tmp_path: Path, measured) -> None:
+    """The other two raise the gate without it."""
+    upgrade = Upgrade(stack, tmp_path, "abc", full=False)
+    cluster = upgrade.cluster
+    cluster.launch(*"abc")
+    upgrade.replace("a")
+    upgrade.replace("b")
+    cluster.seat(leader="a", alerters="c")
+    upgrade.fail("c dies")
+    cluster.kill("c")
+    upgrade.wait_alerts()
+    cluster.start("c")
+    assert cluster.processes.pop("c").wait(60) == 1
+    assert "upgrade this peer" in cluster.log("c")
+    upgrade.restart("c")
+    cluster.pass_checkpoint()
+    upgrade.check(measured)
+
+
+@pytest.mark.full
+def test_the_last_old_peer_of_five_alerts(stack: contextlib.ExitStack, tmp_path: Path, measured) -> None:
+    """Two upgraded peers are no majority, but they give it one."""
+    upgrade = Upgrade(stack, tmp_path, "abcde", full=False)
+    cluster = upgrade.cluster
+    cluster.launch(*"abcde")
+    upgrade.replace("a")
+    upgrade.replace("b")
+    cluster.seat(leader="a", alerters="c")
+    upgrade.fail("c and d die")
+    cluster.kill("c", "d")
+    upgrade.wait_alerts()
+    assert (cluster.alerter(), cluster.gate()) == ("e", RELEASE.command_version)
+    upgrade.check(measured)
+
+
+@pytest.mark.full
+def test_a_downgrade_after_the_first_host(stack: contextlib.ExitStack, tmp_path: Path, measured) -> None:
+    """The release reads all that the upgraded peer has stored, and then alerts from its disk."""
+    upgrade = Upgrade(stack, tmp_path, "abc", full=False)
+    cluster = upgrade.cluster
+    cluster.begin()
+    answers = stored.since_version_4(cluster, "c")
+    upgrade.replace("a")
+    cluster.pass_checkpoint()
+    upgrade.replace("a", is_old=True)
+    cluster.seat(leader="a", alerters="a")
+    upgrade.fail("a alerts")
+    upgrade.wait_alerts()
+    cluster.pass_checkpoint()
+    upgrade.check(measured)
+    assert cluster.notified() == cluster.at_first
+    assert stored.lost(cluster, "a", answers) == []
+
+
+def test_the_new_status_command_sees_an_outage_at_old_peers(tmp_path: Path) -> None:
     with contextlib.closing(Target()) as target, HttpSink() as sink:
         services = f"up: {target.url}\ngone: tcp://127.0.0.1:{free_port()}"
         cluster = Cluster(
             tmp_path, names=("a",), services=services, notify=f"hook: json://127.0.0.1:{sink.port}/"
         )
-        with Build.of_release(release.name, tmp_path).running(cluster):
+        with Build.of_release(RELEASE.name, tmp_path).running(cluster):
             cluster.wait_verdict("gone", "down")
             cluster.wait_verdict("up", "up")
             wait_for(lambda: cluster.status("a")["incidents"], 30, "the incident")
@@ -69,43 +254,8 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
             result = CliRunner().invoke(main, ["status", "--url", url])
             backup = ["cluster", "backup", str(tmp_path / "saved"), "--url", url, "--token", ADMIN_TOKEN]
             saved = CliRunner().invoke(main, backup)
-            assert "Wrote" in saved.output  # the peer is recognized as one
-            assert saved.exit_code == ("is incomplete" in saved.output)
+            assert (saved.exit_code, "Wrote" in saved.output) == (0, True)
             for command in ("status", "incidents"):
                 assert "#1, critical" in on_terminal(80, command, "--url", url)
     assert result.exit_code == 2
     assert "1 of 2 services not up: gone down" in result.output
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("release", RELEASES, ids=str)
-@pytest.mark.parametrize("is_led_by_old", [True, False], ids=["old leads", "new leads"])
-@pytest.mark.parametrize("is_alerted_by_old", [True, False], ids=["old alerts", "new alerts"])
-class TestEveryMix:
-    """Each of the two tests is a part of the long run."""
-
-    def test_one_old(
-        self, release: Release, tmp_path: Path, is_led_by_old: bool, is_alerted_by_old: bool
-    ) -> None:
-        mix(release, tmp_path, "c", is_led_by_old, is_alerted_by_old)
-
-    def test_two_old(
-        self, release: Release, tmp_path: Path, is_led_by_old: bool, is_alerted_by_old: bool
-    ) -> None:
-        mix(release, tmp_path, "ab", is_led_by_old, is_alerted_by_old)
-
-
-def mix(release: Release, tmp_path: Path, old: str, is_led_by_old: bool, is_alerted_by_old: bool) -> None:
-    new = "".join(sorted(set("abc") - set(old)))
-    with Mixed(tmp_path, release, old, full=True) as cluster:
-        cluster.begin()
-        cluster.seat(leader=(old if is_led_by_old else new)[0], alerters=old if is_alerted_by_old else new)
-        live_on(cluster)
-        assert cluster.notified() == cluster.at_first + OUTAGE
-
-
-def live_on(cluster: Mixed) -> None:
-    """Long enough for two checkpoints, with an outage between them."""
-    cluster.pass_checkpoint()
-    cluster.outage()
-    cluster.pass_checkpoint()

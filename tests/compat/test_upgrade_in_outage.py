@@ -1,6 +1,6 @@
-"""An upgrade, host by host, in the middle of outages for which the release has other rules.
+"""An upgrade with all peers stopped, in the middle of outages for which the release has other rules.
 
-The rules of the release hold while any peer runs it. Afterwards each outage ends, and no page stays open.
+Afterwards each outage ends, and no page stays open.
 """
 
 from __future__ import annotations
@@ -12,16 +12,14 @@ from pathlib import Path
 
 import pytest
 from compat.mixed import Mixed
-from compat.release import RELEASES
+from compat.release import RECORDED, Release
 from support.cluster.processes import Target, wait_for
 from support.sinks.http import HttpSink
 from support.sinks.pager import Pager
 
-from watchtower.core.versions import PROBLEMS_SINCE
-
 pytestmark = pytest.mark.timeout(900)
 
-RELEASE = [release for release in RELEASES if release.command_version < PROBLEMS_SINCE][-1]
+RELEASE = Release(RECORDED / "80a10fd")
 """The last one in which an outage is no problem of its own."""
 ROUTES = """
 routes:
@@ -70,18 +68,12 @@ class Shop:
         """The site of each open page."""
         return sorted(name for page in self.pager.open_pages() for name in SITES if f"] {name}" in page)
 
-    def upgrade_two(self) -> None:
-        """Afterwards a new peer alerts and the old one leads. The ledgers are compared in each mix."""
-        self.cluster.upgrade("a")
-        self.cluster.pass_checkpoint()
-        self.cluster.upgrade("b")
-        self.cluster.seat(leader="c", alerters="ab")
-
-    def upgrade_last(self) -> None:
-        """Compare the ledgers once more, and end the mix."""
-        self.cluster.pass_checkpoint()
-        self.cluster.upgrade("c")
-        self.cluster.wait_command_version(60)
+    def upgrade(self) -> None:
+        """Stop all peers, and start today's code on their disks."""
+        self.cluster.stop(timeout_s=60)
+        for peer in self.cluster.names:
+            self.cluster.install(peer)
+        self.cluster.launch(*self.cluster.names)
 
     @contextlib.contextmanager
     def flapping(self, name: str) -> Iterator[None]:
@@ -110,7 +102,7 @@ def shop(tmp_path: Path, full: bool) -> Iterator[Shop]:
 
 
 def test_an_upgrade_during_outages_that_began_in_a_warning(shop: Shop) -> None:
-    """The outage of `search` ends while the peers are mixed, and that of `shop` after the upgrade."""
+    """The outage of `search` ends before it, unannounced by that release, and that of `shop` after it."""
     for name, site in shop.sites.items():
         site.document = {"disk": "full"}
         shop.wait_told(name, "firing")
@@ -118,15 +110,12 @@ def test_an_upgrade_during_outages_that_began_in_a_warning(shop: Shop) -> None:
         shop.wait_told(name, "worsened")
         wait_for(lambda name=name: name in shop.paged(), 60, f"the page of {name}")
 
-    shop.upgrade_two()
     shop.sites["search"].status = 200
     shop.cluster.wait_verdict("search", "degraded")
-    # This takes longer than the interval after which the new rules announce the end.
-    shop.cluster.outage()
     assert shop.told("search") == shop.told("shop") == ["firing", "worsened"]
     assert shop.paged() == ["search", "shop"]
 
-    shop.upgrade_last()
+    shop.upgrade()
     shop.wait_told("search", "eased")
     wait_for(lambda: shop.paged() == ["shop"], 60, "only the outage that lasts has a page")
     shop.sites["shop"].status = 200
@@ -148,8 +137,7 @@ def test_an_upgrade_during_a_flapping_outage(shop: Shop) -> None:
         shop.wait_told("shop", "flapping")
         wait_for(lambda: "FLAPPING" in "".join(shop.pager.open_pages()), 60, "the page about the flapping")
         before, rings = shop.told("shop"), shop.pager.rings()
-        shop.upgrade_two()
-        shop.upgrade_last()
+        shop.upgrade()
         for level in ("down", "up", "down"):
             wait_for(lambda level=level: shop.cluster.verdict("a", "shop") == level, 60, f"shop is {level}")
         assert shop.told("shop") == before
