@@ -12,6 +12,7 @@ from packaging.version import Version
 from support.repo.source import ROOT, text_of
 
 from watchtower import __version__
+from watchtower.core import upgrade
 from watchtower.core.commands import COMMAND_VERSION
 
 PARTS = ("Upgrading", "Changed", "Added", "Fixed")
@@ -46,6 +47,11 @@ def command_version_of(section: str) -> int:
 def test_the_top_section_has_the_versions_of_the_package() -> None:
     assert heading_of(SECTIONS[0])["version"] == __version__
     assert command_version_of(SECTIONS[0]) == COMMAND_VERSION
+
+
+def test_a_peer_works_beside_the_release_before_it() -> None:
+    previous = str(version_of(SECTIONS[1])), command_version_of(SECTIONS[1])
+    assert previous == (upgrade.PREVIOUS_RELEASE, upgrade.PREVIOUS_COMMAND_VERSION)
 
 
 def test_the_chart_has_the_version_of_the_package() -> None:

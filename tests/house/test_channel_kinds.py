@@ -8,7 +8,7 @@ from pathlib import Path
 
 from support.repo.source import python_files, refuse, tree_of, where
 
-QUESTIONS = ("is_pager", "is_pager_to_all", "is_switch", "is_alertmanager")
+QUESTIONS = ("is_pager", "is_switch", "is_alertmanager")
 FIELDS = ("dead_mans_switch", "schema", "written_schema")
 TABLES = ("PAGERS", "WEBHOOKS", "traits_of")
 MAY_KNOW_THE_KIND = {

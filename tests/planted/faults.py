@@ -27,7 +27,6 @@ from watchtower.core.alerting import (
     queue,
     routing,
 )
-from watchtower.core.alerting import digests as digest_rules
 from watchtower.core.alerting import flapping as flap_detection
 from watchtower.core.commands import Answer, ClaimLease, Release
 from watchtower.core.ledger import acknowledgements, decisions, outbox, pagers, peers, pruning, state_machine
@@ -626,7 +625,7 @@ def _(patch):
 @fault("digest-has-no-page", PlanFile("page-of-a-digest"))
 def _(patch):
     """A digest pages under the key of its first member."""
-    patch(digest_rules, "DIGEST_PAGES_SINCE", math.inf)
+    patch(outbox, "digest_page", lambda _identifier: "")
 
 
 @fault("first-recovery-closes", PlanFile("page-of-a-digest"))

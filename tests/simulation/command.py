@@ -20,11 +20,9 @@ from simulation.histories import playing
 from simulation.histories.table import TableError, load
 from simulation.plans import Plan
 
-from watchtower.core.model import COMMAND_VERSION
-
 FULL = {"three": 1_000, "five": 200, "ideal": 10_000}
 ORDINARY_DAYS = 4
-HISTORY_OPTIONS = ("history", "command_version", "seed", "without", "jobs")
+HISTORY_OPTIONS = ("history", "seed", "without", "jobs")
 
 
 def main(parser: argparse.ArgumentParser) -> int:
@@ -46,13 +44,6 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--trace", action="store_true", help="with --seed or --plan: every line of it")
     parser.add_argument("--plan", type=Path, help="a fault plan in a file")
     parser.add_argument("--history", type=Path, metavar="FILE", help="play a table of real outages")
-    parser.add_argument(
-        "--command-version",
-        type=int,
-        choices=range(1, COMMAND_VERSION + 1),
-        metavar="VERSION",
-        help="with --history: keep to the rules of this command version",
-    )
     parser.add_argument("--without", action="append", default=[], help="plant this fault of tests/planted")
     parser.add_argument(
         "--deny",
@@ -69,8 +60,6 @@ def main(parser: argparse.ArgumentParser) -> int:
     arguments = parser.parse_args()
     if arguments.history is not None:
         return _history(parser, arguments)
-    if arguments.command_version:
-        parser.error("--command-version needs --history")
     _choose_plans(parser, arguments)
     if arguments.record:
         recording.write(arguments.record)
@@ -143,9 +132,7 @@ def _history(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> 
         changes = load(arguments.history)
     except TableError as error:
         parser.exit(2, f"{error}\n")
-    result = playing.play(
-        changes, seed=arguments.seed or 0, gate=arguments.command_version or 0, without=arguments.without
-    )
+    result = playing.play(changes, seed=arguments.seed or 0, without=arguments.without)
     _say(result.lines())
     return 1 if result.violations else 0
 

@@ -73,15 +73,6 @@ TOUCHY: Final = BreakerSettings(volume=2, reset_s=5.0)
 """Two failed sends open a breaker. A file cannot set so few, but a minute of faults must open some."""
 
 
-OLDER: Final = 1
-"""The command version of the previous release, which compares whole files."""
-
-
-def older(settings: Settings) -> Settings:
-    """The same file as the previous release reads it."""
-    return replace(settings, config_hash=settings.file_hash)
-
-
 def own(version: str, host: str) -> str:
     """A variant of the version that only one host runs. It has the same services."""
     return f"{shared(version)}-{host}"
@@ -176,7 +167,6 @@ def _plain(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Setti
     return Settings(
         me=me,
         config_hash=version,
-        file_hash=f"{version} whole" if shape.older else "",
         cluster=ClusterSettings(
             name=CLUSTER,
             secrets=(Secret("not a secret"),),

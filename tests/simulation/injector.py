@@ -39,7 +39,6 @@ from watchtower.core.records.oncall import Swap
 from watchtower.core.records.revisions import Share, base_of
 from watchtower.core.records.statuspage import Impact, Post, PostStatus
 from watchtower.core.schema import label_matchers
-from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
 if TYPE_CHECKING:
     from simulation.world import World
@@ -400,7 +399,7 @@ class Injector:
             return "nobody is there to take it"
         now_wall, for_s = process.host.clock.now().wall, min(fault.for_s, world.faults_s - world.time.now)
         matcher = Matcher(label="pod" if who[0] in PODS else "service", patterns=who)
-        if who[0] in PODS and process.state.gate >= ORIGINAL_LABELS_SINCE:
+        if who[0] in PODS:
             matcher = label_matchers.make("pod", "=~", "|".join(who))
         wanted = Silence(
             id=f"{fault.kind}-{who[0]}-{fault.at}",
@@ -540,14 +539,6 @@ class Injector:
     def _restart_one(self, fault: Fault, name: str) -> None:
         if not self._is_healed:
             self.restart(fault, (name,))
-
-    def upgrade(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """A peer of an older release is stopped, and starts as one of this release."""
-        host = self._host(who)
-        if not host.is_older:
-            return "it runs this release"
-        host.is_older = False
-        return self.restart(fault, who)
 
     def config(self, fault: Fault, who: tuple[str, ...]) -> str:
         """The second configuration is rolled out host by host."""

@@ -61,7 +61,6 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `reference`: what each peer checks its network against, a target `outside` or the other `peers`.
     - `hourly`: the hourly message limit of a channel, or 0 for none.
     - `partial`: how long a minority must see a failure before it is notified.
-    - `older`: the peer that runs the previous release until the fault `upgrade`.
     - `repeat`: the reminder interval, or 0 for the default.
     - `heartbeat`: the probed service that the fault `config` turns into a heartbeat.
     - `features`: `all` adds dependencies, pagers, an escalation, a rotation and Prometheus; `groups` also
@@ -74,7 +73,6 @@ class Shape(Struct, frozen=True, kw_only=True):
     - `closed`: the service that is well while it cannot be reached.
     - `busy`: the most seconds that a job of the thread for alerting without a majority takes.
     - `services`: with `features ordinary`, the file has this many services of a history (histories/) instead.
-    - `gate`: the command version at which all peers stay, or 0 for the newest.
     """
 
     witness: str = ""
@@ -82,7 +80,6 @@ class Shape(Struct, frozen=True, kw_only=True):
     reference: str = "outside"
     hourly: int = 0
     partial: int = 8
-    older: str = ""
     repeat: int = 0
     heartbeat: str = ""
     features: str = ""
@@ -94,7 +91,6 @@ class Shape(Struct, frozen=True, kw_only=True):
     closed: str = ""
     busy: float = 0.0
     services: int = 0
-    gate: int = 0
 
     @property
     def has_groups(self) -> bool:
@@ -284,8 +280,7 @@ KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
 }
 """Every kind of fault, and how to generate one.
 
-`upgrade` is added only with an older peer, revisions by `with_revisions`, `slow-lookups` separately, and
-other user actions by together.py.
+Revisions are added by `with_revisions`, `slow-lookups` separately, and other user actions by together.py.
 """
 
 HOST_KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {

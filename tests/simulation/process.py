@@ -11,9 +11,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
-from typing import Any, Protocol
+from typing import Protocol
 
-from msgspec.structs import replace
 from simulation import configuration
 from simulation.channels import Amended, Receipt, SimChannel, SimTransport
 from simulation.clocks import HostClock
@@ -37,7 +36,7 @@ from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage.folder import Storage
 from watchtower.core.agenda import Agenda
-from watchtower.core.commands import Answer, Command, Join
+from watchtower.core.commands import Answer, Command
 from watchtower.core.model import Level, Opinion, Result, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
@@ -73,7 +72,6 @@ class Host:
         self.is_without_memory = False
         self.reference_holds = True
         self.is_off = False
-        self.is_older = False
         self.alert_file = HostFile()
         self.stored = Stored()
         disk.on_sync = self._synced
@@ -154,8 +152,7 @@ class Process:
 
     def _settings(self, text: str | None = None) -> Settings:
         world = self._world
-        settings = configuration.settings(self.name, world.peers, text or self.host.version, world.plan.shape)
-        return configuration.older(settings) if self.host.is_older else settings
+        return configuration.settings(self.name, world.peers, text or self.host.version, world.plan.shape)
 
     def _build(self, settings: Settings) -> None:
         world, clock = self._world, SteadyClock(self.host.clock)
@@ -185,8 +182,6 @@ class Process:
             use=self.peer.use,
             is_withdrawn=lambda _revision: False,  # the simulated operator waits for no answer
         )
-        if self.host.is_older or world.plan.shape.gate:
-            self.cluster.submit = self._submit_older  # type: ignore[method-assign] # it says so when it joins
         vantage = Vantage(settings, clock.now())
         self.lease = WatchedLease(self.name, settings, self._lease_moved)
         self.lease.leads = lambda: self.raft.status.role == "leader"
@@ -281,12 +276,6 @@ class Process:
 
     async def _submit(self, command: Command, *, timeout_s: float = 2.0) -> Answer | None:
         return await self.cluster.submit(command, timeout_s=timeout_s)
-
-    async def _submit_older(self, command: Command, **named: Any) -> Answer | None:
-        if isinstance(command, Join):
-            version = configuration.OLDER if self.host.is_older else self._world.plan.shape.gate
-            command = replace(command, command_version=version)
-        return await Cluster.submit(self.cluster, command, **named)
 
     def _asked(self, name: str) -> Snapshot | None:
         """What another peer answers over HTTP now; None when it does not."""

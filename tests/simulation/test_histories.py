@@ -109,12 +109,6 @@ def test_only_outages_that_are_minutes_apart_are_flapping(apart_s: int, pages: i
 
 
 @pytest.mark.slow
-def test_an_older_command_version_has_its_own_rules() -> None:
-    result = playing.play(changes(*outages("shop", *range(0, 3_000, 600))), gate=18)
-    assert (len(result.pages), result.violations) == (5, [])
-
-
-@pytest.mark.slow
 def test_the_longest_gap_of_flapping_counts_in_later_excerpts() -> None:
     history = changes(*outages("shop", 0, 300, 600, *range(1_500, 6_500, 500)))
     assert playing.play(history).violations == []

@@ -111,9 +111,7 @@ class World:
 
     def _host(self, name: str, random: Random) -> Host:
         clock = HostClock(self.time, BOOT_S + random.uniform(0, 1000), 1.0 + random.uniform(-5e-4, 5e-4))
-        host = Host(name, clock, SimDisk())
-        host.is_older = name == self.plan.shape.older
-        return host
+        return Host(name, clock, SimDisk())
 
     @property
     def true_wall(self) -> float:

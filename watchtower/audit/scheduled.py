@@ -8,20 +8,18 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from watchtower.core import phrases
 from watchtower.core.commands import SendAudit
 from watchtower.core.dependencies import risk
 from watchtower.core.dependencies.dependency_map import map_of
 from watchtower.core.dependencies.inferred import Inferences
-from watchtower.core.formatting import clean, listed, utc, with_more
+from watchtower.core.formatting import clean, listed, utc
 from watchtower.core.model import State, zero_if_future
-from watchtower.core.records.audit import AuditLists, ChecklistCounts, Excerpt, SentAudit
+from watchtower.core.records.audit import AuditLists, Excerpt, SentAudit
 from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
-from watchtower.core.versions import AUDITS_SINCE, MEANINGS_SINCE
 
 CHECK_EVERY_S: Final = 10.0
 RETRY_S: Final = 3_600.0
@@ -56,11 +54,7 @@ def is_due(state: State, settings: Settings, now_wall: float) -> bool:
     The first one is due immediately, which tests the channel. Several missed audits are sent as one.
     """
     wanted = settings.audit
-    if (
-        not wanted.notify
-        or state.gate < AUDITS_SINCE
-        or settings.reported_hash(state.gate) != state.config.hash
-    ):
+    if not wanted.notify or settings.config_hash != state.config.hash:
         return False
     last_wall = zero_if_future(state.audit.at_wall, now_wall) if state.audit else 0.0
     return not last_wall or now_wall >= schedules.next_of(wanted.cron, wanted.timezone, last_wall)
@@ -93,11 +87,9 @@ def audit_command(
         summary=clean(report.summary),
         changes=_changes(state.audit, subjects) if state.audit else "",
         keys=tuple(subjects)[:KEYS_MAX],
+        stored_lists=lists,
+        stored_counts=checklist_counts(report),
     )
-    if state.gate >= MEANINGS_SINCE:
-        sent = replace(sent, stored_lists=lists, stored_counts=checklist_counts(report))
-    else:
-        sent = _with_text(sent, lists, checklist_counts(report))
     seen_wall = state.audit.at_wall if state.audit else 0.0
     channel = oncall.channel_of(settings.audit.notify, settings, state.swaps, now_wall)
     return SendAudit(epoch=state.lease.epoch, seen_wall=seen_wall, channel=channel, audit=sent)
@@ -114,19 +106,6 @@ def _first_inferences(inferred: Sequence[tuple[str, str]]) -> Excerpt:
         fits = len(f"{text} {advice}") <= _INFERENCE_CHARS_MAX
         lines += [f"{text} {advice}"] if fits else [text, advice]
     return Excerpt(tuple(clean(line, _INFERENCE_CHARS_MAX) for line in lines), len(inferred[INFERRED_MAX:]))
-
-
-def _with_text(sent: SentAudit, lists: AuditLists, counts: ChecklistCounts) -> SentAudit:
-    """The audit with its lists and counts as text, which every release can store and send."""
-    findings, inferences, gaps = (
-        with_more(excerpt.lines, len(excerpt.lines) + excerpt.omitted)
-        for excerpt in (lists.findings, lists.inferences, lists.gaps)
-    )
-    checklist = phrases.CHECKLIST + counts.text
-    if gaps:
-        checklist += phrases.NOT_CHECKED + "\n".join(gaps)
-    lines = (*findings, *(phrases.INFERRED + line for line in inferences))
-    return replace(sent, lines=lines, checklist=checklist)
 
 
 def audit_on_request(snap: Snapshot) -> Struct:

@@ -18,7 +18,6 @@ from watchtower.core.addresses import parse_dns_name
 from watchtower.core.formatting import clean
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Layout, Side
-from watchtower.core.versions import ROUTE53_FALLBACKS_SINCE, ROUTE53_VIEWS_SINCE
 
 VALUES_MAX: Final = 100
 """The maximum number of addresses and host names across all sides of one name."""
@@ -69,15 +68,6 @@ def without_health(layout: Layout) -> Layout:
         for side in layout.sides
     )
     return replace(layout, sides=sides, ipv6=layout.ipv6 and without_health(layout.ipv6))
-
-
-def for_gate(layout: Layout, gate: int) -> Layout:
-    """Drop the fields that older peers would ignore, so that their state would diverge."""
-    if gate < ROUTE53_VIEWS_SINCE:
-        layout = _flat(layout)
-    if gate < ROUTE53_FALLBACKS_SINCE:
-        layout = replace(layout, sides=tuple(replace(side, fallbacks=None) for side in layout.sides))
-    return layout
 
 
 def _flat(layout: Layout) -> Layout:

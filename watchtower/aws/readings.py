@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from watchtower.aws import route53
 from watchtower.aws.client import RATE_PER_S, AwsClient, AwsError, Trouble
 from watchtower.aws.inventory import Inventory, Record, Zone
-from watchtower.aws.layouts import LAYOUT_BYTES_MAX, Health, for_gate, layout_of, records_of, without_health
+from watchtower.aws.layouts import LAYOUT_BYTES_MAX, Health, layout_of, records_of, without_health
 from watchtower.aws.partitions import region_of
 from watchtower.aws.target_health import TargetHealth, evaluated_balancers
 from watchtower.aws.zones import Delegation, HostedZones, MissingRecordError, UnusableError
@@ -29,7 +29,6 @@ from watchtower.core.model import Reading, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Submit
 from watchtower.core.verdicts.route53 import error_text
-from watchtower.core.versions import FINDINGS_SINCE, MEANINGS_SINCE
 from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
@@ -198,8 +197,7 @@ class Poller:
         polled_for: Settings | None = None
         try:
             while True:
-                is_due = self._is_alerter() and self._state().gate >= FINDINGS_SINCE
-                wanted = self._settings() if is_due else None
+                wanted = self._settings() if self._is_alerter() else None
                 if wanted is not polled_for:
                     await tasks.stop()
                     polled_for = wanted
@@ -224,8 +222,6 @@ class Poller:
     async def _round(self, services: Sequence[Service], max_age_s: float) -> bool:
         before = self._state().readings or {}
         readings = await self._reader.read(services, before, max_age_s) if services else {}
-        gate = self._state().gate
-        readings = {key: _in_version(reading, gate) for key, reading in readings.items()}
         for error in set(map(error_text, readings.values())) - {"", *map(error_text, before.values())}:
             log.warning("cannot read from AWS: %s", error)
         changes = {
@@ -236,13 +232,6 @@ class Poller:
             if answer is None or not answer.ok:
                 return False
         return True
-
-
-def _in_version(reading: Reading, gate: int) -> Reading:
-    """Drop the fields that older peers would ignore, so that their state would diverge."""
-    if gate < MEANINGS_SINCE:
-        reading = replace(reading, stored_why_missing=msgspec.UNSET)
-    return replace(reading, layout=for_gate(reading.layout, gate))
 
 
 def _batches(changes: Mapping[str, Reading | None]) -> Iterator[dict[str, Reading | None]]:

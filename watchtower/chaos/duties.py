@@ -30,7 +30,6 @@ from watchtower.core.rules.chaos_builtin import BREAK_CHANNEL
 from watchtower.core.schema.chaos import BUILT_IN, AwsAction, Experiment
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.verdicts.chaos import due_wall, may_start
-from watchtower.core.versions import CHAOS_SINCE
 
 log = logging.getLogger(__name__)
 
@@ -128,7 +127,7 @@ class ExperimentSupervisor:
             found = _guardian_result(run, watch, snap)
         if found and found.restored is not run.restored:
             command = proposals.set_restored(
-                run.id, found.restored, found.detail, snap, is_inferred_failure=found.is_inferred_failure
+                run.id, found.restored, found.detail, is_inferred_failure=found.is_inferred_failure
             )
             how = "restored" if command.is_restored else "NOT restored"
             log.warning("experiment %s is %s: %s", run.experiment, how, command.detail)
@@ -138,7 +137,7 @@ class ExperimentSupervisor:
 
     async def _start_due(self, snap: Snapshot) -> None:
         state, settings, now = snap.state, snap.settings, snap.now
-        if state.gate < CHAOS_SINCE or settings.reported_hash(state.gate) != state.config.hash:
+        if settings.config_hash != state.config.hash:
             return
         due = [
             (at_wall, name)

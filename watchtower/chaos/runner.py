@@ -35,7 +35,6 @@ from watchtower.core.records.chaos import (
     RunEvent,
     RunOutcome,
     RunUpdate,
-    in_version,
 )
 from watchtower.core.schema.chaos import AwsAction, Experiment
 from watchtower.core.schema.chaos_masking import masked_progress
@@ -150,7 +149,7 @@ class Runner:
         self._stopped: RunUpdate | None = None
         self._wake = asyncio.Event()
         self._tasks = TaskSupervisor()
-        self._rev = self._gate = 0
+        self._rev = 0
         self._fault_boot = self._written_boot = self._seen_boot = clock.now().boot
 
     def abort(self, reason: str, outcome: RunOutcome = RunOutcome.ABORTED) -> None:
@@ -164,7 +163,6 @@ class Runner:
         """Run a configured experiment. Raises LedgerError only while nothing has been touched."""
         before = await self._ledger.observe()
         check_refusals(experiment, settings, before, forced)
-        self._gate = before.gate
         run = new_run(experiment, settings, by, forced)
         if isinstance(experiment.action, AwsAction):
             await _check_resource(fault_of(experiment, settings, run.id))
@@ -460,8 +458,7 @@ class Runner:
         self._rev += 1
         if update.summary is not None:  # a summary that comes alone is taken for that of an older runner
             update = replace(update, stored_why_unproven=update.stored_why_unproven or "")
-        # A peer of an older release would store the output of a command, and refuse a newer result.
-        update = in_version(masked_progress(update), self._gate)
+        update = masked_progress(update)
         kept = await self._ledger.update(run.id, replace(update, rev=self._rev))
         self._written_boot = self._now()
         return kept

@@ -19,7 +19,6 @@ from watchtower.core.targets import HeartbeatTarget
 
 UNCONDITIONAL_MAX: Final = 10_000
 """Up to this many services are accepted with any peers and channels, as they were by earlier releases."""
-_EARLIER_BYTES_MAX: Final = 4 * 2**20
 USUAL_PEERS: Final = 3
 VOTES_MAX: Final = USUAL_PEERS * SERVICES_MAX
 NOTIFICATIONS_MAX: Final = 2 * SERVICES_MAX
@@ -32,13 +31,6 @@ def capacity_faults(settings: Settings) -> Iterator[Fault]:
     services = settings.watched
     if len(services) > UNCONDITIONAL_MAX and (error := _excess(settings)):
         yield Fault(("services",), error, at_key=True)
-
-
-def exceeds_earlier_limits(text: str, settings: Settings) -> bool:
-    """Whether the revision is too large for the releases before command version 14."""
-    services = len(settings.watched) + len(settings.paused)
-    components = len(settings.parts.keys() - settings.services.keys())
-    return max(services, components) > UNCONDITIONAL_MAX or len(text.encode()) > _EARLIER_BYTES_MAX
 
 
 def _excess(settings: Settings) -> InvalidValue | None:

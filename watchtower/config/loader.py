@@ -396,7 +396,6 @@ def _settings(
         chaos=chaos,
         services=hiding(settings.services),
         paused_services=hiding(settings.paused_services),
-        file_hash=fingerprint(written),
         section_hashes=section_hashes(written, secret, without=HOST_KEYS) if secret else {},
         insertions=tuple(sorted(insertions, key=lambda one: one.key)),
     )

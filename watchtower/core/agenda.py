@@ -60,7 +60,7 @@ ALL_EVERY_S_PER_SUBJECT: Final = 0.25
 The period grows with the work, which keeps the share of CPU time the same.
 """
 _OF_SERVICES: Final = ("services", "paused", "paused_services", "unpaused_needs", "parts")
-_OF_THE_TEXT: Final = ("config_hash", "file_hash", "section_hashes", "cautions", "errors", "insertions")
+_OF_THE_TEXT: Final = ("config_hash", "section_hashes", "cautions", "errors", "insertions")
 _RULES: Final = attrgetter(
     *(one for one in Settings.__struct_fields__ if one not in _OF_SERVICES + _OF_THE_TEXT)
 )
@@ -339,7 +339,6 @@ def _shared_inputs(context: Context, deadlines: Deadlines) -> dict[str, object]:
     state, settings, view, now = context.state, context.settings, context.view, context.now
     rotations = settings.rotations
     return {
-        "gate": state.gate,
         "silences": state.silences,
         "active silences": muting.active_now(state, settings, now.wall),
         "hours": [schedules.is_active(route.active, now.wall) for route in settings.routes if route.active],

@@ -15,7 +15,6 @@ from watchtower.core.ledger import arming, peers
 from watchtower.core.model import service_of
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.heartbeats import is_given_up
-from watchtower.core.versions import ARMING_SINCE
 
 NAMES_MAX: Final = 200
 """The limit for each list of one command, so that long names still fit into one entry."""
@@ -24,8 +23,6 @@ NAMES_MAX: Final = 200
 def changes(context: Context, *, is_agreed: bool) -> Iterator[Command]:
     """The command that updates the rows, if any. A pause counts once the configuration `is_agreed`."""
     state, settings, now_wall = context.state, context.settings, context.now.wall
-    if state.gate < ARMING_SINCE:
-        return
     rows, renamed = state.heartbeats, _renamed(context)
     unarmed = (
         name for name in settings.heartbeats if arming.armed(row := rows.get(name), now_wall) is not row
@@ -72,7 +69,7 @@ def is_needed(context: Context, name: str) -> bool:
         is_running = job in targets and bool(row.started_wall)
         return is_running and not is_given_up(row, state.heartbeats.get(job), targets[job])
     if (current := _heartbeat_called(context, name)) == name:  # it is paused
-        return row.has_pinged and state.gate >= ARMING_SINCE
+        return row.has_pinged
     if current:
         return current in _renamed(context)
     # While a new file is rolled out, the first peer that has it already accepts the pings of its new jobs.

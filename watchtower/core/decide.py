@@ -38,7 +38,6 @@ from watchtower.core.rules.switching import LEASE_KEPT_S, is_switching
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.statuspage.recording import page_records
 from watchtower.core.verdicts import quorum, selfcheck
-from watchtower.core.versions import BATCHES_SINCE
 from watchtower.core.view import (
     HeldVerdict,
     View,
@@ -51,8 +50,6 @@ COMMANDS_MAX: Final = 800
 
 The next pass derives the rest.
 """
-UNBATCHED_MAX: Final = 75
-"""Replaces COMMANDS_MAX while a peer runs a release without batches."""
 FORGOTTEN_MAX: Final = 300
 """The limit of services in one Forget command, so that long names still fit into one entry."""
 SEARCHED_PER_PASS: Final = 2_000
@@ -83,7 +80,7 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
     activation = _activation(context)
     if activation is not None:
         return (activation,), False
-    if context.settings.reported_hash(state.gate) != state.config.hash:
+    if context.settings.config_hash != state.config.hash:
         return (), False
     stages = (
         _departures,  # end the sessions of peers that stopped reporting
@@ -107,9 +104,8 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
         expired_silences,  # delete silences that ended a day ago
         _ended_alerts,  # delete alerts from Prometheus that ended a while ago
     )
-    limit = COMMANDS_MAX if state.gate >= BATCHES_SINCE else UNBATCHED_MAX
-    by_stage = [tuple(islice(stage(context), limit)) for stage in stages]
-    is_complete = all(len(commands) < limit for commands in by_stage)
+    by_stage = [tuple(islice(stage(context), COMMANDS_MAX)) for stage in stages]
+    is_complete = all(len(commands) < COMMANDS_MAX for commands in by_stage)
     return tuple(chain.from_iterable(by_stage)), is_complete
 
 
@@ -137,7 +133,7 @@ def _wanted_hash(context: Context) -> str:
         return agreed
     if _is_in_force_somewhere(context):
         return state.config.hash
-    return context.settings.reported_hash(state.gate)
+    return context.settings.config_hash
 
 
 def _has_config(state: State, peer: str) -> bool:
@@ -152,7 +148,7 @@ def _has_config(state: State, peer: str) -> bool:
 def _hash_of(context: Context, peer: str) -> str:
     """The config that a member runs. Just after a reload, this peer's own report is outdated."""
     if peer == context.view.me:
-        return context.settings.reported_hash(context.state.gate)
+        return context.settings.config_hash
     return context.state.row(peer).config_hash
 
 
@@ -315,5 +311,5 @@ def lease_refusal(
 
 def _can_decide(context: Context) -> bool:
     """True if this peer's config is in force, none is yet, or it would put its own in force."""
-    in_force, own = context.state.config.hash, context.settings.reported_hash(context.state.gate)
+    in_force, own = context.state.config.hash, context.settings.config_hash
     return in_force in ("", own) or _wanted_hash(context) == own

@@ -122,7 +122,7 @@ class Meaning(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
         return replace(self, status=None) if self.status is StatusCause.VOTES else self
 
     def stored(self, gate: int) -> Meaning | UnsetType:
-        """The value for a record. An older peer would drop it, and so get another hash."""
+        """The value that `apply` gives a record at this command version."""
         return self if gate >= MEANINGS_SINCE else UNSET
 
 
@@ -184,8 +184,6 @@ class VoteMeaning(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fals
 ORDINARY_VOTE: Final = VoteMeaning()
 
 
-def meaning_to_store(meaning: VoteMeaning, gate: int) -> VoteMeaning | UnsetType | None:
-    """The meaning as evidence stores it under the command version `gate`."""
-    if gate < MEANINGS_SINCE:
-        return UNSET
+def meaning_to_store(meaning: VoteMeaning) -> VoteMeaning | None:
+    """The meaning as evidence stores it."""
     return None if meaning == ORDINARY_VOTE else meaning

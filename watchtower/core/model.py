@@ -38,7 +38,6 @@ from watchtower.core.records.revisions import Revision
 from watchtower.core.records.statuspage import Post
 from watchtower.core.records.statuspage_rows import PageRecord
 from watchtower.core.tables import select
-from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE, ORIGINAL_LABELS_SINCE
 
 _RUN: Final = "/"
 """Separates a service from the id of a run. It cannot occur in a service name."""
@@ -389,16 +388,8 @@ class Silence(Struct, frozen=True, kw_only=True):
     edited_wall: float | UnsetType = UNSET
 
     def with_public_text(self, text: str) -> Silence:
-        """A copy with this text. An empty one is not stored, so that older peers can read the silence."""
+        """A copy with this text. An empty one is not stored."""
         return replace(self, public_text=text[:PUBLIC_TEXT_MAX] or UNSET)
-
-    @property
-    def needs_version(self) -> int:
-        """The first command version that can store it."""
-        if self.public_text is not UNSET or self.edited_wall is not UNSET:
-            return MAINTENANCE_HISTORY_SINCE
-        is_new = self.details or any(one.syntax for one in self.matchers)
-        return ORIGINAL_LABELS_SINCE if is_new else 1
 
 
 class Acknowledgement(Struct, frozen=True, kw_only=True):

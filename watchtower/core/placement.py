@@ -13,7 +13,6 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, Replace
 from watchtower.core.ledger import peers
 from watchtower.core.verdicts import quorum
-from watchtower.core.versions import PLACEMENT_SINCE
 from watchtower.core.view import REPORT_EVERY_S, is_clock_off
 
 STEADY_S: Final = 30.0
@@ -25,10 +24,9 @@ OTHER_CONFIG_S: Final = 60.0
 def replacements(context: Context) -> Iterator[Command]:
     """The command that brings `State.replaced` up to date, if it is not."""
     state = context.state
-    if state.gate >= PLACEMENT_SINCE:
-        seen, wanted = state.replaced or (), _to_replace(context) if context.settings.spread else ()
-        if wanted != seen:
-            yield Replace(epoch=state.lease.epoch, seen=seen, peers=wanted)
+    seen, wanted = state.replaced or (), _to_replace(context) if context.settings.spread else ()
+    if wanted != seen:
+        yield Replace(epoch=state.lease.epoch, seen=seen, peers=wanted)
 
 
 def _to_replace(context: Context) -> tuple[str, ...]:

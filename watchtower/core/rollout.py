@@ -64,7 +64,7 @@ def _newcomers(context: Context) -> Iterator[Command]:
     for revision, handovers in with_newcomers(state.revisions):
         known = tuple(name for name in handovers.newcomers if name in settings.alert_channels)
         is_replaced = revision.number != base_of(state.revisions)
-        if (known or is_replaced) and settings.reported_hash(state.gate) == state.config.hash:
+        if (known or is_replaced) and settings.config_hash == state.config.hash:
             yield NotifyNewcomers(
                 epoch=state.lease.epoch, number=revision.number, channels=known, at_wall=context.now.wall
             )

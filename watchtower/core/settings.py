@@ -59,7 +59,6 @@ from watchtower.core.values import (
     read_token,
     read_trust_anchor,
 )
-from watchtower.core.versions import PASTED_PAGERS_SINCE
 
 _Args = TypeVarTuple("_Args")
 _T = TypeVar("_T")
@@ -81,8 +80,6 @@ UNANSWERED_AFTER_S: Final = 1.0
 """A probe that is unanswered for this long is reported, so that the other peers probe too."""
 EXTRA_SHARE: Final = 1.25
 """Unscheduled probes may exceed `probe.concurrency` by a quarter."""
-HOST_KEYS_MAY_DIFFER: Final = 2
-"""From this command version on, peers whose files differ in HOST_KEYS alone run the same configuration."""
 HOST_KEYS: Final = (("http", "listen"), ("storage",), ("probe",), ("allow",))
 """Keys that may differ between hosts."""
 
@@ -451,16 +448,9 @@ class Channel(Struct, frozen=True, kw_only=True):
     @property
     def traits(self) -> Traits:
         """How it treats messages. The rules ask for these properties, and not for its kind."""
-        return self._traits_as(self.schema)
-
-    def agreed_traits(self, gate: int) -> Traits:
-        """The properties that every peer knows of. Older ones cannot close the pages of a pasted URL."""
-        if gate < PASTED_PAGERS_SINCE and self.written_schema in ("http", "https"):
-            return self._traits_as(self.written_schema)
-        return self.traits
-
-    def _traits_as(self, schema: str) -> Traits:
-        return traits_of(schema, is_alertmanager=self.is_alertmanager, is_switch=bool(self.dead_mans_switch))
+        return traits_of(
+            self.schema, is_alertmanager=self.is_alertmanager, is_switch=bool(self.dead_mans_switch)
+        )
 
 
 class Confirm(Struct, frozen=True, kw_only=True):
@@ -881,10 +871,10 @@ class HistorySettings(Struct, frozen=True, kw_only=True):
 class Settings(Struct, frozen=True, kw_only=True, dict=True):
     """Everything one peer needs to know, from one file.
 
-    Both hashes are of the parsed file before `${}` expansion, so peers with different secrets in their
-    environment still run the same configuration. `config_hash` leaves out what may differ between hosts;
-    `file_hash` is of everything ("" where there is no file). `section_hashes` show which sections of two
-    files differ, and nothing else: they are keyed with the cluster's secret.
+    The hashes are of the parsed file before `${}` expansion, so peers with different secrets in their
+    environment still run the same configuration. `config_hash` leaves out what may differ between hosts.
+    `section_hashes` show which sections of two files differ, and nothing else: they are keyed with the
+    cluster's secret.
     """
 
     me: str
@@ -927,7 +917,6 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     probe: ProbeSettings = ProbeSettings()
     dns: DnsSettings = DnsSettings()
     history: HistorySettings = HistorySettings()
-    file_hash: str = ""
     section_hashes: dict[str, str] = {}
     insertions: tuple[Insertion, ...] = ()
     """The secret files, and the variables that stand for secrets, sorted by key."""
@@ -940,10 +929,6 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def secret_files(self) -> dict[str, str]:
         """The content of each secret file, as these settings have it."""
         return {one.file: one.value.reveal() for one in self.insertions if one.file}
-
-    def reported_hash(self, gate: int) -> str:
-        """The hash that peers compare in command version `gate`: 0.1.0 knows that of the whole file alone."""
-        return self.config_hash if gate >= HOST_KEYS_MAY_DIFFER else self.file_hash or self.config_hash
 
     def cached(self, build: Callable[[Settings, *_Args], _T], *args: *_Args) -> _T:
         """The result of `build(self, *args)`, kept with these settings until `args` change.
@@ -1036,17 +1021,9 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
         """See `Channel.traits`; the defaults for a channel that is not configured."""
         return self.channels[channel].traits if channel in self.channels else Traits()
 
-    def agreed_traits(self, channel: str, gate: int) -> Traits:
-        """See `Channel.agreed_traits`; the defaults for a channel that is not configured."""
-        return self.channels[channel].agreed_traits(gate) if channel in self.channels else Traits()
-
     def is_switch(self, channel: str) -> bool:
         """True for a dead man's switch."""
         return channel in self.channels and bool(self.channels[channel].dead_mans_switch)
-
-    def is_pager_to_all(self, channel: str, gate: int) -> bool:
-        """True if every peer treats the channel as an on-call service."""
-        return self.is_pager(channel) and self.agreed_traits(channel, gate).has_pages
 
     def acknowledges(self, channel: str) -> bool:
         """True if acknowledgements are passed on to the channel's on-call service."""

@@ -1,22 +1,14 @@
 """The command version from which each effect of `apply` exists.
 
-All peers must derive the same state from the log, also during an upgrade. So a new effect is used only when
-`State.gate` has reached its version, which happens when every member knows it (docs/internals/cluster.md).
-The newest version is `model.COMMAND_VERSION`.
+A stored journal must replay to the state that its release derived, so `apply` keeps every version and reads
+`State.gate`. No other code does: it runs at `model.COMMAND_VERSION` (upgrade.py).
 """
 
 from typing import Final
 
-HOURLY_SLOWDOWN_SINCE: Final = 2
-"""The default hourly limit slows a channel down. Older senders stop until the next hour."""
-
 MARKED_IDS_SINCE: Final = 3
 """Delivery ids, mail threads, on-call keys and action links contain a mark of the cluster's founding.
 Older incidents keep unmarked ids until they end."""
-MISSED_SUMMARIES_SINCE: Final = 3
-"""Missed alerts are summarized."""
-JOB_RUNS_SINCE: Final = 3
-"""The runs of a job are tracked separately."""
 
 PROMETHEUS_SINCE: Final = 4
 """The ledger holds alerts from Prometheus."""
@@ -39,10 +31,6 @@ LATE_PINGS_SINCE: Final = 5
 """A refused ping can be recorded later."""
 MISDATED_ALERTS_SINCE: Final = 5
 """A resend corrects a resolution that was due to a wrong clock."""
-DIGEST_PAGES_SINCE: Final = 5
-"""A digest has a page of its own."""
-GROUPING_PAUSES_SINCE: Final = 5
-"""An incident records for how long the limit of grouping was paused."""
 RETRACTIONS_SINCE: Final = 5
 """Alerts can be retracted."""
 STORMS_SINCE: Final = 5
@@ -85,33 +73,16 @@ STATUSPAGE_ROWS_SINCE: Final = 10
 POST_EDITS_SINCE: Final = 11
 """Posts can be edited and can mark rows."""
 
-ROUTE53_FALLBACKS_SINCE: Final = 12
-"""The sides of a reading have `fallbacks`."""
 
 ORIGINAL_LABELS_SINCE: Final = 13
 """Alerts keep their labels as sent and their latest annotations. Silences have Alertmanager's matchers."""
-GROUPS_SINCE: Final = 13
-"""Notifications can wait for a group or be inhibited, and channels can decline recoveries."""
 
 PLACEMENT_SINCE: Final = 14
 """The ledger lists the peers that have substitutes. An incident can change in its reason alone."""
-LARGE_REVISIONS_SINCE: Final = 14
-"""Every peer can load a revision of more than 10,000 services or 4 MiB. `apply` does not depend on this."""
 
-HELD_SUMMARIES_SINCE: Final = 15
-"""An outage that ends while it waits for a cause is summarized."""
-EXTRA_PAGES_SINCE: Final = 15
-"""An incident can have several pages on a channel, each with a recovery of its own."""
-PASTED_PAGERS_SINCE: Final = 15
-"""Every peer knows an on-call service by its pasted https:// URL. `apply` does not depend on this."""
-PINNED_VOTES_SINCE: Final = 15
-"""While configurations differ, a peer lists its up votes on the services that name it. `apply` does not
-depend on this."""
 ARMING_SINCE: Final = 15
 """The ledger records that a heartbeat was added, paused, resumed or renamed."""
 
-ROUTE53_VIEWS_SINCE: Final = 16
-"""A reading has the requests of health checks, target health, nested records and the sides for IPv6."""
 FOLLOWED_SINCE: Final = 16
 """A run records the services that went down with its fault against the map, and is kept for them."""
 
@@ -125,9 +96,6 @@ SHARED_REVISIONS_SINCE: Final = 18
 RARE_PRUNING_SINCE: Final = 18
 """While many incidents are open, only some closings, withdrawals and deliveries prune the ledger."""
 
-PROBLEMS_SINCE: Final = 19
-"""An incident has a `course`: its outages and its warning each have their own alerts, pages and end. Votes
-name the failing conditions, and count the failed probes."""
 
 TOGETHER_SINCE: Final = 20
 """Alerts that follow each other on a channel for people wait for a digest, and dependents wait for a minute
@@ -135,8 +103,6 @@ after the recovery of their cause. An incident records when a condition has join
 
 CERTIFICATES_SINCE: Final = 21
 """The ledger holds the certificates that expire soon."""
-INTERNAL_WARNINGS_SINCE: Final = 21
-"""Every peer can read the layer INTERNAL of the uptime history. `apply` does not depend on this."""
 
 MAINTENANCE_HISTORY_SINCE: Final = 22
 """Maintenance has a text for customers and the time of its last edit. Status pages record its history."""
@@ -144,8 +110,5 @@ MAINTENANCE_HISTORY_SINCE: Final = 22
 MEANINGS_SINCE: Final = 23
 """A record stores the meaning of its text as a value. core/phrases.py reads the text of older ones."""
 
-FIRST_PINGS_SINCE: Final = 24
-"""A job that has never pinged can be down. Older alerters would close its incident. `apply` does not depend
-on this."""
 LAST_FILE_SINCE: Final = 24
 """The history keeps the last revision that came from a file, however many edits follow it."""

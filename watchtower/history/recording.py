@@ -18,7 +18,6 @@ from watchtower.core.model import Incident, Level, Matcher, MuteReason
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import quorum
-from watchtower.core.versions import INTERNAL_WARNINGS_SINCE
 from watchtower.core.view import STILL_S, HeldVerdict
 
 STEP_S: Final = 10
@@ -41,7 +40,7 @@ def knows_verdicts(snap: Snapshot) -> bool:
     return (
         snap.cluster.has_quorum
         and quorum.ineligible(state, me, view, now) is None
-        and state.config.hash == snap.settings.reported_hash(state.gate)
+        and state.config.hash == snap.settings.config_hash
         and quorum.joined_s(me, view, now) >= STILL_S
         and not quorum.is_resuming(view, now)
     )
@@ -96,8 +95,7 @@ class Recorder:
             self._incidents = snap.state.incidents
             self._follow_causes(snap)
         troubled = self._troubled | self._in_maintenance | self._by_cause
-        internal = self._internal if snap.state.gate >= INTERNAL_WARNINGS_SINCE else frozenset[str]()
-        self.record(int(snap.now.wall), settings.services, troubled, internal)
+        self.record(int(snap.now.wall), settings.services, troubled, self._internal)
 
     def _follow_settings(self, settings: Settings, rules: tuple[tuple[Matcher, ...], ...]) -> None:
         names, self._configured = changed(self._configured, settings.services), settings.services

@@ -409,8 +409,7 @@ class AmendmentQueue:
         opinions = {
             vote.opinion
             for peer, vote in votes.items()
-            if name in state.row(peer).votes
-            or state.row(peer).config_hash == settings.reported_hash(state.gate)
+            if name in state.row(peer).votes or state.row(peer).config_hash == settings.config_hash
         }
         return opinions - {Opinion.UNKNOWN} == {Opinion.UP}
 

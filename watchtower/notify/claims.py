@@ -437,7 +437,7 @@ class Claims:
                 continue
             channel = settings.channels.get(item.channel)
             # An unknown channel is claimed (to settle it as dead) only under the config in force.
-            if channel is None and settings.reported_hash(state.gate) != state.config.hash:
+            if channel is None and settings.config_hash != state.config.hash:
                 continue
             # The alerter cancels waiting items that are muted; that is not a failure of the channel. An item
             # that another peer had claimed is always taken over, because it may have been sent.

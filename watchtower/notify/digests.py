@@ -359,7 +359,7 @@ def _links(lead: _Row, firing: list[_Row], facts: DigestFacts, settings: Setting
     item = lead.item
     firing_count = len(firing)
     absent = facts.absent_peers | wording.unresponsive_peers(item.notice.evidence, settings)
-    if firing_count > 1 and facts.can_acknowledge_all:
+    if firing_count > 1 and not facts.is_alone:
         yield from wording.acknowledge_all(facts.item.id, firing_count, settings, absent)
     number = 0 if facts.is_alone else item.incident
     mark = facts.marks[item.incident]

@@ -49,7 +49,6 @@ from watchtower.core.records.statuspage import Post
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
 from watchtower.core.status import Notified
 from watchtower.core.verdicts import chaos
-from watchtower.core.versions import DIGEST_ACKS_SINCE
 from watchtower.notify import recent_warnings
 from watchtower.notify.message import Opened
 from watchtower.notify.recent_warnings import RecentWarning
@@ -537,7 +536,6 @@ class DigestFacts(Struct, frozen=True, kw_only=True):
     """As in IncidentFacts."""
     need_warnings: tuple[RecentWarning, ...]
     """Those of the needs of any member."""
-    can_acknowledge_all: bool
     """True if all peers know the command that acknowledges a whole digest."""
     failing: frozenset[str]
     """All subjects that have an open incident, from which the dependents of any member follow."""
@@ -562,7 +560,6 @@ def of_digest(item: Notification, state: State, settings: Settings, *, is_alone:
         members=members,
         is_alone=is_alone,
         need_warnings=recent_warnings.of_needs(subjects, state, settings, item.notice.at_wall),
-        can_acknowledge_all=not is_alone and state.gate >= DIGEST_ACKS_SINCE,
         failing=frozenset(causes.failing(state.incidents.values())),
         absent_peers=absent_peers(state, settings),
         marks={number: outbox.mark_of(state, number) for number in numbers},

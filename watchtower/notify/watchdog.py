@@ -23,7 +23,6 @@ from watchtower.core.secret import Secret
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
 from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.selfcheck import nobody_reached
-from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase
@@ -127,9 +126,7 @@ class Watchdog:
     async def _send_by_another_peer(self) -> bool:
         """Ping through another peer. If only this peer has no outbound access, alerts still get through."""
         for peer in self._snapshot().cluster.links:
-            snap = self._snapshot()
-            # Older releases close the link when they get a request.
-            if snap.state.gate < REVISIONS_SINCE or selfcheck.watchdog_failure(snap):
+            if selfcheck.watchdog_failure(self._snapshot()):
                 return False
             if await self._call(peer, PING_REQUEST, TIMEOUT_S + 1.0) == _SENT:
                 log.info("peer %s has sent the watchdog ping of the cluster", peer)

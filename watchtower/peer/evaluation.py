@@ -188,7 +188,7 @@ class EvaluationLoop:
         commands = parts.agenda.decide(context) if may_decide else ()
         if commands:  # nothing new is decided until all of them are applied or given up
             work = propose(
-                rounds(commands, state.gate, len(context.settings.services)),
+                rounds(commands, len(context.settings.services)),
                 parts.cluster.submit,
                 lambda: bool(self._shutdown.phase),
             )

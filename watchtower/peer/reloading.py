@@ -124,7 +124,7 @@ class Reloader:
     def _reconfigure(self, settings: Settings) -> None:
         state, known = self._parts.cluster.state, self._local.settings.services
         kinds = {name: known[name].kind for name in settings.services if name in known}
-        if state.config.hash != self._local.settings.reported_hash(state.gate):
+        if state.config.hash != self._local.settings.config_hash:
             kinds |= self._local.view.kinds_before  # the previous configuration was never in force
         view, now = replace(self._local.view, kinds_before=kinds), self._parts.clock.now()
         self._local.view = other_configs.after_reload(view, state, self._local.settings, settings, now)

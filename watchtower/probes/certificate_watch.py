@@ -28,7 +28,6 @@ from watchtower.core.rules.expiries import Sighting, is_watched
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Recheck
 from watchtower.core.targets import Target
-from watchtower.core.versions import CERTIFICATES_SINCE
 
 MISSES: Final = 5
 RECHECK_S: Final = 5.0
@@ -137,9 +136,9 @@ class CertificateWatch:
 
     def report(self, state: State, settings: Settings, now: Instant) -> ReportCertificates | None:
         """The difference between what this peer sees and the ledger, if there is one and it is due."""
-        if now.boot < self._due_boot or state.gate < CERTIFICATES_SINCE:
+        if now.boot < self._due_boot:
             return None
-        if state.config.hash != settings.reported_hash(state.gate):
+        if state.config.hash != settings.config_hash:
             return None
         self._follow(state, settings, now)
         differences: list[_Difference] = []

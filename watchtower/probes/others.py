@@ -64,7 +64,7 @@ class Others:
                 failed += vote is not None and vote.opinion is Opinion.DOWN
             if before.row(peer).report_seq != state.row(peer).report_seq:
                 (self._backlogged.add if failed >= BACKLOG_FROM else self._backlogged.discard)(peer)
-        config_hash = self._settings.reported_hash(state.gate)
+        config_hash = self._settings.config_hash
         defaults = {
             peer: row.default
             for peer, row in rows.items()

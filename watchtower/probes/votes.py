@@ -45,7 +45,6 @@ from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
-from watchtower.core.versions import FINDINGS_SINCE, MEANINGS_SINCE, PROBLEMS_SINCE
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.health import NO_NETWORK, Cause, Health, Reach
@@ -113,7 +112,6 @@ class Vantage:
         # The row that the votes were last compared with.
         self._listed: Mapping[str, Vote] = {}
         self._default = Opinion.UP
-        self._gate = 0
         self._configs_differ = False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
@@ -395,7 +393,7 @@ class Vantage:
         row = state.row(self._settings.me)
         if row.boot_id != boot_id or self._health.is_catching_up(now):
             return None
-        config_hash = self._settings.reported_hash(state.gate)
+        config_hash = self._settings.config_hash
         self._note_applied(row, config_hash, now)
         self._follow_ledger(state, now)
         votes = self._recompute_touched(now)
@@ -438,9 +436,6 @@ class Vantage:
     def _follow_ledger(self, state: State, now: Instant) -> None:
         """Touch the services whose listed vote depends on what the other peers or the ledger have changed."""
         self._touch(self._others.follow(state, now))
-        if state.gate != self._gate:
-            self._gate = state.gate
-            self._touched |= self._notable
 
     def _must_replace(self, row: PeerRow, default: Opinion) -> bool:
         """Whether a full report is needed: the first one, one with a new default, or one after a stall."""
@@ -568,7 +563,7 @@ class Vantage:
     def _desired_default(self, state: State, now: Instant, *, keeps_votes: bool) -> Opinion:
         """The opinion on every service that our row does not list."""
         row = state.row(self._settings.me)
-        is_in_force = state.config.hash in ("", self._settings.reported_hash(state.gate))
+        is_in_force = state.config.hash in ("", self._settings.config_hash)
         is_in_force |= row.default is Opinion.UP and is_switching(state, self._settings.me, now)
         own = len(self._tracks) - len(self._settings.substitutions)
         if self._health.trouble.is_stalled or len(self._pending) * 2 > own or not is_in_force:
@@ -589,7 +584,7 @@ class Vantage:
         """
         for name in names:
             if name in self._exceptions:
-                yield name, self._listable(self._vote(self._tracks[name], now))
+                yield name, _with_meaning(self._vote(self._tracks[name], now))
             else:
                 yield name, None
 
@@ -616,7 +611,7 @@ class Vantage:
 
     def _has_other_config(self, state: State, now: Instant) -> bool:
         """Whether a peer runs another configuration. While both are switching, no new difference counts."""
-        same = ("", self._settings.reported_hash(state.gate))
+        same = ("", self._settings.config_hash)
         differing = (peer for peer, row in state.peers.items() if row.config_hash not in same)
         is_settled = self._configs_differ or not is_switching(state, self._settings.me, now)
         return any(is_settled or not is_switching(state, peer, now) for peer in differing)
@@ -642,31 +637,19 @@ class Vantage:
             return None
         if (absent := self._settings.substitutions.get(name)) is not None:
             vote = vote or self._vote(track, now)
-            return self._listable(vote) if absent and vote.kind is not ResultKind.PENDING else None
+            return _with_meaning(vote) if absent and vote.kind is not ResultKind.PENDING else None
         if self._default is Opinion.UP and name not in self._exceptions:
             if (
                 track.saw_only_login
                 or self._others.is_in_trouble(name)
                 or self._may_be_placed_otherwise(name)
             ):
-                return self._listable(track.latest_good())
+                return _with_meaning(track.latest_good())
             answer = track.steady_answer() if name in self._compared else None
-            return answer and self._listable(answer)
+            return answer and _with_meaning(answer)
         if self._default is Opinion.UNKNOWN and name in self._pending:
             return None
-        return self._listable(vote or self._vote(track, now))
-
-    def _listable(self, vote: Vote) -> Vote:
-        """The vote as the row stores it: without the fields that some peers cannot read."""
-        if self._gate < MEANINGS_SINCE:
-            vote = replace(vote, stored_meaning=msgspec.UNSET)
-        elif vote.stored_meaning is msgspec.UNSET and vote.may_have_meaning:
-            vote = replace(vote, stored_meaning=None)
-        if self._gate < PROBLEMS_SINCE:
-            vote = replace(
-                vote, conditions=msgspec.UNSET, failed_probes=msgspec.UNSET, keeps_failing=msgspec.UNSET
-            )
-        return vote if self._gate >= FINDINGS_SINCE else replace(vote, finding=msgspec.UNSET)
+        return _with_meaning(vote or self._vote(track, now))
 
     def _vote(self, track: Track, now: Instant) -> Vote:
         """The track's vote, unless this peer's own trouble can explain it. A success always counts."""
@@ -730,3 +713,9 @@ def _is_unready_peer(service: Service, result: Result) -> bool:
     """True if a peer has answered that it is not ready, as while it starts or is drained."""
     has_answered = result.opinion is Opinion.UNKNOWN and "status" in result.facts
     return has_answered and isinstance(service.target, PeerTarget)
+
+
+def _with_meaning(vote: Vote) -> Vote:
+    """The vote as the row stores it. Without a meaning, its text would be read as that of an old record."""
+    is_unset = vote.stored_meaning is msgspec.UNSET and vote.may_have_meaning
+    return replace(vote, stored_meaning=None) if is_unset else vote

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from watchtower.cluster.net.calls import Calls
 from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.storage.revisions import Current
-from watchtower.config.capacity import exceeds_earlier_limits
 from watchtower.core.chaos.restores import revision_refusal
 from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Result
@@ -32,7 +31,6 @@ from watchtower.core.settings import (
     sharing_services,
     waits_for_start,
 )
-from watchtower.core.versions import LARGE_REVISIONS_SINCE, REVISIONS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.probes.permissions import missing_programs, unreadable_files
 from watchtower.revisions import secret_files
@@ -119,11 +117,6 @@ class RevisionChecks:
         running, new = self._settings(), await self.load(text)
         if refusal := revision_refusal(self._cluster.state, running, new):
             raise ConfigError(refusal)
-        # An earlier release refuses it too, but may be away now, and could not run it on its return.
-        if text and self._cluster.state.gate < LARGE_REVISIONS_SINCE and exceeds_earlier_limits(text, new):
-            raise ConfigError(
-                "more than 10,000 services or 4 MiB need this release on all peers: finish the upgrade"
-            )
 
         def newly_missing() -> list[str]:
             changed = {
@@ -154,8 +147,6 @@ class RevisionChecks:
 
     async def _ask_all(self, text: str | None, service: str) -> dict[str, DryRun | None]:
         state = self._cluster.state
-        if state.gate < REVISIONS_SINCE:
-            raise ConfigError("revisions need every member to have joined with this version of watchtower")
         with self._texts.offering(text) as text_hash:
             request = _DryRunRequest(text_hash, service, token_hex(16))
             answers = await asyncio.gather(*(self._ask(peer, request) for peer in state.members))

@@ -285,7 +285,7 @@ class WebServer:
 
     def on_state(self, state: State, index: int) -> None:
         """Publish how a newly applied state differs from the previous one."""
-        self._heartbeats.refused.on_state(state)
+        self._heartbeats.refused.on_state()
         before, self._state = self._state, state
         if before is None:
             self._ring.start(index)

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 from support.core.builders import instant, service, settings
 from support.core.runs import RunBook, starting
@@ -20,7 +19,6 @@ from watchtower.core.records.chaos import Restored, RunOutcome
 from watchtower.core.schema.chaos import Experiment, HttpCall
 from watchtower.core.secret import Secret
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import CHAOS_HASHES_SINCE, MEANINGS_SINCE
 
 
 class _Alerter(RunBook):
@@ -28,7 +26,6 @@ class _Alerter(RunBook):
 
     def __init__(self, sink: HttpSink) -> None:
         super().__init__()
-        self.state = replace(self.state, gate=CHAOS_HASHES_SINCE)
         on, off = (HttpCall(method="POST", url=Secret(f"{sink.url}/{to}"), text=to) for to in ("on", "off"))
         self.settings = settings(
             service("web"), chaos={"flag": Experiment(name="flag", action=on, restore=off)}
@@ -114,16 +111,14 @@ def test_neither_updates_nor_time_without_an_alerter_interrupt(alerter: _Alerter
     assert alerter.until(65) == "interrupted unchecked"
 
 
-@pytest.mark.parametrize(("gate", "stored"), [(MEANINGS_SINCE - 1, UNSET), (MEANINGS_SINCE, True)])
-def test_a_service_that_stays_down_pages_until_it_is_up(alerter: _Alerter, gate: int, stored: object) -> None:
+def test_a_service_that_stays_down_pages_until_it_is_up(alerter: _Alerter) -> None:
     """The guardian has not done its work."""
-    alerter.state = replace(alerter.state, gate=gate)
     alerter.must("b", starting("1", services=("web",)))
     alerter.fails()
     assert alerter.until(180) == "interrupted pending"
     assert alerter.until(190) == "interrupted failed"
     assert alerter.last.restore_detail == "not up after the deadline: web"
-    assert alerter.last.stored_is_inferred_failure is stored
+    assert alerter.last.stored_is_inferred_failure is True
     alerter.recovers()
     assert alerter.until(191) == "interrupted yes"
 

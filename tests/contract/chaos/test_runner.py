@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from msgspec import UNSET
 from support.core.experiments import shop_settings
 from support.core.scripted_ledger import ScriptedLedger
 
 from watchtower.chaos.runner import Runner
 from watchtower.clock import SystemClock
-from watchtower.core.versions import MEANINGS_SINCE
 
 
 @pytest.mark.parametrize(
@@ -64,11 +62,8 @@ def test_an_aborted_run_records_what_fell_and_came_back(
     assert (run.outcome, run.followed or ()) == ("aborted", followed)
 
 
-@pytest.mark.parametrize("gate", [MEANINGS_SINCE - 1, MEANINGS_SINCE])
-def test_only_peers_that_know_the_field_are_sent_why_nothing_is_proven(tmp_path, monkeypatch, gate) -> None:
-    """Older peers refuse an update with an unknown field."""
+def test_a_run_stores_why_nothing_is_proven(tmp_path, monkeypatch) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr("support.core.experiments.COMMAND_VERSION", gate)
     monkeypatch.setattr("watchtower.chaos.runner.POLL_S", 0.05)
     settings = shop_settings(tmp_path, action="true", restore="true", breaks="redis", **{"for": "1s"})
     ledger = ScriptedLedger()
@@ -80,5 +75,4 @@ def test_only_peers_that_know_the_field_are_sent_why_nothing_is_proven(tmp_path,
 
     runner = Runner(ledger, SystemClock(), on_event)
     run = asyncio.run(runner.run(settings.chaos["trial"], settings, by="me", forced="a short run"))
-    assert run.why_unproven == "the probes of the peers could not be read."
-    assert (run.stored_why_unproven is UNSET) is (gate < MEANINGS_SINCE)
+    assert run.stored_why_unproven == "the probes of the peers could not be read."

@@ -13,7 +13,6 @@ from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 from support.aws.canned import Canned, canned
 from support.cli.commands import in_process
@@ -28,7 +27,6 @@ from watchtower.clock import SystemClock
 from watchtower.core.model import Reading, State
 from watchtower.core.settings import Service
 from watchtower.core.verdicts.route53 import belief
-from watchtower.core.versions import MEANINGS_SINCE, ROUTE53_FALLBACKS_SINCE
 from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.kinds.route53.delegation import find_delegations
 
@@ -204,7 +202,7 @@ def test_the_probe_knows_who_takes_over(aws: Canned, root: str, records: list, e
     assert expected in probed(aws, root)
 
 
-def _first_reading(aws: Canned, gate: int, monkeypatch: pytest.MonkeyPatch) -> Reading:
+def _first_reading(aws: Canned, monkeypatch: pytest.MonkeyPatch) -> Reading:
     """What the alerter proposes for NAME."""
     for name, value in aws.environ.items():
         monkeypatch.setenv(name, value)
@@ -219,7 +217,7 @@ def _first_reading(aws: Canned, gate: int, monkeypatch: pytest.MonkeyPatch) -> R
                 clock,
                 log.put,
                 settings=lambda: settings,
-                state=lambda: State(gate=gate),
+                state=State,
                 is_alerter=lambda: True,
                 find=find_delegations,
             )
@@ -231,27 +229,17 @@ def _first_reading(aws: Canned, gate: int, monkeypatch: pytest.MonkeyPatch) -> R
     return asyncio.run(first_command()).readings[NAME]
 
 
-@pytest.mark.parametrize(
-    ("gate", "expected"), [(ROUTE53_FALLBACKS_SINCE - 1, None), (ROUTE53_FALLBACKS_SINCE, (1,))]
-)
-def test_fallbacks_wait_for_the_gate(
-    aws: Canned, gate: int, expected, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """An older peer would drop them, and its state would diverge."""
+def test_fallbacks_are_stored(aws: Canned, monkeypatch: pytest.MonkeyPatch) -> None:
     aws.zones["Z1"] = "shop.test", routed("GeoLocation", EUROPE, DEFAULT)
-    assert _first_reading(aws, gate, monkeypatch).layout.sides[0].fallbacks == expected
+    assert _first_reading(aws, monkeypatch).layout.sides[0].fallbacks == (1,)
 
 
-@pytest.mark.parametrize("gate", [MEANINGS_SINCE - 1, MEANINGS_SINCE])
-def test_a_missing_record_is_stored_as_such(aws: Canned, gate: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_record_is_stored_as_such(aws: Canned, monkeypatch: pytest.MonkeyPatch) -> None:
     aws.zones["Z1"] = "shop.test", []
-    reading = _first_reading(aws, gate, monkeypatch)
+    reading = _first_reading(aws, monkeypatch)
     why = f"the hosted zone shop.test has no A or AAAA or CNAME record for {NAME}"
     assert reading.error == f"not found in Route53: {why}"
-    if gate < MEANINGS_SINCE:
-        assert reading.stored_why_missing is UNSET
-    else:
-        reading = replace(reading, error="reworded")
+    reading = replace(reading, error="reworded")
     assert belief(reading, 0.0) == f"not found in Route 53: {why}"
 
 

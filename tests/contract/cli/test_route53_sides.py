@@ -25,7 +25,6 @@ from support.ports import free_ports
 from support.servers.daemons import knotd
 from support.servers.targets import Authority
 
-from watchtower.aws.layouts import for_gate
 from watchtower.aws.readings import read_once
 from watchtower.clock import SystemClock
 from watchtower.config.loader import service_from_url
@@ -35,7 +34,6 @@ from watchtower.core.probing import sides
 from watchtower.core.probing.conditions import condition_name
 from watchtower.core.probing.sides import STEP_MAX_S
 from watchtower.core.settings import Service
-from watchtower.core.versions import ROUTE53_VIEWS_SINCE
 from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.kinds.route53.delegation import find_delegations
 from watchtower.probes.prober import Prober
@@ -462,15 +460,12 @@ def test_the_audit_of_an_account_can_probe(shop: Shop, tmp_path: Path) -> None:
     assert "users get 503" in in_process(*words, **shop.aws.environ).stdout
 
 
-def test_older_peers_get_only_the_fields_that_they_know(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_layout_is_stored_whole(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     """No peer gets a query that may hold a token."""
     shop.set(nested(NAME) + pair("::1", "::2"), Disabled=True)
     shop.aws.checks[ONE]["ResourcePath"] = "/?full=1&amp;token=hunter2"
     shop.aws.checks[TWO]["ResourcePath"] = "/?hunter2"
     layout = read_layout(shop, monkeypatch)
-    stored = msgspec.json.encode(for_gate(layout, ROUTE53_VIEWS_SINCE))
+    stored = msgspec.json.encode(layout)
     assert msgspec.json.decode(stored, type=Layout) == layout
     assert b"hunter2" not in stored
-    old = msgspec.to_builtins(for_gate(layout, ROUTE53_VIEWS_SINCE - 1))
-    assert set(old) == {"sides", "type", "within_s"}
-    assert set().union(*old["sides"]) == {"name", "values", "scheme", "port", "path"}

@@ -21,7 +21,6 @@ from watchtower.clock import SystemClock
 from watchtower.core.secret import Secret
 from watchtower.core.settings import BreakerSettings, WatchdogSettings
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.notify.watchdog import Watchdog
 
 DEADLINE_S = 30.0
@@ -194,7 +193,7 @@ def test_another_peer_pings_for_an_alerter_without_a_way_out(is_holder: bool, as
                 snap = well(gone.port)
             me, last = snap.settings.me, [*snap.cluster.links][-1]
             lease = replace(snap.state.lease, holder=me if is_holder else last)
-            state = replace(snap.state, gate=REVISIONS_SINCE, lease=lease)
+            state = replace(snap.state, lease=lease)
             bench = Bench(replace(snap, state=state))
             bench.others[last] = Bench(replace(well(outside.port), state=state, is_alerter=False))
             async with bench.running():

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from support.web.world import ADMIN, NOW, READ, WRITE, World, bearer, http_service, serving, world
 
 from watchtower.core.commands import (
-    COMMAND_VERSION,
     Acknowledge,
     Answer,
     EndSilence,
@@ -34,7 +33,7 @@ from watchtower.core.model import (
     Stage,
 )
 from watchtower.core.rules.matching import read_text
-from watchtower.core.settings import PrometheusSettings, Window
+from watchtower.core.settings import Window
 
 ACTS: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("POST", "/api/v1/incidents/17/ack", {}),
@@ -99,40 +98,20 @@ def test_acting_needs_scope_write(method: str, path: str, body: dict[str, Any]) 
     assert len(made.submitted) == 2
 
 
-@pytest.mark.parametrize(("version_of_b", "status"), [(COMMAND_VERSION, 200), (1, 409)])
-def test_a_write_waits_for_the_command_version_of_a_new_cluster(version_of_b: int, status: int) -> None:
-    """Only a peer that really runs an older release is a reason to refuse."""
-    made = world()
-    versions = {"a": COMMAND_VERSION, "b": version_of_b, "c": COMMAND_VERSION}
-    rows = {name: replace(row, command_version=versions[name]) for name, row in made.snap.state.peers.items()}
-    state = replace(made.snap.state, peers=rows)
-    made.turn(state=state, settings=replace(made.snap.settings, prometheus=PrometheusSettings()))
-    alert = {"labels": {"alertname": "DiskFull"}}
-
-    async def main() -> int:
-        async with serving(made) as (_, http):
-            asyncio.get_running_loop().call_later(0.5, made.apply, replace(state, gate=version_of_b))
-            async with http.post("/api/v2/alerts", json=[alert], headers=bearer(WRITE)) as answer:
-                return answer.status
-
-    assert asyncio.run(main()) == status
-    assert len(made.submitted) == (status == 200)
-
-
-@pytest.mark.parametrize("joined", ["abc", "ab"])
-def test_a_handler_that_checks_the_version_itself_waits_too(joined: str) -> None:
+def test_a_write_beside_a_release_that_is_too_old_is_refused_with_the_way_out() -> None:
     made = shop_down()
-    rows = {name: replace(made.snap.state.peers[name], command_version=COMMAND_VERSION) for name in joined}
-    state = replace(made.snap.state, peers=rows, founded_wall=NOW)
-    made.turn(state=state, cluster=replace(made.snap.cluster, links={"b": True, "c": True}))
+    rows = made.snap.state.peers
+    rows = rows | {"b": replace(rows["b"], version="0.11.0", command_version=18)}
+    made.turn(state=replace(made.snap.state, peers=rows, gate=18))
 
-    async def main() -> None:
+    async def main() -> tuple[int, str]:
         async with serving(made) as (_, http):
-            asyncio.get_running_loop().call_later(0.3, made.apply, replace(state, gate=COMMAND_VERSION))
-            await http.post("/api/v1/incidents/17/notes", json={"text": "x"}, headers=bearer(WRITE))
+            answer = await http.post("/api/v1/incidents/17/notes", json={"text": "x"}, headers=bearer(WRITE))
+            return answer.status, (await answer.json())["detail"]
 
-    asyncio.run(main())
-    assert len(made.submitted) == 1
+    status, detail = asyncio.run(main())
+    assert (status, made.submitted) == (503, [])
+    assert detail.endswith("(b runs 0.11.0): stop all peers, upgrade them, then start them")
 
 
 @pytest.mark.parametrize(("method", "path", "body"), ACTS)

@@ -15,10 +15,8 @@ from support.core.builders import WALL
 from support.sinks.socket_mode import APP_TOKEN, buttons
 from support.web.world import World, ask
 
-from watchtower.core import commands as c
-from watchtower.core.model import Acknowledgement, Opinion, Vote
+from watchtower.core.model import Opinion, Vote
 from watchtower.core.rules import action_links
-from watchtower.core.versions import DIGEST_ACKS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.notify.channels import Redactor
 from watchtower.notify.mail.body import mail_parts
@@ -42,9 +40,8 @@ SLOW, DOWN = Vote(opinion=Opinion.DEGRADED, text="slow"), Vote(opinion=Opinion.D
 class Desk(World):
     """A peer on the alerter's ledger. The answers to the next `lost` proposals do not arrive."""
 
-    def __init__(self, folder, names, gate=DIGEST_ACKS_SINCE):
+    def __init__(self, folder, names):
         self.alerter, self.lost = Alerter(folder, CONFIG), 0
-        self.alerter.book.state = replace(self.alerter.book.state, gate=gate)
         self.alerter.votes = dict.fromkeys(names, SLOW)
         settings = self.alerter.until(20).settings
         super().__init__(
@@ -226,15 +223,6 @@ def test_the_link_of_the_first_member_acknowledges_only_that(tmp_path):
     desk = Desk(tmp_path, NAMES)
     desk.click("Acknowledge s0")
     assert desk.acknowledged() == {"s0": "jane (in Slack)"}
-
-
-def test_acknowledge_all_waits_for_the_command_version(tmp_path):
-    desk = Desk(tmp_path, NAMES, gate=DIGEST_ACKS_SINCE - 1)
-    assert list(desk.buttons) == ["Acknowledge s0"]
-    command = c.AcknowledgeDigest(
-        id=desk.message.delivery_id, ack=Acknowledgement(by="x", note="", at_wall=1)
-    )
-    assert "not in force" in desk.alerter.book.do("a", command).reason
 
 
 def test_a_single_peer_without_a_secret_signs_with_the_app_token(tmp_path):

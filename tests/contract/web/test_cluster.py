@@ -70,7 +70,7 @@ def test_the_cluster_shows_members_configured_peers_and_raft_state() -> None:
     assert doc["file_peers"] == ["a", "b", "c", "d"]
     assert doc["mismatch"].startswith("the file names")
     assert doc["quarantine"] == "its data folder is empty"
-    assert (doc["gate"], doc["command_version"]) == (1, COMMAND_VERSION)
+    assert (doc["gate"], doc["command_version"]) == (COMMAND_VERSION, COMMAND_VERSION)
     peers = {peer["name"]: peer for peer in doc["peers"]}
     assert [peers[name]["member"] for name in "abcd"] == [True, True, True, False]
     assert [peers[name]["confirmed"] for name in "abcd"] == [True, False, True, False]

@@ -16,7 +16,6 @@ from support.web.world import PING_KEY, eventually, serving, world
 from watchtower.core.commands import Answer, Ping
 from watchtower.core.ledger import peers
 from watchtower.core.model import Heartbeat, Signal, State
-from watchtower.core.versions import LATE_PINGS_SINCE
 from watchtower.web.api.heartbeat import MESSAGE_MAX
 
 PATH = f"/ping/{PING_KEY}/nightly"
@@ -107,7 +106,6 @@ def test_what_is_not_surely_in_the_log_is_503(answer: Answer | None) -> None:
 def test_a_refused_ping_is_recorded_when_the_log_is_back(path: str, again: int) -> None:
     async def main() -> None:
         made = world()
-        made.turn(state=replace(made.snap.state, gate=LATE_PINGS_SINCE))
         made.answer = None
         async with serving(made) as (server, http), http.post(PATH + path) as response:
             assert response.status == 503
@@ -347,7 +345,6 @@ def test_a_disconnect_does_not_cancel_a_shared_proposal() -> None:
 def test_overlapping_runs_are_tracked_separately() -> None:
     async def main() -> None:
         made = world()
-        made.turn(state=replace(made.snap.state, gate=3))
         async with serving(made) as (_, http):
             for word, run in (("/start", "a1"), ("", "a1"), ("/2", "b2"), ("/start", "no id")):
                 async with http.get(PATH + word, params={"rid": run}) as answer:

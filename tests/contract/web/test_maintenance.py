@@ -17,13 +17,12 @@ from watchtower.config.loader import load
 from watchtower.core.commands import SetSilence
 from watchtower.core.formatting import rfc3339, utc
 from watchtower.core.ledger.state_machine import set_silence
-from watchtower.core.model import COMMAND_VERSION, Silence, SilenceKind
+from watchtower.core.model import Silence, SilenceKind
 from watchtower.core.rules import schedules
 from watchtower.core.rules.matching import read_text
 from watchtower.core.rules.recurrence import recurrence_of
 from watchtower.core.settings import Window
 from watchtower.core.statuspage.maintenance import works_of
-from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE
 from watchtower.revisions.service_edits import edited, with_windows
 from watchtower.web.api.silences import window_doc, window_key
 from watchtower.web.pages.maintenance_form import fields_of, keys_of, windows_from
@@ -35,14 +34,14 @@ RUNNING = Window(match=SHOP, cron=utc(NOW, "%M %H * * *")[:-4], for_s=3600, publ
 HEAD = "services: {shop: 'https://a.test', wiki: {url: 'https://b.test', group: my docs}}\n"
 
 
-def _world(start: float | None = -600, *windows: Window, gate: int = COMMAND_VERSION) -> World:
+def _world(start: float | None = -600, *windows: Window) -> World:
     made, silences = world(applies=True), {}
     if start is not None:
         times = {"starts_wall": NOW + start, "ends_wall": NOW + start + 3600, "created_wall": NOW - 600}
         silences["m"] = Silence(
             id="m", kind=SilenceKind.MAINTENANCE, matchers=SHOP, author="", reason="r", **times
         )
-    state = replace(made.snap.state, gate=gate, silences=silences)
+    state = replace(made.snap.state, silences=silences)
     made.turn(state=state, settings=replace(made.snap.settings, maintenance=windows))
     return made
 
@@ -108,13 +107,6 @@ def test_an_edit_does_not_revive_what_was_ended_meanwhile() -> None:
     (command,) = made.submitted
     assert isinstance(command, SetSilence)
     assert set_silence(ended, command)[1].reason == "it has ended already"
-
-
-def test_older_peers_allow_an_extension_but_no_text() -> None:
-    made = _world(gate=MAINTENANCE_HISTORY_SINCE - 1)
-    assert _patch(made, extend="1h")[0] == 200
-    status, text = _patch(made, public_text="Disks")
-    assert (status, "until every peer runs this release" in text) == (409, True)
 
 
 def test_a_client_that_knows_no_text_keeps_it_and_the_start() -> None:

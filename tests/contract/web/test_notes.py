@@ -4,16 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-import msgspec
 import pytest
-from msgspec.structs import replace
 from support.web.fleet import break_redis, fleet
 from support.web.world import READ, WRITE, World, bearer, serving
 
-from watchtower.core.commands import AddNote
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, NOTES_MAX
-from watchtower.core.ledger.state_machine import add_note
-from watchtower.core.model import Note
 from watchtower.web.api.events import state_changes
 
 
@@ -57,13 +52,3 @@ def test_what_is_refused_is_not_proposed(text: str, number: int, token: str, sta
 
 def test_an_incident_has_room_for_a_limited_number() -> None:
     assert _post(break_redis(fleet(3)), *map(str, range(NOTES_MAX + 1))) == [201] * NOTES_MAX + [409]
-
-
-def test_during_an_upgrade_neither_log_nor_state_has_notes() -> None:
-    """An older peer could not read the entry, and would hash another state."""
-    made = break_redis(fleet(3))
-    made.turn(state=replace(made.snap.state, gate=3))
-    assert (_post(made, "x"), made.submitted) == ([409], [])
-    state, answer = add_note(made.snap.state, AddNote(incident=2, note=Note(by="j", text="x", at_wall=1)))
-    assert not answer.ok
-    assert b"notes" not in msgspec.json.encode(state.incidents[2])

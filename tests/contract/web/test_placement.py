@@ -63,7 +63,7 @@ def test_only_a_confirmed_outage_moves_traffic(reason, status, level) -> None:
 def test_during_a_change_only_changed_services_are_unknown() -> None:
     made = world(SHOP, WIKI)
     snap, services = made.snap, made.snap.settings.services | {"wiki": replace(WIKI, voters=("a",))}
-    settings = replace(snap.settings, config_hash="new", file_hash="new", services=services)
+    settings = replace(snap.settings, config_hash="new", services=services)
     made.turn(settings=settings, view=after_reload(snap.view, snap.state, snap.settings, settings, snap.now))
     health = ServiceHealth(made.snap)
     assert (health.of("shop")[0], health.of("wiki")[0]) == (Level.UP, Level.UNKNOWN)

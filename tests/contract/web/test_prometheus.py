@@ -15,11 +15,10 @@ from watchtower.core.formatting import rfc3339
 from watchtower.core.schema.label_matchers import parse
 from watchtower.core.schema.prometheus import PrometheusSettings
 from watchtower.core.schema.routes import Inhibition, Route
-from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 from watchtower.web.api.silences import silence_from_form
 
 
-def _world(*labels: dict[str, str], gate: int = ORIGINAL_LABELS_SINCE, **http: Any) -> World:
+def _world(*labels: dict[str, str], **http: Any) -> World:
     made = world(applies=True, **http)
     name, channel = next(iter(made.snap.settings.channels.items()))
     settings = replace(
@@ -29,7 +28,7 @@ def _world(*labels: dict[str, str], gate: int = ORIGINAL_LABELS_SINCE, **http: A
         routes=(Route(match=parse("team=~.+"), notify=(name,), group_by=("team",)), Route()),
         inhibitions=(Inhibition(source=parse("n=source"), target=parse("n=target")),),
     )
-    made.turn(settings=settings, state=replace(made.snap.state, gate=gate))
+    made.turn(settings=settings)
     assert _call(made, "POST", "v2/alerts", json=[{"labels": one} for one in labels])[0] == 200
     return made
 
@@ -155,17 +154,6 @@ def test_a_silence_that_only_excludes_spares_the_services() -> None:
         muting.preview(made.snap.state, made.snap.settings, made.snap.state.silences[name].matchers).subjects
         == ()
     )
-
-
-def test_older_peers_get_only_globs() -> None:
-    """They would take an expression for one."""
-    made = _world(gate=ORIGINAL_LABELS_SINCE - 1)
-    assert _silence(made, ("n", "=~", "a+"))[0] == 400
-    assert _call(made, "POST", "v1/silences", json={"matchers": ["n=~a+"], "for": "1h"})[0] == 409
-    assert _silence(made, ("n", "=~", "a|b.*"))[0] == 200
-    assert [(one.silence.matchers[0].patterns, one.silence.needs_version) for one in made.submitted] == [
-        (("a", "b*"), 1)
-    ]
 
 
 def test_an_incident_shows_the_latest_annotations() -> None:

@@ -134,7 +134,7 @@ def test_renaming_a_dead_service_moves_no_traffic() -> None:
 def test_peers_with_another_configuration_do_not_vouch_for_a_service() -> None:
     """They may not have it."""
     made = _world()
-    made.turn(settings=replace(made.snap.settings, config_hash="new", file_hash="new"))
+    made.turn(settings=replace(made.snap.settings, config_hash="new"))
     for opinion, codes in ((Opinion.DOWN, (503, 200)), (Opinion.UP, (200, 200))):
         made.vote("a", "shop", opinion)
         snap = made.snap

@@ -20,7 +20,6 @@ from watchtower.core.model import Level, Matcher, Muted, MuteReason, Silence, Si
 from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import Logo
-from watchtower.core.versions import POSTS_SINCE
 
 PAGE = "/status/customers"
 BEGAN = int(NOW) - 2 * DAY_S
@@ -338,13 +337,6 @@ def test_posts_are_listed_and_deleted() -> None:
     assert "A cache has failed" in deleted.stdout
     assert "1 open incident" in listed.stdout
     assert "A cache has failed" not in listed.stdout + ask(made, PAGE)[2]
-
-
-def test_no_post_enters_the_log_during_an_upgrade() -> None:
-    """Older peers would not count the entry, and their state would differ."""
-    made = published()
-    made.turn(state=replace(made.snap.state, gate=POSTS_SINCE - 1))
-    assert (_post(made, "We are on it"), made.submitted) == (409, [])
 
 
 @pytest.mark.parametrize(("prefix", "encoding"), [("", "data"), ("/api/v1", "json")])

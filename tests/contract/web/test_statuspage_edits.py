@@ -6,7 +6,6 @@ import json
 import re
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 from support.web.status_pages import published
@@ -14,7 +13,6 @@ from support.web.world import WRITE, World, ask, bearer
 
 from watchtower.core.model import Level
 from watchtower.core.schema.parts import Need
-from watchtower.core.versions import POST_EDITS_SINCE
 
 PAGE, POSTS = "/status/customers", "/api/v1/status-pages/customers/posts"
 
@@ -91,18 +89,6 @@ def test_a_wrong_edit_is_refused(body: dict[str, Any]) -> None:
     made = published()
     first, _ = _post(made, "Slow"), _post(made, "Found")
     assert (_send(made, first, **body)[0], _send(made, "none", text="x")[0]) == (400, 404)
-
-
-def test_nothing_new_is_written_during_an_upgrade() -> None:
-    """An older peer would stop at an edit, and drop a mark."""
-    made = published()
-    made.turn(state=replace(made.snap.state, gate=POST_EDITS_SINCE - 1))
-    first = _post(made, "Slow", affected=[], impact="outage")
-    assert (_send(made, first, text="x")[0], _send(made, text="x", affected=["API"])[0]) == (409, 409)
-    assert not re.search(
-        b"affected|impact|edit", msgspec.json.encode([made.submitted, made.snap.state.posts])
-    )
-    assert not re.search('name="affected"|/edit', ask(made, "/status-pages", headers=bearer(WRITE))[2])
 
 
 def test_an_incident_suggests_a_post_in_public_words() -> None:

@@ -29,7 +29,6 @@ from watchtower.core.model import ConfigInForce, Muted, MuteReason, Silence, Sil
 from watchtower.core.rules.matching import read_text
 from watchtower.core.statuspage import history
 from watchtower.core.statuspage.recording import page_records, record_of
-from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE, STATUSPAGE_ROWS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage
@@ -43,10 +42,9 @@ DOWN = (Status.DOWN, -900, -600)
 class Site(World):
     """A page whose record is kept as the alerter keeps it. Times are seconds from NOW."""
 
-    def __init__(self, folder: Path, gate: int = STATUSPAGE_ROWS_SINCE) -> None:
+    def __init__(self, folder: Path) -> None:
         super().__init__(settings(*map(http_service, ("eu", "us", "europe"))))
         self._file, self._spans = folder / "watchtower.yaml", sample_spans({}, 0, 0)
-        self.turn(state=replace(self.snap.state, gate=gate))
 
     def configure(self, entries: Any = None, work: tuple[int, int] | None = None, **page: Any) -> None:
         """Put a file in force. All services are of the group `internal`, and `work` is for `eu`."""
@@ -147,14 +145,13 @@ def test_a_badge_keeps_its_row(site: Site, before: Any, after: Any, labels: dict
     assert {id_: one if one == 404 else one["label"] for id_, one in badges.items()} == labels
 
 
-@pytest.mark.parametrize("gate", [STATUSPAGE_ROWS_SINCE - 1, STATUSPAGE_ROWS_SINCE])
-def test_the_ids_of_earlier_releases_stay(tmp_path: Path, gate: int) -> None:
-    site = Site(tmp_path, gate)
+def test_the_ids_of_earlier_releases_stay(tmp_path: Path) -> None:
+    site = Site(tmp_path)
     site.had(eu=[DOWN])
     site.configure(work=(600, 900))
     names = ("api-1789999100", "Planned maintenance: APIFrom 2026-09-21 14:23 UTC to 2026-09-21 14:28 UTC.")
     assert set(site.feed()) == {uuid.uuid5(uuid.NAMESPACE_URL, f"Shop/pub/{name}").urn for name in names}
-    assert bool(site.snap.state.page_records) is (gate == STATUSPAGE_ROWS_SINCE)
+    assert site.snap.state.page_records
     older = replace(site.doc(), announcements=(), feed_base="")
     assert render.file(older, render.FEED) == render.file(site.doc(), render.FEED)
     site.plan(DAY_S, 1)
@@ -192,8 +189,8 @@ def test_changed_maintenance_is_told(
 class Past(Site):
     """A site that records the history of its rows Europe and America."""
 
-    def __init__(self, folder: Path, gate: int = MAINTENANCE_HISTORY_SINCE) -> None:
-        super().__init__(folder, gate)
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
         self.reconfigure(None)
 
     def reconfigure(self, work: tuple[int, int] | None) -> None:
@@ -274,14 +271,6 @@ def test_the_text_for_customers_stays_text(tmp_path: Path) -> None:
         assert b"&lt;b&gt;New&lt;/b&gt; &amp; {start}" in render.html(site.doc(), "")
         assert [one.splitlines()[-1] for one in site.feed("content").values()] == [text]
     assert list(site.feed().values()) == ["Maintenance completed: Europe"]
-
-
-def test_nothing_is_recorded_that_an_older_peer_would_drop(tmp_path: Path) -> None:
-    site = Past(tmp_path, MAINTENANCE_HISTORY_SINCE - 1)
-    site.plan(-60, 900)
-    site.at(10, public_text="Disks")
-    stored = msgspec.json.encode(site.snap.state.page_records)
-    assert (b"history" in stored, b"Disks" in stored) == (False, False)
 
 
 def test_the_entry_of_a_paused_outage_outlasts_its_incident_in_the_ledger(site: Site) -> None:

@@ -21,7 +21,6 @@ from watchtower.core.decide import decide
 from watchtower.core.ledger import state_machine
 from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import (
-    COMMAND_VERSION,
     Acknowledgement,
     Instant,
     Matcher,
@@ -98,9 +97,8 @@ def configuration(random: Random) -> Settings:
 class Walk:
     """The alerter `a`, and all that happens around it."""
 
-    def __init__(self, seed: int, gate: int = COMMAND_VERSION) -> None:
+    def __init__(self, seed: int) -> None:
         self.random, self.book = Random(seed), Book()  # noqa: S311 - repeated by its seed
-        self.book.state = replace(self.book.state, gate=gate)
         self.settings, self.now = configuration(self.random), Instant(wall=WALL, boot=1.0)
         self.view = View(me="a", started_boot=1.0)
         self.observer, self.agenda = CheckedObserver(), CheckedAgenda()
@@ -141,7 +139,7 @@ class Walk:
             self.agenda.update(Context(state, self.settings, self.view, self.now))
         commands = agenda_pass(self.agenda, state, self.settings, self.view, self.now)
         kept = [one for one in commands if self.random.random() >= loss]
-        for entry in (one for some in rounds(kept, state.gate) for one in some):
+        for entry in (one for some in rounds(kept) for one in some):
             self.proposed.add(type(entry))
             singly = book.state
             for one in entry.commands if isinstance(entry, c.Batch) else (entry,):

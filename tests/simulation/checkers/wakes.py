@@ -16,9 +16,9 @@ from watchtower.core.model import NoticeKind
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Every such alert of the ledger that has notified nobody. With an older peer, there is one page."""
+    """Every such alert of the ledger that has notified nobody."""
     account, on_page = Pager(), dict[tuple[Delivery, int], list[Item]]()
-    for delivery in (one for one in history.deliveries if one.key and not history.shape.older):
+    for delivery in (one for one in history.deliveries if one.key):
         opener = account.joined_by(delivery) or delivery
         account.take(delivery)
         if delivery.closes or delivery.id not in replay.items:

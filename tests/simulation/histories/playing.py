@@ -60,11 +60,10 @@ def play(
     changes: Sequence[Change],
     *,
     seed: int = 0,
-    gate: int = 0,
     without: Sequence[str] = (),
     skips: bool = True,
 ) -> Result:
-    """Play the changes with the command version held at `gate`, and with the planted faults `without`."""
+    """Play the changes with the planted faults `without`."""
     began = time.process_time()
     if not changes:
         return Result(changes=changes, history=History(), violations=[], cpu_s=0.0)
@@ -72,7 +71,7 @@ def play(
     names = list(dict.fromkeys(change.service for change in changes))
     aliases = dict(zip(names, file.numbered(len(names)), strict=True))
     renamed = [replace(change, service=aliases[change.service]) for change in changes]
-    shape = Shape(features="ordinary", timers="default", services=len(names), gate=gate)
+    shape = Shape(features="ordinary", timers="default", services=len(names))
     plan = Plan(seed=seed, peers=3, faults=(), level="ideal", shape=shape, without=tuple(without))
     with outcome.prepared(plan):
         history = HistoryWorld(plan, renamed, tail_s=AFTER_S, skips=skips).run()

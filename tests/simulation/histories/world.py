@@ -96,8 +96,6 @@ class HistoryWorld(IdealWorld):
         ]
         if any(life.born > BEGINS_AT for life in history.processes.values()):
             history.problem("a peer has ended by itself")
-        if (wanted := self.plan.shape.gate) and self.newest().state.gate != wanted:
-            history.problem(f"the command version is {self.newest().state.gate}, and not {wanted}")
 
     def _dated(self, at: float) -> float:
         """The table's second at a simulated time. What happens at the instant of a skip precedes it."""

@@ -57,7 +57,7 @@ def settings(me: str, peers: tuple[str, ...], version: str, of_history: int = 0)
         path.write_text(yaml.safe_dump(document, sort_keys=False))
         loaded = load(path, peer=me, environ={"SECRET": _SECRET})
     # A simulated text is its own hash (texts.py).
-    return replace(loaded, config_hash=version, file_hash="", storage_path="data")
+    return replace(loaded, config_hash=version, storage_path="data")
 
 
 def _document(peers: tuple[str, ...], edits: list[str]) -> dict:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import copy
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 from msgspec.structs import replace
 from support.core.builders import HASH, PEERS, WALL, Book, instant
@@ -12,9 +15,9 @@ from support.core.checked_passes import CheckedAgenda, CheckedObserver, agenda_p
 from watchtower.config.loader import load
 from watchtower.core import commands as c
 from watchtower.core import decide
-from watchtower.core.alerting import digest_waits, muting, queue
+from watchtower.core.alerting import digest_waits, muting, problems, queue
 from watchtower.core.ledger.batches import rounds
-from watchtower.core.model import COMMAND_VERSION, Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
+from watchtower.core.model import Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import REPORT_EVERY_S, HeldVerdict, View, listen
@@ -35,12 +38,18 @@ prometheus: {labels: [team]}
 """
 
 
+@contextmanager
+def without_courses() -> Iterator[None]:
+    """Incidents open as the releases before 0.13.0 stored them, and as those from Prometheus still do."""
+    with patch.object(problems, "applies", return_value=False):
+        yield
+
+
 class Alerter:
     """The alerter. `got` lists each delivery with time and channel. Channels in `broken` get nothing."""
 
     def __init__(self, folder: Path, text: str) -> None:
         self.path, self.book, self.now_s = folder / "watchtower.yaml", Book(), 0.0
-        self.book.state = replace(self.book.state, gate=COMMAND_VERSION)
         self.got: list[tuple[float, str, Message]] = []
         self.peers = PEERS
         """Those that report."""
@@ -66,14 +75,7 @@ class Alerter:
     def load(self, text: str) -> None:
         """Run this configuration from now on."""
         self.path.write_text(HEAD + text)
-        self.settings = replace(load(self.path, peer="a", environ={}), config_hash=HASH, file_hash="")
-
-    def at_version(self, version: int) -> Alerter:
-        """All peers know only this command version. Call it before time passes."""
-        state = self.book.state
-        peers = {name: replace(row, command_version=version) for name, row in state.peers.items()}
-        self.book.state = replace(state, gate=version, peers=peers)
-        return self
+        self.settings = replace(load(self.path, peer="a", environ={}), config_hash=HASH)
 
     def post(self, *names: str, lasts_s: float = 9_999, age_s: float = 0, **labels: str) -> None:
         """Prometheus sends an alert of each name. It ends one with `lasts_s=0`."""
@@ -133,7 +135,7 @@ class Alerter:
         view = listen(self.view, book.state, now)
         self.view = replace(view, held_verdicts=self.observer.observe(book.state, self.settings, view, now))
         commands = agenda_pass(self.agenda, book.state, self.settings, self.view, now)
-        for some in rounds(commands, book.state.gate):
+        for some in rounds(commands):
             for command in some:
                 book.do("a", command)
         self._idle_inputs, self._idle_until_s = self._inputs(), self.now_s

@@ -27,7 +27,6 @@ from watchtower.core.status import (
     OwnVotes,
     PeerState,
 )
-from watchtower.core.versions import RETRACTIONS_SINCE
 from watchtower.core.view import HeldVerdict
 from watchtower.peer.quorum_loss import SavedAlerts, parse_alert_file
 
@@ -127,7 +126,6 @@ ALL_CLEAR = ("chat", Content.RESOLVED, CLUSTER_SUBJECT)
 def announced(wanted: Settings, *names: str) -> tuple[Peer, Book]:
     """A peer with a majority, whose ledger has alerted chat of these services."""
     book = Book()
-    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     for name in names:
         (item,) = book.opened(name)
         book.claim(item)

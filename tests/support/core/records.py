@@ -89,11 +89,11 @@ def problem(number: int = 0, **fields: Any) -> Problem:
     return replace(usual, **fields)
 
 
-def ledger(*items: Notification, closed_wall: float = 0.0, gate: int = COMMAND_VERSION) -> State:
+def ledger(*items: Notification, closed_wall: float = 0.0) -> State:
     """A ledger with these notifications and their incidents."""
     subjects = {one.incident: one.service for one in items if one.incident}
     return State(
-        gate=gate,
+        gate=COMMAND_VERSION,
         notifications={one.id: one for one in items},
         incidents={
             number: incident(number=number, service=name, closed_wall=closed_wall)

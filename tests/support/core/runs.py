@@ -9,7 +9,6 @@ from support.core.builders import WALL, Book
 
 from watchtower.core import commands as c
 from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate
-from watchtower.core.versions import CHAOS_SINCE
 
 
 def starting(run_id: str, experiment: str = "redis-down", **fields: Any) -> c.StartRun:
@@ -20,10 +19,6 @@ def starting(run_id: str, experiment: str = "redis-down", **fields: Any) -> c.St
 
 class RunBook(Book):
     """A cluster whose command version has experiments."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.state = replace(self.state, gate=CHAOS_SINCE)
 
     @property
     def last(self) -> Run:

@@ -12,7 +12,7 @@ from support.core.checked_passes import agenda_pass
 from watchtower.core import commands as c
 from watchtower.core.agenda import Agenda
 from watchtower.core.ledger.batches import rounds
-from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome
+from watchtower.core.model import NoticeKind, Outcome
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View, listen
@@ -26,9 +26,8 @@ STEP_S = 0.25
 class Storm:
     """Peer `a` is the alerter. Its decisions reach the log after the claims of the same step."""
 
-    def __init__(self, settings: Settings, gate: int = COMMAND_VERSION) -> None:
+    def __init__(self, settings: Settings) -> None:
         self.settings, self.book, self.boot = settings, Book(), 100.0
-        self.book.state = replace(self.book.state, gate=gate)
         self.broken: set[str] = set()
         self.sent: dict[tuple[str, NoticeKind], dict[str, float]] = {}
         """By channel and kind, when each service was first notified."""
@@ -65,7 +64,7 @@ class Storm:
         decided = agenda_pass(self._agenda, state, self.settings, self._view, now)
         for peer in PEERS:
             self._dispatch(peer)
-        for command in (one for some in rounds(decided, state.gate) for one in some):
+        for command in (one for some in rounds(decided) for one in some):
             c.encode(book.entry("a", command))  # raises if it is too long
             book.do("a", command)
 

@@ -140,6 +140,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(c.Leaving, for_s=walls, at_wall=walls),
     st.builds(c.Resize, members=st.lists(names, max_size=4).map(tuple), members_gen=small),
     st.builds(c.Gate, epoch=small, version=small),
+    st.builds(c.Upgrade, version=small),
     st.builds(c.Arm, epoch=small, gen=small, at_wall=st.just(1.0), armed=st.tuples(services)),
     st.builds(c.Forget, epoch=small, gen=small, services=st.lists(services, max_size=3).map(tuple)),
 )  # fmt: skip

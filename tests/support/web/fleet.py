@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.web.world import NOW, PEERS, World, http_service, settings
 
 from watchtower.core.history.uptime import WINDOW_MAX_S, Status, Uptime, sample_spans
-from watchtower.core.model import COMMAND_VERSION, Level, Muted, MuteReason, Note, Opinion
+from watchtower.core.model import Level, Muted, MuteReason, Note, Opinion
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Slo
 from watchtower.core.status import Figures, Latencies, LatencyReader
@@ -74,7 +74,6 @@ def fleet(count: int) -> World:
     troubles["shop"] = [(Status.DOWN, NOW - 30_000, NOW - 28_800)]
     made = World(settings(*services), applies=True)
     made.turn(
-        state=replace(made.snap.state, gate=COMMAND_VERSION),
         uptime=Uptime(sample_spans(troubles, NOW - WINDOW_MAX_S, NOW, is_sample=False), NOW),
         latency=MadeUpLatency(),
     )

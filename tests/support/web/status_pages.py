@@ -17,7 +17,6 @@ from watchtower.core.model import Level, Matcher
 from watchtower.core.records.statuspage import Post, PostStatus
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import Window
-from watchtower.core.versions import POST_EDITS_SINCE
 
 TITLES = ("Checkout", "Login", "API", "Search", "Order confirmations by email and text message", "Webhooks")
 
@@ -40,7 +39,7 @@ def published(count: int = 3, http: dict[str, Any] | None = None, **page: Any) -
         for name in titles
     }
     uptime = Uptime(sample_spans(troubles, NOW - 85 * DAY_S, NOW, is_sample=False), NOW)
-    made.turn(state=replace(made.snap.state, gate=POST_EDITS_SINCE), uptime=uptime)
+    made.turn(uptime=uptime)
     return made
 
 

@@ -16,6 +16,7 @@ from watchtower.core import commands
 from watchtower.core.commands import Answer, Command
 from watchtower.core.ledger import acknowledgements, oncall, outbox, prometheus, state_machine, statuspage
 from watchtower.core.model import (
+    COMMAND_VERSION,
     Attempt,
     ConfigInForce,
     Evidence,
@@ -174,7 +175,7 @@ class World:
                 config_hash=HASH,
                 default=Opinion.UP,
                 version="1.0.0",
-                command_version=1,
+                command_version=COMMAND_VERSION,
                 joined_wall=NOW - 3600,
                 reported_wall=NOW - 1,
                 members_gen=1,
@@ -182,6 +183,7 @@ class World:
             for index, name in enumerate(PEERS)
         }
         state = State(
+            gate=COMMAND_VERSION,
             cluster="prod",
             members=PEERS,
             members_gen=1,

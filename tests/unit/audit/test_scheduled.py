@@ -16,13 +16,14 @@ from support.web.shop import shop
 
 from watchtower.audit.report import audit
 from watchtower.audit.scheduled import audit_command, is_due
+from watchtower.core import phrases
 from watchtower.core.alerting.muting import unwanted
 from watchtower.core.dependencies.inferred import Inference, InferenceRule, Inferences
+from watchtower.core.formatting import with_more
 from watchtower.core.model import State
 from watchtower.core.records.audit import AuditLists, ChecklistCounts, Excerpt, SentAudit
 from watchtower.core.schema.parts import AuditSettings, Part
 from watchtower.core.settings import Settings
-from watchtower.core.versions import AUDITS_SINCE, MEANINGS_SINCE
 from watchtower.notify import plain_form
 from watchtower.notify.pagers import event_of
 from watchtower.notify.render import render
@@ -38,7 +39,6 @@ SENT = _wall("2026-02-10T12:00")
 def _cluster(folder: Path) -> tuple[Book, Settings]:
     settings = replace(shop(folder).snap.settings, audit=AuditSettings(notify="chat"))
     book = Book(config_hash=settings.config_hash)
-    book.state = replace(book.state, gate=AUDITS_SINCE)
     return book, settings
 
 
@@ -60,13 +60,9 @@ def test_the_next_audit_is_due(tmp_path: Path, now: str, *, due: bool) -> None:
     assert is_due(book.state, settings, _wall(now)) is due
 
 
-def test_nothing_is_sent_unasked_or_during_an_upgrade(tmp_path: Path) -> None:
-    """Peers of the last release could not read the command."""
+def test_nothing_is_sent_unasked(tmp_path: Path) -> None:
     book, settings = _cluster(tmp_path)
     assert not is_due(book.state, replace(settings, audit=AuditSettings()), SENT)
-    book.state = replace(book.state, gate=AUDITS_SINCE - 1)
-    assert not is_due(book.state, settings, SENT)
-    assert not book.do("a", audit_command(book.state, settings, SENT)).ok
 
 
 def test_of_two_proposals_one_is_queued(tmp_path: Path) -> None:
@@ -129,10 +125,23 @@ def test_a_guess_keeps_its_doubt_and_its_experiment(tmp_path: Path, length: int)
         Inference(rule=InferenceRule.FAIL_TOGETHER, services=pair, guess=pair[0], when="4 times")
         for pair in pairs
     )
-    lines = audit_command(State(), settings, SENT, Inferences(found)).audit.lines
+    inferences = audit_command(State(), settings, SENT, Inferences(found)).audit.stored_lists.inferences
+    lines = inferences.lines
     assert sum("o decide, break only" in line for line in lines) == 5
     assert all("Perhaps" in line for line in lines if "depends" in line)
-    assert lines[-1] == "(inferred) and 2 more"
+    assert inferences.omitted == 2
+
+
+def _as_text(sent: SentAudit) -> SentAudit:
+    """The audit as the releases before 0.20.0 stored it."""
+    lists = sent.stored_lists
+    findings, inferences, gaps = (
+        with_more(excerpt.lines, len(excerpt.lines) + excerpt.omitted)
+        for excerpt in (lists.findings, lists.inferences, lists.gaps)
+    )
+    checklist = phrases.CHECKLIST + sent.stored_counts.text + phrases.NOT_CHECKED + "\n".join(gaps)
+    lines = (*findings, *(phrases.INFERRED + line for line in inferences))
+    return replace(sent, lines=lines, checklist=checklist, stored_lists=UNSET, stored_counts=UNSET)
 
 
 @pytest.mark.parametrize("count", [2, 14])
@@ -149,11 +158,8 @@ def test_lists_and_counts_give_the_same_message_as_their_text(tmp_path: Path, co
         )
     )
     book, _ = _cluster(tmp_path)
-    old, new = (
-        audit_command(replace(book.state, gate=gate), settings, SENT, found)
-        for gate in (MEANINGS_SINCE - 1, MEANINGS_SINCE)
-    )
-    assert (old.audit.stored_lists, old.audit.stored_counts) == (UNSET, UNSET)
+    new = audit_command(book.state, settings, SENT, found)
+    old = replace(new, audit=_as_text(new.audit))
     assert (new.audit.lines, new.audit.checklist) == ((), "")
     lists = new.audit.stored_lists
     assert all((lists.findings.omitted, lists.inferences.omitted, lists.gaps.omitted)) is (count > 2)

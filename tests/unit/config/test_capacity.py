@@ -36,7 +36,6 @@ def _thousandth(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_most_services_with_three_peers_and_two_channels(tmp_path: Path) -> None:
     settings = load(written(tmp_path, 25_000, THREE + "routes: [{notify: [x, y]}]"), peer="a", environ={})
     assert len(settings.watched) == 25_000
-    assert capacity.exceeds_earlier_limits("", settings)
 
 
 @pytest.mark.usefixtures("_thousandth")

@@ -87,15 +87,12 @@ def test_the_hash_has_16_hex_digits_and_is_stable(tmp_path: Path) -> None:
 
 
 def test_what_may_differ_between_hosts_does_not_count(tmp_path: Path) -> None:
-    """Release 0.1.0 compares the keys of the host too, as `file_hash`."""
     environ = {"SECRET": SECRET, "T": "t"}
     plain = load_text(tmp_path, BASE, environ=environ)
     host = "http: {listen: 127.0.0.1:9090}\nstorage: {path: /srv/watchtower}\nprobe: {concurrency: 50}\n"
     hosts_own = load_text(tmp_path, BASE + host, environ=environ)
     assert hosts_own.config_hash == plain.config_hash
     assert hosts_own.section_hashes == plain.section_hashes
-    assert hosts_own.reported_hash(gate=1) != plain.reported_hash(gate=1)
-    assert hosts_own.reported_hash(gate=2) == plain.reported_hash(gate=2)
 
 
 def test_sections_that_differ_are_known_by_their_hashes(tmp_path: Path) -> None:

@@ -8,7 +8,6 @@ from watchtower.config import providers, schema
 from watchtower.config.urls import parse_channel_url
 from watchtower.core.schema.channel_kinds import traits_of
 from watchtower.core.settings import Channel
-from watchtower.core.versions import PASTED_PAGERS_SINCE
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, pagers
 
@@ -59,10 +58,8 @@ def test_other_urls_keep_their_scheme() -> None:
         channels.validate(channel("https://hooks.slack.com/wrong"))
 
 
-def test_a_pasted_pager_shares_pages_once_every_peer_can_close_them() -> None:
-    assert channel(SPLUNK).agreed_traits(PASTED_PAGERS_SINCE).has_pages
-    assert not channel(SPLUNK).agreed_traits(PASTED_PAGERS_SINCE - 1).has_pages
-    assert channel(f"splunk://ops@{KEY}").agreed_traits(1).has_pages
+def test_a_pasted_pager_has_pages() -> None:
+    assert channel(SPLUNK).traits.has_pages
 
 
 def test_a_channel_that_always_rings_gets_recoveries_only_on_request() -> None:

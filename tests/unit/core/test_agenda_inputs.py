@@ -22,7 +22,6 @@ from watchtower.core.alerting import muting
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.model import (
-    COMMAND_VERSION,
     Instant,
     Level,
     Matcher,
@@ -36,7 +35,6 @@ from watchtower.core.model import (
 from watchtower.core.records.oncall import Swap
 from watchtower.core.verdicts import quorum
 from watchtower.core.verdicts.deadlines import Deadlines
-from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.core.view import HeldVerdict, View
 
 # At second 20 it is 13:47 UTC, and ann takes over from bob.
@@ -94,12 +92,6 @@ def decide_at(it: Alerter, *times_s: float) -> None:
 def set_verdict(it: Alerter, name: str, level: Level, verdict: Verdict) -> None:
     held = replace(it.view.held_verdicts[name], level=level, verdict=verdict)
     it.view = replace(it.view, held_verdicts={**it.view.held_verdicts, name: held})
-
-
-@example("gate")
-def an_open_incident_gets_its_course_after_an_upgrade(folder: Path) -> None:
-    it = alerter(folder, "blog").at_version(PROBLEMS_SINCE - 1).until(4)
-    it.at_version(COMMAND_VERSION).until(5)
 
 
 @example("silences")
@@ -229,7 +221,7 @@ FIELDS = {
         View: "held_verdicts",
     },
     "they are in `_shared_inputs`": {
-        State: "gate silences swaps",
+        State: "silences swaps",
         View: "started_boot reported_boot resumed_boot",
     },
     "they reach a subject through its status, or as the evidence in a command that is due anyway": {
@@ -247,12 +239,13 @@ FIELDS = {
         View: "",
     },
     "they only number or fence a command, or never change": {
-        State: "cluster founded_wall lease rev_base last_incident last_order policy_rev",
+        State: "cluster founded_wall gate lease rev_base last_incident last_order policy_rev",
         View: "me",
     },
     "no rule for a subject reads them; the other stages run in every pass": {
         State: "entries members_gen session_base shed posts page_records audit",
-        View: "report_marks lease_mark free_boot unclaimed_boot incidents revision_boot steady_boot",
+        View: "report_marks lease_mark free_boot unclaimed_boot incidents revision_boot steady_boot "
+        "unwritable_boot",
     },
 }
 """How the agenda accounts for each field."""

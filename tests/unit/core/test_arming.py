@@ -10,7 +10,6 @@ from watchtower.core import commands as c
 from watchtower.core.model import Heartbeat
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.core.versions import ARMING_SINCE
 
 JOB = service("job", HeartbeatTarget(period_s=3_600.0), formerly=("old",))
 ACTIVE, PAUSED = settings(JOB), settings(paused=("job",), paused_services={"job": JOB})
@@ -22,9 +21,9 @@ PINGED, ADDED, AT_REST = (
 )
 
 
-def settled(rows: dict[str, Heartbeat], config: Settings, gate: int = ARMING_SINCE) -> dict[str, Heartbeat]:
+def settled(rows: dict[str, Heartbeat], config: Settings) -> dict[str, Heartbeat]:
     book = Book()
-    book.state = replace(book.state, gate=gate, heartbeats=rows)
+    book.state = replace(book.state, heartbeats=rows)
     for _ in range(5):
         commands = [one for one in book.decided(config, 100.0)[0] if isinstance(one, c.Arm | c.Forget)]
         for command in commands:
@@ -54,11 +53,6 @@ def settled(rows: dict[str, Heartbeat], config: Settings, gate: int = ARMING_SIN
 )
 def test_the_row_follows_the_configuration(rows, config, expected) -> None:
     assert settled(rows, config) == ({"job": expected} if expected else {})
-
-
-def test_nothing_is_recorded_while_a_peer_runs_an_earlier_release() -> None:
-    assert settled({}, ACTIVE, ARMING_SINCE - 1) == {}
-    assert not Book().do("a", c.Arm(epoch=1, gen=1, at_wall=NOW, armed=("job",))).ok
 
 
 def test_many_long_names_fit_into_entries() -> None:

@@ -131,6 +131,7 @@ SAMPLES: list[Command] = [
     c.InterruptRun(epoch=1, id="1", rev=1, at_wall=WALL),
     c.SetRestored(id="1", is_restored=True, detail="checked"),
     c.Gate(epoch=1, version=2),
+    c.Upgrade(version=2),
     c.Forget(epoch=1, gen=1, services=("old",)),
     c.AddNote(incident=1, note=Note(by="jane", text="rolled back", at_wall=1.0)),
     c.Arm(epoch=1, gen=1, at_wall=1.0, armed=("a",), paused=("b",), renamed={"new": "old"}),

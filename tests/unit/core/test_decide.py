@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.core.alerter import without_courses
 from support.core.builders import WALL, Book, down, instant, peer_services, service, settings, view
 
 from watchtower.core import commands as c
@@ -97,19 +98,6 @@ def test_the_config_of_the_dead_does_not_count() -> None:
 # ---- departures
 
 
-def test_the_command_version_follows_the_slowest_member() -> None:
-    """When every live session knows a newer one, the gate is raised to it; one that lags holds it."""
-    book = Book()
-    for peer, version in (("a", 3), ("b", 2), ("c", 1)):
-        book.must(peer, c.Join(boot_id=f"new {peer}", version="9", command_version=version, at_wall=WALL))
-        book.report(peer, config_hash=CONFIG.config_hash)
-    book.lease("a")
-    assert kinds(book) == []
-    book.must("c", c.Join(boot_id="newer c", version="9", command_version=2, at_wall=WALL))
-    book.report("c", config_hash=CONFIG.config_hash)
-    assert only(book) == c.Gate(epoch=2, version=2)
-
-
 def test_the_ledger_determines_the_members() -> None:
     """A peer that is only in the file counts for no majority; one that is only in the ledger is missed."""
     book = Book()
@@ -182,6 +170,7 @@ def test_two_services_open_in_one_pass() -> None:
     assert len(book.state.notifications) == 2
 
 
+@without_courses()
 def test_a_worsening_is_notified() -> None:
     """An incident that worsens is notified on each channel, with an id of its own each time."""
     book = Book()
@@ -216,7 +205,7 @@ def test_up_closes() -> None:
         c.Close, "3 of 3 peers see it up", Level.UP,
     )  # fmt: skip
     book.must("a", command)
-    assert kinds(book) == []
+    assert only(book).draft.kind is NoticeKind.MISSED, "its alert had not left"
 
 
 def test_resolved_false_sends_no_recovery() -> None:
@@ -270,12 +259,13 @@ def test_a_peer_that_dies_is_an_incident() -> None:
 # ---- orphans and forgetting
 
 
+@without_courses()
 def test_a_service_that_left_the_config_ends() -> None:
     """An open incident of a service that is no longer configured is closed, then its rows are forgotten."""
     book = Book()
     for name in ("old", "web"):
         book.fails(name)
-        book.must("a", book.opening(name))
+        book.must("a", book.opening(name, channels=("chat",) * (name == "web")))
     book.must("a", c.Ping(service="older", at_wall=WALL))
     do_all(book)
     assert book.state.incidents[1].timeline[-1].reason == "no longer configured"
@@ -302,7 +292,7 @@ def test_one_forget_fits_into_an_entry() -> None:
 
 def test_one_pass_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """A storm is decided in passes of bounded size; what is left over comes next."""
-    monkeypatch.setattr(decide_module, "UNBATCHED_MAX", 3)
+    monkeypatch.setattr(decide_module, "COMMANDS_MAX", 3)
     names = [f"s{number}" for number in range(5)]
     config = settings(*(service(name) for name in names), *peer_services())
     book = Book()
@@ -324,6 +314,7 @@ def test_a_pass_changes_nothing_by_itself() -> None:
     assert twice[0] == twice[1] != ()
 
 
+@without_courses()
 def test_a_missing_vote_eases_nothing() -> None:
     """While a missing voter could still make it as bad, an incident does not ease: its return would page."""
     book = Book()

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from msgspec.structs import replace
+from support.core.alerter import without_courses
 from support.core.builders import WALL, Book, service, settings
 from support.probes.vantage import DEGRADED, DOWN, Watch, result
 
@@ -20,7 +20,6 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.probing import health
-from watchtower.core.versions import FINDINGS_SINCE
 from watchtower.probes.kinds.route53 import Route53Target
 
 CONFIG = settings(service("api", Route53Target(name="api.example.com")))
@@ -28,10 +27,7 @@ CONFIG = settings(service("api", Route53Target(name="api.example.com")))
 
 @pytest.fixture
 def book() -> Book:
-    """A ledger with the command version of findings."""
-    made = Book()
-    made.state = replace(made.state, gate=FINDINGS_SINCE)
-    return made
+    return Book()
 
 
 def notified(
@@ -58,6 +54,7 @@ def test_another_finding_of_a_majority_is_notified_once(book: Book) -> None:
     assert book.state.incidents[1].ack is None
 
 
+@without_courses()
 def test_other_failing_components_keep_the_acknowledgement(book: Book) -> None:
     """The end of flapping renews the evidence at the same status."""
     notified(book, "abc", health.finding("redis is down"))
@@ -99,6 +96,7 @@ def test_changes_under_a_silence_are_notified_once_after_it(book: Book) -> None:
     assert book.items(1)[-1].notice.evidence[0].finding == "failed_over"
 
 
+@without_courses()
 def test_a_late_failover_is_notified(book: Book) -> None:
     notified(book, "abc", "not_noticed", DOWN)
     assert notified(book, "abc", "failed_over") == ["firing", "changed"]
@@ -113,8 +111,7 @@ def test_trouble_with_aws_is_unknown_and_hides_nothing(book: Book) -> None:
     assert notified(book, "ab", "all_down", DOWN) == ["firing"]
 
 
-def test_findings_wait_for_the_gate_and_for_a_second_probe() -> None:
-    """Older peers would hash another state."""
+def test_findings_wait_for_a_second_probe() -> None:
     watch = Watch("api")
 
     def see(*findings: str) -> object:
@@ -123,10 +120,5 @@ def test_findings_wait_for_the_gate_and_for_a_second_probe() -> None:
         return watch.vote("api").finding
 
     see("standby_down", "standby_down")
-    assert not watch.book.do("a", c.SetReadings(epoch=watch.book.state.lease.epoch, readings={})).ok
-    encoded = msgspec.json.encode(watch.book.state)
-    assert b"finding" not in encoded
-    assert b"readings" not in encoded
-    watch.book.state = replace(watch.book.state, gate=FINDINGS_SINCE)
     assert see("failed_over") == "standby_down"
     assert see("failed_over") == "failed_over"

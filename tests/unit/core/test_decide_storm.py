@@ -65,8 +65,9 @@ def test_the_cause_comes_first_and_alone() -> None:
     assert sum(one.muted is not None and one.muted.root == 1 for one in rows) == MANY
 
 
-def test_a_cause_that_was_held_does_not_wait_for_the_records_of_what_it_hides() -> None:
+def test_a_cause_that_was_held_does_not_wait_for_the_records_of_what_it_hides(monkeypatch) -> None:
     """It has a healthy dependency of its own, so it is notified after a second, during the storm."""
+    monkeypatch.setattr("watchtower.core.decide.COMMANDS_MAX", 75)
     storm = Storm(MANY, gateway_needs=(Need(names=("line",)),))
     notified: list[Command] = []
     while not notified:
@@ -106,7 +107,7 @@ def test_when_the_cause_is_resolved_all_are_held_and_those_that_stay_are_notifie
     assert [why and why.why for why in held] == [MuteReason.HELD] * 3
     for peer in PEERS:
         storm.book.report(peer, {"site-00001": None}, full=False)
-    until = storm.boot + 4.0
+    until = storm.boot + 60.0
     while storm.boot < until:
         storm.decided()
     late = [item for item in storm.book.state.notifications.values() if item.service.startswith("site")]

@@ -17,7 +17,6 @@ from watchtower.core.alerting import restored
 from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.meanings import CloseCause, Meaning, StatusCause, StepKind
 from watchtower.core.model import Incident, Matcher, Notice, Opinion, Silence, SilenceKind, State, Step, Vote
-from watchtower.core.versions import MEANINGS_SINCE
 
 CONFIG = """
 notify: {chat: "json://chat.test"}
@@ -39,9 +38,9 @@ LATER_PAUSED = """
 """
 
 
-def busy_day(folder, version: int) -> Alerter:
+def busy_day(folder) -> Alerter:
     """Incidents are muted for each reason, acknowledged, eased, restored, and closed in each way."""
-    day = Alerter(folder, CONFIG + LATER_REMOVED).at_version(version).until(5)
+    day = Alerter(folder, CONFIG + LATER_REMOVED).until(5)
     day.down = {"db", "switch", "cache", "old", "paused"}
     day.post("Disk", lasts_s=20)
     day.until(10).acknowledge("cache")
@@ -76,16 +75,10 @@ def records(state: State) -> Iterator[Incident | Step | Notice]:
         yield item.notice
 
 
-def test_both_versions_send_the_same_and_only_the_older_is_parsed(tmp_path, monkeypatch):
-    older = busy_day(tmp_path, MEANINGS_SINCE - 1)
-    assert b'"meaning"' not in msgspec.json.encode(older.book.state), "older peers would get another hash"
-    with monkeypatch.context() as patch:
-        patch.setattr(phrases, "meaning_of", lambda reason: pytest.fail(f"{reason!r} was parsed"))
-        newer = busy_day(tmp_path, MEANINGS_SINCE)
-    assert newer.got == older.got
-    stored = msgspec.json.decode(msgspec.json.encode(newer.book.state), type=State)
+def test_every_record_stores_its_meaning_and_none_is_parsed(tmp_path, monkeypatch):
+    monkeypatch.setattr(phrases, "meaning_of", lambda reason: pytest.fail(f"{reason!r} was parsed"))
+    stored = msgspec.json.decode(msgspec.json.encode(busy_day(tmp_path).book.state), type=State)
     meanings = [record.stored_meaning for record in records(stored)]
-    assert meanings == [record.meaning for record in records(older.book.state)]
     assert {meaning.step for meaning in meanings} == set(StepKind) - {StepKind.SEEN_UP_ALONE}
     assert {meaning.mute_reason for meaning in meanings} >= {"maintenance", "inhibited", "suppressed", "held"}
     closings = {CloseCause.RECOVERED, CloseCause.PAUSED, CloseCause.REMOVED, CloseCause.EXPIRED}

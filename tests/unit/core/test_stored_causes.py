@@ -206,10 +206,9 @@ def test_a_peer_that_is_gone_keeps_no_values() -> None:
 # Votes and evidence
 
 
-def voted(gate: int, opinion: Opinion, *, is_doubted: bool = True, **fields: object) -> Vote:
+def voted(opinion: Opinion, *, is_doubted: bool = True, **fields: object) -> Vote:
     """The vote that peer a lists after such results. `is_doubted`: another peer sees the service down."""
     watch = Watch("web", target=DnsTarget(name="example.com", compare=not is_doubted))
-    at_gate(watch.book, gate)
     watch.others_see({"web": down()} if is_doubted else {}, "b")
     for _ in range(3):
         watch.vantage.take(replace(result("web", opinion, at_boot=watch.boot), **fields), watch.now)
@@ -231,26 +230,18 @@ VOTES = [
 @pytest.mark.usefixtures("no_parsers")
 @pytest.mark.parametrize(("opinion", "fields", "meaning"), VOTES)
 def test_a_vote_stores_its_meaning(opinion: Opinion, fields: dict, meaning: VoteMeaning) -> None:
-    vote = voted(MEANINGS_SINCE, opinion, **fields)
+    vote = voted(opinion, **fields)
     assert (vote.opinion, bool(vote.text)) == (opinion, True)
     assert replace(vote, text=REWORDED).meaning == meaning
 
 
-@pytest.mark.parametrize(("opinion", "fields", "meaning"), VOTES)
-def test_an_earlier_vote_has_its_meaning_only_in_its_text(
-    opinion: Opinion, fields: dict, meaning: VoteMeaning
-) -> None:
-    vote = voted(BEFORE, opinion, **fields)
-    assert (vote.stored_meaning, vote.meaning) == (UNSET, meaning)
-
-
 def test_a_down_vote_is_no_larger() -> None:
-    assert voted(MEANINGS_SINCE, DOWN) == voted(BEFORE, DOWN)
+    assert voted(DOWN).stored_meaning is UNSET
 
 
-def evidence(gate: int) -> tuple[Evidence, ...]:
+def evidence() -> tuple[Evidence, ...]:
     """Peer a is not counted, b has stopped responding after a down vote, and c is up."""
-    book = at_gate(Book(), gate)
+    book = Book()
     book.join("a")
     book.report("b", {"web": down()})
     seen = view("c", unlinked_boot={"b": 100.5})
@@ -262,12 +253,6 @@ LAST = VoteMeaning(is_last=True, last_failure="refused")
 
 @pytest.mark.usefixtures("no_parsers")
 def test_evidence_stores_its_meaning() -> None:
-    seen = tuple(replace(vote, text=REWORDED) for vote in evidence(MEANINGS_SINCE))
+    seen = tuple(replace(vote, text=REWORDED) for vote in evidence())
     assert [vote.stored_meaning for vote in seen] == [None, LAST, None]
     assert (wording.cause(seen), wording.unresponsive_peers(seen, settings())) == ("refused", {"b"})
-
-
-def test_earlier_evidence_has_its_meaning_only_in_its_text() -> None:
-    seen = evidence(BEFORE)
-    assert [vote.stored_meaning for vote in seen] == [UNSET] * 3
-    assert [vote.meaning for vote in seen] == [VoteMeaning(), LAST, VoteMeaning()]

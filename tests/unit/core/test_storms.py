@@ -15,7 +15,7 @@ from watchtower.core.alerting import announce, delivery, digests, groups, groups
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
-from watchtower.core.model import COMMAND_VERSION, Matcher, NoticeKind, Outcome, Severity
+from watchtower.core.model import Matcher, NoticeKind, Outcome, Severity
 from watchtower.core.rules.matching import read_text
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.routes import ALL_LABELS, Inhibition, Route
@@ -47,14 +47,13 @@ def many(count: int, *, shop: str = "other", **fields: Any) -> Settings:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("gate", [BATCHES_SINCE - 1, COMMAND_VERSION])
 @pytest.mark.parametrize(
     ("severity", "channel"),
     [(Severity.WARNING, "other"), (Severity.CRITICAL, "other"), (Severity.WARNING, "chat")],
 )
-def test_a_critical_alert_does_not_wait_for_a_storm(severity: Severity, channel: str, gate: int) -> None:
+def test_a_critical_alert_does_not_wait_for_a_storm(severity: Severity, channel: str) -> None:
     """It is last in the file, and as fast as ever."""
-    storm = Storm(many(3_000, shop=channel, severity=severity), gate)
+    storm = Storm(many(3_000, shop=channel, severity=severity))
     storm.vote([*names(3_000), "shop"])
     assert storm.run(10, lambda: "shop" in storm.got(channel)) <= USUAL_S
     assert storm.book.state.last_incident < 3_000
@@ -142,7 +141,7 @@ def test_a_few_failing_dependents_among_thousands_are_not_held_longer() -> None:
 
 def test_an_alert_that_a_digest_has_left_out_can_lead_the_next() -> None:
     """It was claimed meanwhile, and has failed since."""
-    book, config = current_book(), many(9)
+    book, config = Book(), many(9)
     first, *_ = (book.opened(name)[0] for name in names(5))
     for more in (names(9)[5:], ()):
         book.claim(first)
@@ -171,17 +170,10 @@ def test_summaries_count_every_outage_that_a_broken_channel_has_missed() -> None
     assert sum(one.notice.step for one in summaries) == 5_000
 
 
-def current_book() -> Book:
-    """A ledger in the latest command version."""
-    book = Book()
-    book.state = replace(book.state, gate=COMMAND_VERSION)
-    return book
-
-
 def test_the_backlog_of_one_channel_leaves_room_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the alert for the channel that has filled the outbox is shed."""
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", outbox.RESERVED)
-    book = current_book()
+    book = Book()
     for name in names(outbox.RESERVED):
         book.opened(name)
     assert [one.channel for one in book.opened("shop", ("chat", "other"))] == ["other"]
@@ -189,10 +181,10 @@ def test_the_backlog_of_one_channel_leaves_room_for_another(monkeypatch: pytest.
 
 def test_a_batch_is_checked_command_by_command() -> None:
     """One whose votes have changed is left out. A repeat, another peer and an older version are refused."""
-    book = current_book()
+    book = Book()
     batch = c.Batch(commands=tuple(map(book.opening, ("db", "shop", "wiki"))))
     book.fails("shop")
-    assert not Book().do("a", batch).ok
+    assert not Book(gate=BATCHES_SINCE - 1).do("a", batch).ok
     assert not book.do("b", batch).ok
     before = book.state
     book.must("a", batch)
@@ -203,7 +195,7 @@ def test_a_batch_is_checked_command_by_command() -> None:
 
 def sent_in_order(config: Settings, severities: dict[str, Severity]) -> list[str]:
     """The services whose alerts were queued in this order, as one channel sends them."""
-    book, sent = current_book(), []
+    book, sent = Book(), []
     for name, severity in severities.items():
         (draft,) = book.opening(name).drafts
         book.must(
@@ -359,7 +351,7 @@ def test_an_alert_is_queued_without_a_search_of_the_outbox(monkeypatch: pytest.M
 
 def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the last one closes it."""
-    book, asked, is_open = current_book(), [], outbox.is_open
+    book, asked, is_open = Book(), [], outbox.is_open
     members = tuple(book.opened(name)[0].id for name in names(50))
     draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
     draft = replace(draft, notice=replace(draft.notice, page=outbox.digest_page(draft.id)))
@@ -380,7 +372,7 @@ def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.M
 
 def test_among_many_rows_only_some_passes_look_for_removed_services(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(decide, "SEARCHED_PER_PASS", 2)
-    book = current_book()
+    book = Book()
     for name in names(5):
         book.fails(name)
     passes = (Context(book.state, many(0), view(), instant(100.0), turn=turn) for turn in range(7))

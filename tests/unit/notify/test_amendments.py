@@ -23,7 +23,6 @@ from watchtower.core.model import (
 )
 from watchtower.core.settings import ChannelTemplate
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
-from watchtower.core.versions import DIGEST_ACKS_SINCE
 from watchtower.notify import amendment_queue, amendments
 from watchtower.notify.amendment_queue import INHERITED_S, LATE_S, AmendmentQueue
 from watchtower.notify.layout import layout_of
@@ -162,7 +161,6 @@ def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> Non
 def test_a_digest_stays_red_while_the_incident_of_a_retracted_alert_is_open(peer: Peer) -> None:
     book = peer.book
     digest = delivered_digest(book)
-    book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
     book.must("a", c.Retract(ids=digest.members[1:], at_wall=WALL))
     end(book, "api")
     (edit,) = peer.run()
@@ -329,7 +327,6 @@ def test_acknowledging_many_is_one_edit_and_one_reply() -> None:
     (edit,) = peer.run()
     assert edit.notes[1] == "2 of 30 ended"
     assert "Acknowledge" not in actions(edit)
-    book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
     withdraw(book, 3)
     edit, reply = peer.run()
     assert "Acknowledge" in actions(edit)
@@ -344,7 +341,6 @@ def test_acknowledging_many_is_one_edit_and_one_reply() -> None:
 def degraded_digest(count: int) -> tuple[Peer, str]:
     """The alerter, and the id of a digest of the services s1, s2 and so on."""
     peer = Peer(book := Book())
-    book.state = replace(book.state, gate=DIGEST_ACKS_SINCE)
     for number in range(1, count + 1):
         alert = replace(book.draft("chat", f"s{number}", str(number)), notice=notice(Level.DEGRADED))
         book.must("a", book.opening(f"s{number}", level=Level.DEGRADED, drafts=(alert,)))

@@ -16,7 +16,7 @@ from watchtower.core.model import Arrival, ChannelRow, NoticeKind, Outcome, Stag
 from watchtower.core.phrases import TOO_LATE
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.verdicts import selfcheck
-from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE
+from watchtower.notify import recorder
 from watchtower.notify.claims import BUDGET_S, HOLD_S, Claims, Orders, rival_wait_s
 from watchtower.notify.recorder import Ending
 
@@ -397,7 +397,6 @@ def test_proof_is_settled_as_accepted_without_sending() -> None:
 @pytest.mark.parametrize(("how", "is_retracted"), [("proof", True), ("search", True), ("resend", False)])
 def test_a_takeover_follows_an_unconfirmed_recovery_only_if_it_sends(how: str, is_retracted: bool) -> None:
     book = Book()
-    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     owner, rival = Bench(book, "a"), Bench(book, "b")
     (item,) = book.opened()
     late = owner.ended(owner.claimed(), ACCEPTED)
@@ -647,14 +646,18 @@ def test_nothing_is_claimed_or_sent_during_a_pause() -> None:
 
 
 @pytest.mark.parametrize(
-    ("detail", "is_down"), [(TOO_LATE, False), (f"{TOO_LATE}: connecting took 6 s", True)]
+    ("ending", "is_down"),
+    [
+        (recorder.TOO_LATE, False),
+        (Ending(outcome=Outcome.NOT_SENT, detail=f"{TOO_LATE}: connecting took 6 s"), True),
+    ],
 )
-def test_a_slow_cluster_is_not_held_against_the_channel(detail: str, is_down: bool) -> None:
+def test_a_slow_cluster_is_not_held_against_the_channel(ending: Ending, is_down: bool) -> None:
     book = Book()
     (item,) = book.opened()
     for peer in "abc":
         book.must("a", Assign(epoch=1, id=item.id, sender=peer))
         bench = Bench(book, peer)
-        bench.apply(bench.ended(bench.claimed(), Ending(outcome=Outcome.NOT_SENT, detail=detail)))
+        bench.apply(bench.ended(bench.claimed(), ending))
     verdicts = selfcheck.channel_verdicts(book.state, bench.settings, instant(bench.boot + selfcheck.CUT_S))
     assert ("channel/chat" in dict(verdicts)) is is_down

@@ -14,7 +14,6 @@ from watchtower.core.alerting.digests import REFUSED_MAX
 from watchtower.core.commands import Coalesce, Enqueue, Split
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.verdicts import selfcheck
-from watchtower.core.versions import DIGEST_SPLITS_SINCE
 from watchtower.notify.dispatcher import is_failure
 from watchtower.notify.recorder import Ending
 
@@ -122,7 +121,7 @@ def storm(
     names = [f"s{number}" for number in range(count)]
     bench = Bench(wanted=settings(*map(service, names), channels={"chat": ""}))
     book, accepted = bench.book, []
-    book.state, bench.boot = replace(book.state, gate=DIGEST_SPLITS_SINCE), 1.0
+    bench.boot = 1.0
     for name in names:
         fail(bench, name)
     draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)

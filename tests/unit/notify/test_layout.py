@@ -60,11 +60,13 @@ def test_a_digest_opens_with_its_first_alert_and_lists_the_others(visible):
     members = [storms.member(1, "dns"), storms.member(2, "mail")]
     digest = storms.digest(incidents, members, 0)
     text = VISIBLE[visible](digest)
-    assert_once_and_in_order(text, "dns is down", "Why", "Since", "Acknowledge dns", "mail DOWN")
+    assert_once_and_in_order(
+        text, "dns is down", "Why", "Since", "Acknowledge all 2", "mail DOWN", "Acknowledge dns"
+    )
     assert "dns DOWN" not in text
     assert text.count("192.0.2.9:5432") == 2
     own = render(members[0], storms.state(incidents), storms.settings(0))
-    assert layout_of(digest).button.url == layout_of(own).button.url
+    assert layout_of(own).button.url in {link.url for link in layout_of(digest).links}
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,6 @@ from support.notify import digests as storms
 
 from watchtower.core.model import Level, Opinion, Vote
 from watchtower.core.probing.conditions import condition_name
-from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.notify.message import Message
 from watchtower.notify.text_formats import plain, short
 from watchtower.notify.webhook import webhook_body
@@ -113,14 +112,6 @@ def test_a_condition_that_has_ended_is_not_named_until_it_returns() -> None:
     assert opening(day.alert()) == ""
     day.warn(10, CERT, SLOW)
     assert opening(day.alert("either")).endswith(f" s ago: {SLOW}.")
-
-
-def test_the_start_of_a_condition_is_not_recorded_until_all_peers_know_the_field() -> None:
-    day = Needs()
-    day.book.state = replace(day.book.state, gate=PROBLEMS_SINCE)
-    day.warn(5, CERT)
-    day.warn(5, CERT, SLOW)
-    assert not day.incident("shop").added_conditions
 
 
 @pytest.mark.slow

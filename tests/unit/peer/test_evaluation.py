@@ -44,7 +44,7 @@ def proposed(log: Log, number: int, batches: int = 1000) -> list[int]:
     """The commands that were proposed if the peer starts draining after some batches."""
     commands = tuple(Gate(epoch=1, version=n) for n in range(number))
     asked = count()
-    asyncio.run(propose(rounds(commands, 1), log.submit, lambda: next(asked) >= batches))
+    asyncio.run(propose(rounds(commands), log.submit, lambda: next(asked) >= batches))
     return log.proposed
 
 

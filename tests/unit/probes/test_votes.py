@@ -12,7 +12,6 @@ from watchtower.core.records.revisions import Revision
 from watchtower.core.settings import ProbeSettings, Service
 from watchtower.core.targets import PeerTarget
 from watchtower.core.verdicts.quorum import is_at_login, judge
-from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.track import Track
 
@@ -214,7 +213,6 @@ def test_an_up_vote_is_explicit_while_others_see_trouble(trouble: Vote) -> None:
 
 def test_the_count_of_failed_probes_is_withdrawn_when_they_are_past() -> None:
     watch = Watch("web")
-    watch.book.state = replace(watch.book.state, gate=PROBLEMS_SINCE)
     watch.all_up()
     watch.others_see({"web": down()}, "b")
     watch.see("web", DOWN, UP, DOWN, UP, UP)

@@ -14,7 +14,6 @@ from watchtower.core.history.uptime import Uptime
 from watchtower.core.model import OF_THE_PROBE, Instant, Opinion, ResultKind, Vote
 from watchtower.core.probing.conditions import condition_name
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import INTERNAL_WARNINGS_SINCE
 from watchtower.history.recording import Recorder
 from watchtower.web.statuspage.document import PublicPage
 from watchtower.web.statuspage.publish import Publisher, service_status
@@ -143,8 +142,3 @@ def test_a_peer_without_statuses_goes_by_the_incident() -> None:
     shop.has(shop.warning(CERTIFICATE), 30)
     shop.view = replace(shop.view, held_verdicts={})
     assert (shop.page().status, shop.page().outages) == ("operational", ())
-
-
-def test_no_span_is_recorded_that_an_older_peer_could_not_read() -> None:
-    shop = Shop().at_version(INTERNAL_WARNINGS_SINCE - 1)
-    assert shop.has(shop.warning(CERTIFICATE), 30).snap().uptime.internal_until_wall("shop") == 0

@@ -1,7 +1,6 @@
 """Requests and replies between peers that use the Raft links, but not the log.
 
-Both are small (frames.CALL_BYTES_MAX), so a heartbeat never waits long behind one. A release before command
-version 4 closes the link when it gets one: callers check the gate.
+Both are small (frames.CALL_BYTES_MAX), so a heartbeat never waits long behind one.
 """
 
 from __future__ import annotations

@@ -406,7 +406,7 @@ def enqueued(
         return
     notice = groups.with_group(context, incident, channel, notice_of(context, incident, step))
     if note:
-        meaning = notice.meaning.extended().stored(state.gate)
+        meaning = notice.meaning.extended()
         notice = replace(notice, reason=f"{notice.reason}; {note}", stored_meaning=meaning)
     notice = pagers.with_page(context, incident, channel, kind, notice)
     draft = Draft(id=id_, channel=channel, kind=kind, sender=state.lease.holder, notice=notice)

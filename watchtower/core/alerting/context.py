@@ -173,7 +173,7 @@ def notice(
     return Notice(
         level=level,
         reason=why.reason,
-        stored_meaning=why.meaning.stored(context.state.gate),
+        stored_meaning=why.meaning,
         since_wall=since_wall or context.now.wall,
         at_wall=context.now.wall,
         evidence=seen,

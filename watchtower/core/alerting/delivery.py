@@ -55,7 +55,6 @@ from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import oncall
 from watchtower.core.schema.channel_kinds import Traits
 from watchtower.core.settings import Channel, Rate, Settings
-from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE, TOGETHER_SINCE
 
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 DEFERRALS_MAX: Final = 3
@@ -499,7 +498,7 @@ def channel_states(
     for name in dict.fromkeys((*settings.channels, *(item.channel for item in items))):
         channel = settings.channels.get(name)
         row = state.channels.get(name, ChannelRow())
-        closed = _unable_peers(state, channel, name, turns, now_wall)
+        closed = {peer: why for peer in turns if (why := state.row(peer).paths.get(name))}
         fallback = settings.channels.get(fallbacks.get(name, ""))
         on_trial = frozenset(peer for peer in closed if state.row(peer).allows_trial(name))
         alone = channel_state(
@@ -509,30 +508,16 @@ def channel_states(
             alone,
             urgent=urgent_messages(state, name) if alone.slowed else frozenset(),
             fallback=fallbacks.get(name, ""),
-            traits=settings.agreed_traits(name, state.gate),  # any peer may have to close its pages
+            traits=settings.traits(name),
             copies_recoveries=fallback is None
             or (fallback.resolved and not fallback.traits.shows_only_alerts),
-            fallback_waits=bool(fallback and fallback.traits.is_for_people) and state.gate >= TOGETHER_SINCE,
+            fallback_waits=bool(fallback and fallback.traits.is_for_people),
             fallback_wakes=fallback is not None and fallback.traits.wakes_on_call,
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(copied.get(name, ())),
         )
     return by_name
-
-
-def _unable_peers(
-    state: State, channel: Channel | None, name: str, turns: tuple[str, ...], now_wall: float
-) -> dict[str, str]:
-    """The peers that cannot send on the channel now, each with the reason."""
-    cut_off = {peer: state.row(peer).paths[name] for peer in turns if state.row(peer).paths.get(name)}
-    if channel is None or channel.rate.is_hard:
-        return cut_off
-    if not _limit_reason(state.channels.get(name, ChannelRow()), channel.rate, now_wall):
-        return cut_off
-    # Avoid peers that run an older release, which sends nothing beyond the hourly limit.
-    older = (peer for peer in turns[1:] if state.row(peer).command_version < HOURLY_SLOWDOWN_SINCE)
-    return dict.fromkeys(older, "its release sends nothing more in this hour") | cut_off
 
 
 def _copied_to_fallback(state: State, settings: Settings, fallbacks: dict[str, str]) -> dict[str, set[str]]:

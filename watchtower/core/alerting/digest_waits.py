@@ -24,7 +24,6 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, is_part
 from watchtower.core.model import ChannelRow, NoticeKind, Notification, Severity, State
 from watchtower.core.settings import Settings
-from watchtower.core.versions import TOGETHER_SINCE
 
 SKEW_S: Final = 2.0
 """A time that is further in the future came from a wrong clock, and begins no wait."""
@@ -38,7 +37,7 @@ def wait_s(subject: str, settings: Settings) -> float:
 def until_walls(state: State, settings: Settings, name: str, now_wall: float) -> dict[str, float]:
     """The end of the wait of each of the channel's queued messages that has one, by id."""
     channel = settings.channels.get(name)
-    if channel is None or not channel.traits.is_for_people or state.gate < TOGETHER_SINCE:
+    if channel is None or not channel.traits.is_for_people:
         return {}
     queued = [item for item in state.queued() if item.channel == name]
     waits = _Waits(state, settings, name, queued, now_wall)

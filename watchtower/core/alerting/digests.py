@@ -41,7 +41,6 @@ from watchtower.core.model import (
     Stage,
     State,
 )
-from watchtower.core.versions import DIGEST_PAGES_SINCE, TOGETHER_SINCE
 
 WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
@@ -134,7 +133,7 @@ def _coalesced(
     members = joining if len(joining) <= room else queue.most_urgent(joining, room)
     if known:
         alerts = [state.notifications[name] for name in before if name in state.notifications] + members
-        draft = _draft(state, channel, known.id, _notice(context, channel, alerts), page)
+        draft = _draft(channel, known.id, _notice(context, channel, alerts), page)
     else:
         draft = new_digest(context, channel, members, page)
     return Coalesce(
@@ -151,11 +150,11 @@ def new_digest(context: Context, channel: ChannelState, members: list[Notificati
     # An item that was left out of one digest may be the first member of the next one as well.
     number = f"{members[0].id}.{state.last_order}"
     identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, number, channel.name)
-    return _draft(state, channel, identifier, _notice(context, channel, members), page)
+    return _draft(channel, identifier, _notice(context, channel, members), page)
 
 
-def _draft(state: State, channel: ChannelState, identifier: str, notice: Notice, page: str) -> Draft:
-    if channel.traits.has_pages and state.gate >= DIGEST_PAGES_SINCE:
+def _draft(channel: ChannelState, identifier: str, notice: Notice, page: str) -> Draft:
+    if channel.traits.has_pages:
         notice = replace(notice, page=page or outbox.digest_page(identifier))
     return Draft(
         id=identifier, channel=channel.name, kind=NoticeKind.DIGEST, sender=channel.turns[0], notice=notice
@@ -201,7 +200,7 @@ def _halves(context: Context, channel: ChannelState, digest: Notification) -> tu
     members = outbox.worth_sending(state, digest)
     all_lanes = list(dict.fromkeys(item.lane for item in members))
     middle = len(all_lanes) // 2
-    meaning = Meaning(summary_cause=SummaryCause.SPLIT).stored(state.gate)
+    meaning = Meaning(summary_cause=SummaryCause.SPLIT)
     parts = []
     for number, half in enumerate((set(all_lanes[:middle]), set(all_lanes[middle:]))):
         alerts = [item for item in members if item.lane in half]
@@ -209,7 +208,7 @@ def _halves(context: Context, channel: ChannelState, digest: Notification) -> tu
             state, DIGEST_SUBJECT, NoticeKind.DIGEST, f"{digest.id}.{number}", channel.name
         )
         notice = replace(_notice(context, channel, alerts), reason=phrases.SPLIT, stored_meaning=meaning)
-        draft = _draft(state, channel, identifier, notice, page)
+        draft = _draft(channel, identifier, notice, page)
         parts.append(replace(draft, members=tuple(item.id for item in alerts)))
     return tuple(parts)
 
@@ -228,7 +227,7 @@ def _by_page(
         return [("", joining)] if joining else []
     mine = indexes.of_subjects(state, {item.service for item in joining})
     ahead = {item.lane for item in mine if _is_ahead(state, item, known)}
-    pages = Pages(state) if state.gate >= DIGEST_PAGES_SINCE else None
+    pages = Pages(state)
     found: dict[tuple[str, bool], list[Notification]] = {("", True): [], ("", False): []}
     waiting = lanes(state, known) if known else set()
     of_known = (_existing_page(known), _is_of_outages(state, known)) if known else ("", False)
@@ -236,7 +235,7 @@ def _by_page(
     for item in joining:
         is_outage = bool(item.notice.outage)
         follows_new = of_lane.get(item.lane) == ("", is_outage)
-        page = _page_of(context, pages, item, follows_new=follows_new) if pages else ""
+        page = _page_of(context, pages, item, follows_new=follows_new)
         place = page, is_outage
         if item.lane in ahead or item.kind.is_end or of_lane.setdefault(item.lane, place) != place:
             ahead.add(item.lane)
@@ -338,7 +337,7 @@ def _unsent_digests(context: Context, channel: ChannelState) -> list[Notificatio
     """
     of_all = notifications_by_subject(context).get(DIGEST_SUBJECT, ())
     digests = sorted((item for item in of_all if item.channel == channel.name), key=lambda item: item.order)
-    if not (channel.traits.has_pages and context.state.gate >= TOGETHER_SINCE):
+    if not channel.traits.has_pages:
         digests = digests[-1:]
     return [item for item in digests if outbox.is_waiting(item) and not (is_part(item) or item.notice.group)]
 
@@ -367,7 +366,7 @@ def _notice(context: Context, channel: ChannelState, alerts: list[Notification])
     return Notice(
         level=min((item.notice.level for item in alerts), key=_LEVELS.index),
         reason=f"grouped: {reason}",
-        stored_meaning=PLAIN.stored(context.state.gate),
+        stored_meaning=PLAIN,
         since_wall=min(item.notice.since_wall for item in alerts),
         at_wall=context.now.wall,
         severity=min((item.notice.severity for item in alerts), key=lambda severity: severity.rank),

@@ -36,7 +36,6 @@ from watchtower.core.rules.matching import Facts
 from watchtower.core.schema.routes import ALL_LABELS, Route
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts.prometheus import KEPT_WRITTEN_S
-from watchtower.core.versions import GROUPS_SINCE
 
 GATHER_S: Final = 1.0
 GATHER_MAX_S: Final = 10.0
@@ -78,7 +77,7 @@ def of(context: Context, incident: Incident, channel: str) -> str:
         mine = [item for item in items if (item.incident, item.channel) == (incident.number, channel)]
         if known := [item for item in mine if outbox.announces(context.state, item)]:
             return min(known, key=lambda item: item.order).notice.group or ""
-    if not settings.grouping_routes or context.state.gate < GROUPS_SINCE:
+    if not settings.grouping_routes:
         return ""
     route = routing.of(context, incident).route_to(channel, settings)
     return key_of(route, incident.service, matching.incident_facts(incident, settings), settings)

@@ -130,7 +130,7 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
         return
     if is_crowded:
         yield _flush(context, wanted[:QUEUED_MAX])
-    elif context.settings.agreed_traits(wanted[0].channel, context.state.gate).has_pages:
+    elif context.settings.traits(wanted[0].channel).has_pages:
         for page, some in _by_page(context, wanted).items():
             yield from _combined(context, some, page) if page else (_flush(context, some),)
     else:

@@ -39,7 +39,6 @@ from watchtower.core.schema.parts import Need
 from watchtower.core.settings import UNANSWERED_AFTER_S, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
-from watchtower.core.versions import TOGETHER_SINCE
 from watchtower.core.view import DEBOUNCE_S
 
 EARLY_S: Final = 1.0
@@ -102,7 +101,7 @@ def _reconnecting(context: Context, incident: Incident, service: Service, number
     Without one, the failure may have been confirmed only after the recovery, or was muted for another reason.
     """
     settings = context.settings
-    if context.state.gate < TOGETHER_SINCE or context.own_votes is not None or not follows_probes(settings):
+    if context.own_votes is not None or not follows_probes(settings):
         return None
     recovered = _recovered_needs(context, settings.graph.alike[service.name])
     if not recovered or not _failed_with_need(context, incident, service):
@@ -228,7 +227,7 @@ def _reprobed_wall(context: Context, service: Service, votes: list[Vote], until_
     began_wall = until_wall - _after_cause_s(service, context.settings)
     if any(vote.opinion is Opinion.UP and vote.since_wall > began_wall for vote in votes):
         return until_wall
-    # A probe from before the recovery may still hang, and older releases do not vote so.
+    # A probe from before the recovery may still hang.
     hanging_s = service.timeout_s if any(vote.kind is ResultKind.TIMEOUT for vote in votes) else 0.0
     usual_s = context.settings.alerting.usual_hold_s
     return began_wall + max(usual_s + hanging_s, _needs_pending_s(context, service.name))

@@ -52,7 +52,6 @@ from watchtower.core.rules.chaos_builtin import is_catching_up
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum, unknown
-from watchtower.core.versions import GROUPS_SINCE, HELD_SUMMARIES_SINCE, PLACEMENT_SINCE, TOGETHER_SINCE
 from watchtower.core.view import DEBOUNCE_S, HeldVerdict
 
 DEGRADED_DEBOUNCE_S: Final = 5.0
@@ -147,7 +146,7 @@ def _without_course(
     move = incidents.move(incident.level, held.level)
     if move is not None and is_stable:
         return _of_move(context, incident, held, move)
-    if _has_other_finding(context, incident, held) or _is_confirmed_now(context, incident, held):
+    if _has_other_finding(context, incident, held) or _is_confirmed_now(incident, held):
         return _shift(context, incident, held)  # announce.py sends the notification, if one is due
     if is_certificate(incident.service) and move is None and held.verdict.reason != incident.reason:
         return _shift(context, incident, held)  # other services use it, or it has expired
@@ -177,9 +176,7 @@ def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_st
     ):
         return _end(context, incident, held, status, problem)
     is_same = (status.level, course) == (incident.level, incident.course)
-    if is_same and not (
-        _has_other_finding(context, incident, held) or _is_confirmed_now(context, incident, held)
-    ):
+    if is_same and not (_has_other_finding(context, incident, held) or _is_confirmed_now(incident, held)):
         return None
     return _shift_course(context, incident, status, course)
 
@@ -319,7 +316,7 @@ def _is_after_effect(context: Context, subject: str, held: HeldVerdict) -> bool:
 def may_share_lost_uplink(context: Context, subject: str, held: HeldVerdict) -> bool:
     """True if a peer is degraded by a lost uplink that the cluster's incident reports, or is about to."""
     state, now_boot = context.state, context.now.boot
-    if state.gate < TOGETHER_SINCE or held.level is not Level.DEGRADED or not subject.startswith(PEER_PREFIX):
+    if held.level is not Level.DEGRADED or not subject.startswith(PEER_PREFIX):
         return False
     row = state.row(subject.removeprefix(PEER_PREFIX))
     if row.trouble is not PeerTrouble.UPLINK:
@@ -339,9 +336,9 @@ def _has_other_finding(context: Context, incident: Incident, held: HeldVerdict) 
     return bool(finding) and held.verdict.level is incident.level and finding != finding_of(incident.evidence)
 
 
-def _is_confirmed_now(context: Context, incident: Incident, held: HeldVerdict) -> bool:
+def _is_confirmed_now(incident: Incident, held: HeldVerdict) -> bool:
     """True if a named peer has returned, and agrees with the unconfirmed status. That needs no message."""
-    if context.state.gate < PLACEMENT_SINCE or not incident.meaning.is_unconfirmed:
+    if not incident.meaning.is_unconfirmed:
         return False
     is_same = held.verdict.level is incident.level and bool(held.verdict.counts)
     return is_same and not held.verdict.meaning.is_unconfirmed
@@ -549,7 +546,7 @@ def _is_part_of(problem: Problem, incident: Incident, now_wall: float) -> bool:
 
 def _held_alerts(context: Context, incident: Incident) -> tuple[Draft, ...]:
     """The alerts that would have been sent, had the incident not waited for a cause in vain."""
-    if context.state.gate < HELD_SUMMARIES_SINCE or not holds.is_prolonged(context, incident):
+    if not holds.is_prolonged(context, incident):
         return ()
     routes = {
         channel: groups.route_of(groups.of(context, incident, channel), context.settings)
@@ -574,8 +571,6 @@ def _channels_without_recovery(
     context: Context, incident: Incident, items: list[Notification]
 ) -> tuple[str, ...]:
     """The channels that want no recovery for any of these alerts of the incident."""
-    if context.state.gate < GROUPS_SINCE:
-        return ()
     wanting = {
         item.channel for item in items if routing.wants_recovery(context, incident, item.channel, item.notice)
     }

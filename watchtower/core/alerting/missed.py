@@ -28,7 +28,6 @@ from watchtower.core.model import (
 )
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
-from watchtower.core.versions import MISSED_SUMMARIES_SINCE
 
 MISSED_MAX: Final = 500
 """The limit of alerts in one summary, so that it fits into an entry. Further ones go into the next."""
@@ -42,8 +41,6 @@ def missed_summaries(context: Context) -> Iterator[Command]:
     It is retried like any notification, and replaced by a longer one for as long as it waits.
     """
     state = context.state
-    if state.gate < MISSED_SUMMARIES_SINCE:
-        return
     for (name, group), missed in _missed(context).items():
         if is_full(context, name):
             continue
@@ -183,7 +180,7 @@ def _summary(
     notice = Notice(
         level=Level.UP,
         reason=phrases.WAS_BUSY if was_busy else phrases.DID_NOT_WORK,
-        stored_meaning=Meaning(summary_cause=cause).stored(state.gate),
+        stored_meaning=Meaning(summary_cause=cause),
         since_wall=(replaced or missed[0]).notice.since_wall,
         at_wall=now_wall,
         severity=Severity.INFO,

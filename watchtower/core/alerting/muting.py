@@ -50,7 +50,6 @@ from watchtower.core.records.prometheus import alert_title, is_posted
 from watchtower.core.rules import matching, schedules
 from watchtower.core.rules.matching import Facts, Index
 from watchtower.core.settings import Settings
-from watchtower.core.versions import GROUPING_PAUSES_SINCE, GROUPS_SINCE
 
 SWEPT_MAX: Final = 200
 """The limit of silences that one command deletes."""
@@ -364,7 +363,7 @@ def stops_when_acknowledged(item: Notification, settings: Settings) -> bool:
 def inhibited(context: Context, incident: Incident) -> Muted | None:
     """Mute the incident while a source fires. After that, a service gets some time to recover as well."""
     settings, before = context.settings, incident.muted
-    if not settings.inhibitions or context.state.gate < GROUPS_SINCE:
+    if not settings.inhibitions:
         return None
     if source := inhibitor(context, incident):
         name = alert_title(source) if is_posted(source) else source
@@ -493,10 +492,7 @@ def _by_planned_work(
     if not number:
         return None
     work = _planned_work(context, context.state.incidents[number].service, kinds)
-    is_paused = True if context.state.gate >= GROUPING_PAUSES_SINCE else UNSET
-    return Muted(
-        why=why, text=text, until_wall=work.until_wall if work else 0.0, root=number, is_paused=is_paused
-    )
+    return Muted(why=why, text=text, until_wall=work.until_wall if work else 0.0, root=number, is_paused=True)
 
 
 def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:

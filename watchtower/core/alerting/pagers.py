@@ -22,7 +22,6 @@ from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
 from watchtower.core.ledger import outbox, pagers, timeline
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage, State
-from watchtower.core.versions import EXTRA_PAGES_SINCE
 
 _SAME_SERVICE: Final = {
     "victorops": "splunk",
@@ -45,16 +44,15 @@ class _Alert(Struct, frozen=True):
 
 def with_page(context: Context, incident: Incident, channel: str, kind: NoticeKind, notice: Notice) -> Notice:
     """The notice of a new alert, with the key of its page unless the incident's first page applies."""
-    if not context.settings.agreed_traits(channel, context.state.gate).has_pages:
+    if not context.settings.traits(channel).has_pages:
         return notice
     items = sorted(notifications_of(context, incident), key=lambda item: item.order)
     mine = (
         of_problem(incident, items) if notice.outage else [item for item in items if not item.notice.outage]
     )
     new = _Alert(channel, _usual_page(context, incident, channel, mine), kind, notice)
-    if context.state.gate >= EXTRA_PAGES_SINCE:
-        new = replace(new, page=_page(context, incident, new, items))
-        _proposed(context, incident.service).append(new)
+    new = replace(new, page=_page(context, incident, new, items))
+    _proposed(context, incident.service).append(new)
     return replace(notice, page=new.page or UNSET)
 
 

@@ -57,7 +57,6 @@ from watchtower.core.rules import placement
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import evaluate, quorum
-from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.core.view import HeldVerdict
 
 INTERVAL_MAX_S: Final = 60.0
@@ -90,7 +89,7 @@ class Status(Struct, frozen=True, kw_only=True):
 
 def applies(context: Context, subject: str) -> bool:
     """True if the subject's incidents get a course. The others follow flapping.py, and ease in silence."""
-    if context.state.gate < PROBLEMS_SINCE or context.own_votes is not None:
+    if context.own_votes is not None:
         return False
     is_own = subject == CLUSTER_SUBJECT or subject.startswith(CHANNEL_PREFIX)
     return is_own or subject in context.settings.services

@@ -29,7 +29,7 @@ def marked(state: State, at_wall: float) -> State:
     """
     # This host's clock may be behind those that have dated the deliveries.
     at_wall = max([at_wall, *(item.settled_wall for item in state.notifications.values())])
-    meaning = Meaning(step=StepKind.RESTORED).stored(state.gate)
+    meaning = Meaning(step=StepKind.RESTORED)
     changed = {
         number: incidents.noted(
             incidents.with_muting(replace(one, grouped=None), one.muted, at_wall),

@@ -10,42 +10,34 @@ from watchtower.core.chaos.restores import keyed
 from watchtower.core.commands import SetRestored, StartRun, UpdateRun
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.chaos import TEXT_MAX, cleaned
-from watchtower.core.records.chaos import Restored, Run, RunUpdate, in_version, without_meanings
+from watchtower.core.records.chaos import Restored, Run, RunUpdate
 from watchtower.core.schema.chaos_masking import masked_progress, masked_run
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import CHAOS_HASHES_SINCE, MEANINGS_SINCE
 
 
 def start(run: Run, snap: Snapshot, *, is_scheduled: bool = False) -> StartRun:
     """The command that starts the run now."""
-    hashes = (
-        keyed(run.hashes[0], snap.settings) if run.hashes and snap.state.gate >= CHAOS_HASHES_SINCE else UNSET
+    hashes = keyed(run.hashes[0], snap.settings) if run.hashes else UNSET
+    run = replace(
+        run, stored_is_scheduled=is_scheduled, stored_why_unproven="", stored_is_inferred_failure=False
     )
-    if snap.state.gate >= MEANINGS_SINCE:
-        run = replace(
-            run, stored_is_scheduled=is_scheduled, stored_why_unproven="", stored_is_inferred_failure=False
-        )
-    else:
-        run = without_meanings(run)  # a client may have sent them
     return StartRun(run=masked_run(cleaned(replace(run, started_wall=snap.now.wall, hashes=hashes))))
 
 
 def update(run_id: str, progress: RunUpdate, snap: Snapshot) -> UpdateRun:
     """The command that records the run's progress."""
-    progress = in_version(masked_progress(cleaned(progress)), snap.state.gate)
+    progress = masked_progress(cleaned(progress))
     return UpdateRun(id=run_id, update=progress, at_wall=snap.now.wall)
 
 
 def set_restored(
-    run_id: str, restored: Restored, detail: str, snap: Snapshot, *, is_inferred_failure: bool = False
+    run_id: str, restored: Restored, detail: str, *, is_inferred_failure: bool = False
 ) -> SetRestored:
     """The command that records whether the run's fault was restored."""
     return SetRestored(
         id=run_id,
         is_restored=restored.is_done,
         detail=phrases.without_output(clean(detail, TEXT_MAX)),
-        is_checked=False
-        if restored is Restored.UNCHECKED and snap.state.gate >= CHAOS_HASHES_SINCE
-        else UNSET,
-        is_inferred_failure=is_inferred_failure if snap.state.gate >= MEANINGS_SINCE else UNSET,
+        is_checked=False if restored is Restored.UNCHECKED else UNSET,
+        is_inferred_failure=is_inferred_failure,
     )

@@ -13,7 +13,6 @@ from typing import Final, TypeVar
 import msgspec
 
 from watchtower.core.commands import ENTRY_BYTES_MAX, Batch, Batched, Command, Transition
-from watchtower.core.versions import BATCHES_SINCE
 
 BATCH_BYTES_MAX: Final = ENTRY_BYTES_MAX - 2_048
 """Leaves room for the fields of the entry."""
@@ -25,10 +24,11 @@ ROUND_SERVICES: Final = 6_000
 _C = TypeVar("_C", bound=Command)
 
 
-def rounds(commands: Iterable[Command], gate: int, services: int = 0) -> Iterator[list[Command]]:
-    """The commands in their order, in batches if the command version `gate` has them."""
-    entries = _batched(commands) if gate >= BATCHES_SINCE else commands
-    return _packed(entries, ROUND_BYTES_MAX * max(1, services // ROUND_SERVICES), ROUND_ENTRIES_MAX)
+def rounds(commands: Iterable[Command], services: int = 0) -> Iterator[list[Command]]:
+    """The commands in their order, in batches."""
+    return _packed(
+        _batched(commands), ROUND_BYTES_MAX * max(1, services // ROUND_SERVICES), ROUND_ENTRIES_MAX
+    )
 
 
 def _batched(commands: Iterable[Command]) -> Iterator[Command]:

@@ -44,7 +44,7 @@ POLICY_CHANGED: Final = "what people said has changed"
 HEARTBEATS_MAX: Final = 10_000
 """Fewer than other services, because every peer evaluates every heartbeat in each pass."""
 HEARTBEATS_MAX_AT_FIRST: Final = 5_000
-"""The limit of command version 1, which applies until all peers are upgraded."""
+"""The limit of command version 1."""
 PATHS_MAX: Final = 100
 BLIND_GAP_S: Final = 30.0
 MISDATED_S: Final = 60.0
@@ -375,8 +375,7 @@ def ping_refusal(state: State, service: str) -> str:
     most = HEARTBEATS_MAX if state.gate >= 2 else HEARTBEATS_MAX_AT_FIRST
     if service in state.heartbeats or len(state.heartbeats) < most:
         return ""
-    until = "" if most == HEARTBEATS_MAX else " until every peer runs the new release"
-    return f"the cluster accepts heartbeats of at most {most} services{until}"
+    return f"the cluster accepts heartbeats of at most {most} services"
 
 
 def _after_ping(last: Heartbeat, command: c.Ping) -> Heartbeat:

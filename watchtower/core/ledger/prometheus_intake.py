@@ -9,16 +9,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean, redact
-from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.model import State
 from watchtower.core.records.prometheus import SHORT_MAX, Alert, alert_subject, fingerprint, shortened
 from watchtower.core.schema import passwords
 from watchtower.core.schema.prometheus import alert_summary, shown_labels
-from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
 LABELS_MAX: Final = 100
 ALERT_BYTES_MAX: Final = 32_768
-_CLEANED_NAME_MAX: Final = 200
 
 
 class Reception:
@@ -29,7 +26,6 @@ class Reception:
 
     def __init__(self, state: State, keys: Sequence[bytes]) -> None:
         self._known, self._keys = state.alerts or {}, keys
-        self._gate = max(state.gate, version_of_all(state))  # a new cluster is about to raise it
 
     def stored(self, sent: Alert) -> tuple[str, Alert]:
         """The alert's subject and stored form. It exceeds ALERT_BYTES_MAX only if cutting does not help."""
@@ -40,8 +36,6 @@ class Reception:
         # Releases before command version 13 hash the password too, and their alerts may still be firing.
         named = {name: _in_subject(sent.labels[name]) for name in ("alertname", "instance") if name in labels}
         unkeyed = alert_subject(replace(sent, labels=named), fingerprint(sent.labels))
-        if self._gate < ORIGINAL_LABELS_SINCE:
-            return unkeyed, _fitted(replace(sent, labels=_cleaned(labels), annotations=_cleaned(annotations)))
         if replace(alert, annotations={}).size_bytes > ALERT_BYTES_MAX - SHORT_MAX:
             alert = replace(alert, labels=shortened(labels, SHORT_MAX))
         changed = {name: value for name, value in sent.labels.items() if value != alert.labels[name]}
@@ -88,10 +82,6 @@ def _in_subject(text: str) -> str:
     Every release must choose the same subject, and earlier ones mistake `api:1@sha256:…` for credentials.
     """
     return redact(clean(text, SHORT_MAX).replace("@sha", "@\0sha")).replace("\0", "")
-
-
-def _cleaned(texts: Mapping[str, str]) -> dict[str, str]:
-    return {clean(name, _CLEANED_NAME_MAX): clean(text, SHORT_MAX) for name, text in texts.items()}
 
 
 def _fitted(alert: Alert) -> Alert:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
@@ -56,7 +57,13 @@ from watchtower.core.model import (
     Silence,
     State,
 )
-from watchtower.core.versions import AUDITS_SINCE, FINDINGS_SINCE, RETRACTIONS_SINCE
+from watchtower.core.versions import (
+    AUDITS_SINCE,
+    FINDINGS_SINCE,
+    MAINTENANCE_HISTORY_SINCE,
+    ORIGINAL_LABELS_SINCE,
+    RETRACTIONS_SINCE,
+)
 
 _Effect = Callable[[State, Entry, Any], Applied]
 
@@ -159,11 +166,18 @@ def _silence_refusal(silence: Silence, known: Silence | None, gate: int) -> str:
     most = POSTED_MATCHERS_MAX if silence.details else MATCHERS_MAX
     if not 1 <= len(silence.matchers) <= most:
         return f"a silence has 1 to {most} matchers"
-    if gate < silence.needs_version:
+    if gate < _first_version(silence):
         return "not every peer can read this silence yet"
     if not silence.id or silence.ends_wall <= silence.starts_wall:
         return "a silence has an id, and ends after it starts"
     return ""
+
+
+def _first_version(silence: Silence) -> int:
+    """The first command version that can store the silence."""
+    if silence.public_text is not UNSET or silence.edited_wall is not UNSET:
+        return MAINTENANCE_HISTORY_SINCE
+    return ORIGINAL_LABELS_SINCE if silence.details or any(one.syntax for one in silence.matchers) else 1
 
 
 def _replacement_refusal(silence: Silence, known: Silence) -> str:

@@ -40,7 +40,6 @@ from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
 from watchtower.core.status import Notified, RecordKind, UnconfirmedAlert
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 REEVALUATE_S: Final = 2.0
 """After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
@@ -104,7 +103,7 @@ class Handover:
     def inherit_recovered(self, step: StepContext) -> None:
         """Take over the ledger's alerts whose subjects this peer has seen recover."""
         state, settings, reported_kinds = step.context.state, step.settings, step.reported_kinds
-        if state.gate < RETRACTIONS_SINCE or not reported_kinds:
+        if not reported_kinds:
             return
         pages: dict[tuple[str, str, bool], list[Notification]] = {}
         for channel, page, items in step.ledger.unended():

@@ -14,7 +14,6 @@ from watchtower.core.model import Instant, State
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, Recovery
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 JUMP_S: Final = 1.0
 """If the wall clock moves more than this against the boot clock in one step, it was set."""
@@ -69,7 +68,7 @@ class SentRecoveries:
         """Apply `retraction.crossed` to the recoveries, and forget them after the final comparison."""
         self._retracted = (self._retracted | retraction.retracted(state, known)) & set(self.recovered_wall)
         found = retraction.crossed(state, self.recovered_wall, known, self._retracted)
-        if is_final or state.gate < RETRACTIONS_SINCE:
+        if is_final:
             self.recovered_wall.clear()
         return found
 

@@ -27,7 +27,6 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.status import RecordKind, UnconfirmedAlert
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 RETRACTED_MAX: Final = 500
 """The limit of ids in one command, so that it fits into an entry."""
@@ -72,8 +71,6 @@ def pending(
 
 def without_settled_ids(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
     """The alert without the ids that the ledger has retracted, pruned, or sent after their recovery."""
-    if state.gate < RETRACTIONS_SINCE:
-        return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
     ended_wall = alert.at_wall if alert.may_cross and not alert.subjects else math.inf
     left = (item.id for item in items if not (item.is_retracted or _has_left_since(state, item, ended_wall)))

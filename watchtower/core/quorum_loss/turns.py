@@ -160,8 +160,8 @@ class SenderTurns:
     def elsewhere(self, context: Context) -> tuple[str, ...]:
         """The peers that say that they have a majority. If they do not answer, the log may show one.
 
-        If most peers report a stall although the log advances, the remaining peers are wrong: they may run an
-        older release, or never make the writes that fail.
+        If most peers report a stall although the log advances, the remaining peers are wrong: they may never
+        make the writes that fail.
         """
         boot = context.now.boot
         without = 1 + sum(not reply.answer.has_quorum for reply in self.others.present(boot).values())

@@ -146,7 +146,7 @@ def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
 def has_unknown_attempt(alert: UnconfirmedAlert, other: UnconfirmedAlert) -> bool:
     """True if `other` is missing an attempt of `alert`.
 
-    Older releases record no attempts, and count as knowing all of them.
+    A record that an older release has saved has no attempts, and counts as knowing all of them.
     """
     return bool(other.attempts) and any(
         count > other.attempts.get(peer, 0) for peer, count in alert.attempts.items()

@@ -11,7 +11,6 @@ from typing import Final
 
 from watchtower.core.model import Instant, State
 from watchtower.core.records.revisions import RevisionStage
-from watchtower.core.versions import KEPT_VOTES_SINCE
 
 SWITCH_S: Final = 10.0
 """Twice the difference that is allowed between the clocks of peers."""
@@ -22,7 +21,7 @@ LEASE_KEPT_S: Final = 3.0
 def is_switching(state: State, peer: str, now: Instant, within_s: float = SWITCH_S) -> bool:
     """True if the latest revision or release was just applied, and so were all that the peer has missed."""
     applied = [one for one in state.revisions or () if one.stage is RevisionStage.APPLIED]
-    if not applied or state.gate < KEPT_VOTES_SINCE:
+    if not applied:
         return False
     running = state.row(peer).revision or max((one.number for one in applied if one.is_release), default=0)
     oldest = next((one for one in applied if one.number > running), applied[-1])

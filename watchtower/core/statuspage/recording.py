@@ -8,7 +8,6 @@ from typing import Final, TypeVar
 
 import msgspec
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, RecordPage
@@ -18,7 +17,6 @@ from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.statuspage.history import history
 from watchtower.core.statuspage.maintenance import announcements, plans_of, works_of
 from watchtower.core.statuspage.rows import remembered_ids, rows_of
-from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE, STATUSPAGE_ROWS_SINCE
 
 REMOVED_MAX: Final = 10
 """This many removed pages are remembered, and get their ids back if they return."""
@@ -37,15 +35,13 @@ def record_of(state: State, page: StatusPage) -> PageRecord:
 def page_records(context: Context) -> Iterator[Command]:
     """The changes to the first outdated record. One page is enough work for a pass that also has to alert."""
     state, settings, now_wall = context.state, context.settings, context.now.wall
-    if state.gate < STATUSPAGE_ROWS_SINCE or not settings.status_pages:
+    if not settings.status_pages:
         return
-    works, has_history = works_of(state, settings, now_wall), state.gate >= MAINTENANCE_HISTORY_SINCE
-    if not has_history:  # an older peer would drop the texts, and store a different record
-        works = [replace(work, text="") for work in works]
-    begun = [work.starts_wall <= now_wall for work in works if has_history]
+    works = works_of(state, settings, now_wall)
+    begun = [work.starts_wall <= now_wall for work in works]
     basis = hashlib.sha256(msgspec.json.encode((state.config.hash, works, begun))).hexdigest()[:16]
     if works and (settings.graph.needs or settings.unpaused_needs):
-        basis += INDIRECT  # a record that an older peer has made lacks such rows
+        basis += INDIRECT  # a stored record may lack such rows
     page = next((one for one in settings.status_pages.values() if record_of(state, one).basis != basis), None)
     if page is None:
         return
@@ -55,7 +51,7 @@ def page_records(context: Context) -> Iterator[Command]:
     plans = plans_of(works, rows, settings) if is_complete else ()
     # The history comes first, because it reads the announcements that have expired.
     held: dict[str, HeldMaintenance | None] = {}
-    if is_complete and has_history:
+    if is_complete:
         after = history(record, plans, rows, state.config.at_wall, now_wall)
         held, is_complete = _changes(record.history or {}, after, _MAINTENANCE_BYTES_MAX)
     wanted = announcements(record, plans, rows, now_wall) if is_complete else record.announcements

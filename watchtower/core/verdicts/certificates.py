@@ -11,7 +11,6 @@ from typing import Final
 
 from watchtower.core.formatting import clean, listed, plural, utc
 from watchtower.core.ledger.certificates import SETTLED_AFTER_S
-from watchtower.core.meanings import ORDINARY_VOTE, meaning_to_store
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
     EVIDENCE_TEXT_MAX,
@@ -78,9 +77,8 @@ def evidence(state: State, subject: str, now_wall: float) -> tuple[Evidence, ...
     text = clean(_reason(state, subject, certificate, now_wall), EVIDENCE_TEXT_MAX)
     stage = finding(state, subject, now_wall)
     peers = sorted({peer for some in certificate.seen_by.values() for peer in some})
-    meaning = meaning_to_store(ORDINARY_VOTE, state.gate)
     return tuple(
-        Evidence(peer=peer, opinion=Opinion.DEGRADED, text=text, finding=stage, stored_meaning=meaning)
+        Evidence(peer=peer, opinion=Opinion.DEGRADED, text=text, finding=stage, stored_meaning=None)
         for peer in peers
     )
 

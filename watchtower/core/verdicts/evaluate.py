@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import peers
-from watchtower.core.meanings import ORDINARY_VOTE, Meaning, StatusCause, meaning_to_store
+from watchtower.core.meanings import Meaning, StatusCause, meaning_to_store
 from watchtower.core.model import (
     Evidence,
     Heartbeat,
@@ -65,7 +65,6 @@ from watchtower.core.verdicts.placement import (
 )
 from watchtower.core.verdicts.prometheus import alert_verdict
 from watchtower.core.verdicts.selfcheck import channel_verdicts, drill_verdicts
-from watchtower.core.versions import FIRST_PINGS_SINCE
 from watchtower.core.view import STILL_S, HeldVerdict, View, clock_error_s, is_clock_off
 
 JOIN_GRACE_S: Final = 120.0
@@ -202,8 +201,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     for peer, (vote, reason) in votes.items():
         if reason:
             text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
-            meaning = meaning_to_store(ORDINARY_VOTE, state.gate)
-            seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text, stored_meaning=meaning))
+            seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text, stored_meaning=None))
         else:
             seen.append(
                 Evidence(
@@ -214,7 +212,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
                     suspect=vote.suspect,
                     finding=notified_finding(vote.finding or "") or UNSET,
                     failed_probes=vote.failed_probes if is_intermittent else UNSET,
-                    stored_meaning=meaning_to_store(vote.meaning, state.gate),
+                    stored_meaning=meaning_to_store(vote.meaning),
                 )
             )
     return tuple(seen)
@@ -480,8 +478,7 @@ def _by_pings(name: str, target: HeartbeatTarget, state: State, watch: Watch, no
     last = state.heartbeats.get(name)
     if last is None:
         return judge_heartbeat(last, target, watch, now_wall)
-    is_new = not last.has_pinged and state.gate >= FIRST_PINGS_SINCE
-    judge = judge_first_ping if is_new else judge_heartbeat
+    judge = judge_heartbeat if last.has_pinged else judge_first_ping
     verdict = judge(last, target, watch, now_wall)
     if verdict.level is not Level.DOWN and is_known_missing(last, state.open_incident(name)):
         return judge(last, target, Watch(last_wall=now_wall), now_wall)

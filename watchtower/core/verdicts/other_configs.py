@@ -22,7 +22,6 @@ from watchtower.core.rules import placement
 from watchtower.core.settings import Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
-from watchtower.core.versions import PINNED_VOTES_SINCE
 from watchtower.core.view import HeldVerdict, View
 
 NOT_PROBED: Final = Vote(
@@ -39,7 +38,7 @@ OWN_PROBE_AWAITED_S: Final = 60.0
 
 def after_reload(view: View, state: State, before: Settings, after: Settings, now: Instant) -> View:
     """The view with the differences from earlier configurations, and without the statuses that they void."""
-    old_hash, new_hash = before.reported_hash(state.gate), after.reported_hash(state.gate)
+    old_hash, new_hash = before.config_hash, after.config_hash
     changes = _changes(before, after)
     unknown = HeldVerdict(verdict=_UNDECIDED, level=Level.UNKNOWN, since_boot=now.boot, held_boot=now.boot)
     voided = {
@@ -105,7 +104,7 @@ def differing(view: View) -> list[str]:
 
 def with_unknown_config(state: State, settings: Settings, view: View) -> tuple[str, ...]:
     """The peers that report a configuration which this process cannot compare with its own."""
-    known = ("", settings.config_hash, settings.file_hash, *view.earlier_voters)
+    known = ("", settings.config_hash, *view.earlier_voters)
     return tuple(peer for peer, row in state.peers.items() if row.config_hash not in known)
 
 
@@ -189,8 +188,7 @@ def under_unknown_config(
     silent = [
         peer
         for peer, vote in votes.items()
-        if vote is NOT_PROBED and state.row(peer).config_hash == state.config.hash
-        if not (service.is_pinned and state.row(peer).command_version >= PINNED_VOTES_SINCE)
+        if vote is NOT_PROBED and state.row(peer).config_hash == state.config.hash and not service.is_pinned
     ]
     ups = verdict.counts.get(Opinion.UP, 0)
     if is_placed_elsewhere or not silent or len(silent) + ups <= len(votes) // 2:

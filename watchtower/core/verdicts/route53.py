@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from watchtower.core.formatting import coarse_duration, listed
 from watchtower.core.model import Level, Reading, State, Verdict
 from watchtower.core.settings import Service, Settings
-from watchtower.core.versions import FINDINGS_SINCE
 
 
 def reading_of(state: State, service: Service) -> Reading | None:
@@ -34,9 +33,7 @@ def with_reading(verdict: Verdict, service: Service, state: State, now_wall: flo
     """The majority's `verdict`, with what Route 53 believes or why that is not known."""
     reading = reading_of(state, service)
     if reading is None:
-        is_old = state.gate < FINDINGS_SINCE
-        reason = "AWS is read once every peer has joined with this release" if is_old else "reading from AWS"
-        return verdict if verdict.level else replace(verdict.because(None, reason), awaits=None)
+        return verdict if verdict.level else replace(verdict.because(None, "reading from AWS"), awaits=None)
     # An open incident is resolved first: that the service works again is known without AWS.
     is_fine = verdict.level is Level.UP and state.open_incident(service.name) is None
     if reading.error and (is_fine or verdict.level is None):

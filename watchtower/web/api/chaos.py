@@ -160,7 +160,7 @@ class ChaosApi(Resource):
         detail = f"confirmed by {author(request, body.author)}{body.detail and f': {body.detail}'}"
         snap = self._snapshot()
         restored = Restored.YES if body.checked or restores.was_seen_to_end(run, snap) else Restored.UNCHECKED
-        command = proposals.set_restored(run.id, restored, detail, snap)
+        command = proposals.set_restored(run.id, restored, detail)
         return await self._write(request, command, run.id, lambda kept: not kept.is_active)
 
     @route("POST", RUNS + "/{id}/compare", Scope.ADMIN, body=StepHashes)

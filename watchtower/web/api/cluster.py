@@ -291,7 +291,7 @@ class ClusterApi(Resource):
         if refusal := await self._control.reload():
             raise HttpError(422, "config refused", refusal)
         snap = self._snapshot()
-        config_hash = snap.settings.reported_hash(snap.state.gate)
+        config_hash = snap.settings.config_hash
         return Reloaded(
             reloaded=True,
             config_hash=config_hash,

@@ -23,7 +23,6 @@ from watchtower.core.ledger.peers import ping_refusal
 from watchtower.core.model import Heartbeat, Signal, run_name
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
-from watchtower.core.versions import JOB_RUNS_SINCE
 from watchtower.core.view import clock_error_s, is_clock_off
 from watchtower.web.api.heartbeat_refused import RefusedPings
 from watchtower.web.auth import Access
@@ -105,7 +104,7 @@ class Heartbeats:
         me, view = snap.view.me, snap.view
         at_wall = snap.now.wall - (clock_error_s(me, view) if is_clock_off(me, view) else 0.0)
         ping = Ping(service=service, at_wall=at_wall, signal=signal, exit=code, text=text)
-        if not run or signal is Signal.LOG or snap.state.gate < JOB_RUNS_SINCE:
+        if not run or signal is Signal.LOG:
             return (ping,)
         if signal is Signal.START:
             return (Ping(service=run_name(service, run), at_wall=at_wall, signal=signal),)

@@ -11,9 +11,8 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Ping
 from watchtower.core.ledger.peers import HEARTBEATS_MAX
-from watchtower.core.model import Signal, State
+from watchtower.core.model import Signal
 from watchtower.core.status import Submit
-from watchtower.core.versions import LATE_PINGS_SINCE
 from watchtower.supervision import TaskSupervisor
 
 KEPT_MAX: Final = 2 * HEARTBEATS_MAX
@@ -34,11 +33,9 @@ class RefusedPings:
         if has_room and ping.signal in (Signal.SUCCESS, Signal.FAIL):
             self._pings[ping.service] = ping
 
-    def on_state(self, state: State) -> None:
+    def on_state(self) -> None:
         """Record the kept pings, because a new state shows that the log can be written again."""
-        if state.gate < LATE_PINGS_SINCE:
-            self._pings.clear()
-        elif self._pings and not self._tasks:
+        if self._pings and not self._tasks:
             self._tasks.once("the recording of refused pings", self._record())
 
     async def _record(self) -> None:

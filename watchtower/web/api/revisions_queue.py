@@ -42,7 +42,6 @@ from watchtower.core.revisions.editing import (
 )
 from watchtower.core.rules.access import Knowledge
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import SHARED_REVISIONS_SINCE
 from watchtower.errors import ConfigError, UnconfirmedError
 from watchtower.web.api.revisions import POLL_S, ConfigApi, RevisionDoc, revision_doc
 from watchtower.web.auth import Access, Denied, Scope, author
@@ -186,7 +185,7 @@ class EditQueue(Resource):
             await asyncio.sleep(POLL_S)  # noqa: TID251 - a snapshot has no event
         self._access.admit(first.request, Scope.ADMIN)  # a revision may have revoked the token meanwhile
         # A new cluster compares the hash of the whole file for its first moments.
-        state, own = snap.state, ("", snap.settings.config_hash, snap.settings.file_hash)
+        state, own = snap.state, ("", snap.settings.config_hash)
         if not in_force(state.revisions) and state.config.hash not in own:
             detail = "the local file of this peer is not the one in force: send it to another peer"
             raise HttpError(503, "file differs", detail)
@@ -210,8 +209,7 @@ class EditQueue(Resource):
             first.answer = first.edit.response(drafted.draft, warnings + plan.warnings, None)
             return
         batch.append(drafted)
-        if self._snapshot().state.gate >= SHARED_REVISIONS_SINCE:
-            await self._take_along(batch, editor, base)
+        await self._take_along(batch, editor, base)
         if any(one.waiting.request.transport is None for one in batch):
             return  # the next turn leaves out the change of the client that has left
         change, shares = ChangeBody(text=batch[-1].draft.text, base=base), tuple(one.share for one in batch)

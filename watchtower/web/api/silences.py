@@ -45,7 +45,6 @@ from watchtower.core.settings import Settings, Window
 from watchtower.core.status import Snapshot
 from watchtower.core.statuspage.post_text import clean_line
 from watchtower.core.values import parse_duration
-from watchtower.core.versions import MAINTENANCE_HISTORY_SINCE
 from watchtower.web.api.incidents import IncidentDoc, incident_docs
 from watchtower.web.api.names import find_service
 from watchtower.web.auth import Scope, author
@@ -53,7 +52,6 @@ from watchtower.web.caching import in_thread_if_large
 from watchtower.web.filtering import Listing, Query, one_of
 from watchtower.web.routes import (
     BadBody,
-    HttpError,
     LongText,
     NotFound,
     Param,
@@ -294,10 +292,6 @@ class SilencesApi(Resource):
     async def save(self, silence: Silence) -> None:
         """Write a silence to the ledger. Raises HttpError."""
         await self._require_writable()
-        # An older peer would drop the fields that it does not know, and store a different silence.
-        if self._snapshot().state.gate < silence.needs_version:
-            fix = "leave out the text for customers" if silence.public_text else "write globs"
-            raise HttpError(409, "not set", f"{fix} until every peer runs this release")
         if len(msgspec.json.encode(silence)) > SILENCE_BYTES_MAX:
             raise BadBody(f"a silence may have at most {SILENCE_BYTES_MAX} bytes")
         await self._propose(SetSilence(silence=silence), "not set")
@@ -521,7 +515,7 @@ def _in_place_of(known: Silence, silence: Silence, snap: Snapshot) -> Silence:
         return replace(silence, created_wall=now_wall)
     if is_active(known, now_wall) and is_active(silence, now_wall):
         silence = replace(silence, starts_wall=known.starts_wall)
-    return replace(silence, edited_wall=now_wall) if snap.state.gate >= MAINTENANCE_HISTORY_SINCE else silence
+    return replace(silence, edited_wall=now_wall)
 
 
 def for_services(body: SilenceBody, names: Sequence[str]) -> list[SilenceBody]:

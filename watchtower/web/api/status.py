@@ -316,7 +316,7 @@ def status_doc(
         cluster_reason=reason,
         config=ConfigDoc(
             in_force=state.config.hash,
-            mine=snap.settings.reported_hash(snap.state.gate),
+            mine=snap.settings.config_hash,
             generation=state.config.gen,
             reload_error=snap.reload_error,
             accepts_alerts=snap.settings.prometheus is not None,

@@ -490,7 +490,7 @@ def _worker(name: str, meaning: str, read: Callable[[WorkerStats], float]) -> Fa
 
 
 def _config_hash(snap: Snapshot) -> Iterator[Sample]:
-    own = snap.settings.reported_hash(snap.state.gate)
+    own = snap.settings.config_hash
     yield labels(hash=own, in_force="true" if own == snap.state.config.hash else "false"), 1
 
 

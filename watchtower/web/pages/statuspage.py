@@ -11,7 +11,6 @@ from aiohttp import web
 
 from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX, Impact, PostStatus
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import POST_EDITS_SINCE
 from watchtower.web.api.statuspage import NEW, EditBody, PostBody, PostDoc, PostsApi
 from watchtower.web.auth import Scope, author
 from watchtower.web.pages.views import HTML, REDIRECT, Templates, form_fields
@@ -128,7 +127,6 @@ class PostForms:
         return await self._templates.page(
             template,
             request,
-            can_edit=self._snapshot().state.gate >= POST_EDITS_SINCE,
             statuses=list(PostStatus),
             impacts=list(Impact),
             text_max=TEXT_MAX,

@@ -20,7 +20,6 @@ from watchtower.core.records.oncall import Rotation
 from watchtower.core.schema.hours import Hours
 from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Alerting, EscalationStep, Settings
-from watchtower.core.versions import LATER_ACKS_SINCE, MARKED_IDS_SINCE
 
 MINUTE_S, HOUR_S = 60.0, 3_600.0
 CHANNELS = {"chat": "", "pager": "", "boss": ""}
@@ -181,7 +180,9 @@ def test_what_proves_that_a_channel_was_notified_is_not_pruned() -> None:
     story.at(OPENED_S + 4 * 600, is_delivered=False)
     story.acknowledge()
     story.at(OPENED_S + 4 * 600 + 1)
-    assert story.stages(NoticeKind.REMINDER) == [Stage.DELIVERED, Stage.CANCELLED]
+    assert story.stages(NoticeKind.REMINDER) == [Stage.DELIVERED, Stage.DELIVERED, Stage.CANCELLED], (
+        "the first is kept too"
+    )
     story.book.recovers()
     story.at(OPENED_S + 5 * 600)
     assert [item.channel for item in story.items if item.kind is NoticeKind.RESOLVED] == ["pager", "boss"]
@@ -336,12 +337,10 @@ def test_what_was_withdrawn_again_and_again_is_notified_again() -> None:
 
 
 def test_no_step_is_sent_again_under_another_id() -> None:
-    """Ids change when the last peer is upgraded and when a backup is restored. That must page nobody."""
+    """Ids change when a backup is restored. That must page nobody."""
     story = Story(config(Route(notify=("oncall",), repeat_s=0.0)))
     story.at(OPENED_S + 1_200)
-    story.book.state = replace(story.book.state, gate=MARKED_IDS_SINCE)
-    assert story.at(OPENED_S + 1_300) == []
-    story.book.state = replace(story.book.state, founded_wall=WALL)
+    story.book.state = replace(story.book.state, founded_wall=WALL + 1)
     assert story.at(OPENED_S + 1_400) == []
 
 
@@ -368,7 +367,6 @@ def _rotating(*steps: tuple[float, tuple[str, ...]]) -> Settings:
 def test_a_false_recovery_is_corrected_as_far_as_it_went(is_before: bool, expected: list[str]) -> None:
     """An acknowledgement that is given only after the retraction is of a new outage, and stops it at once."""
     story = Story(config(Route(notify=("oncall",))))
-    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
     assert story.at(701) == [("pager", "escalation", 1)]
     ids = tuple(item.id for item in story.items)
     if is_before:
@@ -386,7 +384,6 @@ def test_an_escalation_goes_on_if_only_a_reminder_outlasts_a_retraction() -> Non
     """The majority has sent it after the recovery, so no new alert is due that it could be timed from."""
     steps = (EscalationStep(after_s=0.0, notify=("chat",)), EscalationStep(after_s=HOUR_S, notify=("pager",)))
     story = Story(replace(config(Route(notify=("oncall",))), escalations={"oncall": steps}))
-    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
     assert story.at(1_901) == [("chat", "reminder", 1)]
     story.book.must("b", c.Retract(ids=(story.items[0].id,), at_wall=WALL + 2_000))
     assert story.at(2_010) == []
@@ -396,7 +393,6 @@ def test_an_escalation_goes_on_if_only_a_reminder_outlasts_a_retraction() -> Non
 def test_an_escalation_begins_again_with_the_alert_that_corrects_a_recovery() -> None:
     """The page of a later step has outlasted the retraction, which has ended the acknowledgement."""
     story = Story(config(Route(notify=("oncall",))))
-    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
     assert story.at(701) == [("pager", "escalation", 1)]
     story.acknowledge()
     story.book.must("b", c.Retract(ids=(story.items[0].id,), at_wall=WALL + 1_499))
@@ -408,7 +404,6 @@ def test_an_escalation_keeps_its_times_through_a_second_retraction() -> None:
     """They count from the alert that was retracted last, if a reminder has outlasted it."""
     steps = (EscalationStep(after_s=0.0, notify=("chat",)), EscalationStep(after_s=HOUR_S, notify=("pager",)))
     story = Story(replace(config(Route(notify=("oncall",))), escalations={"oncall": steps}))
-    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
     story.book.must("b", c.Retract(ids=(story.items[0].id,), at_wall=WALL + 2_999))
     assert story.at(3_000) == [("chat", "firing", 0)]
     second = story.items[-1]
@@ -423,7 +418,6 @@ def test_no_step_is_repeated_after_a_retraction_of_an_alert_and_its_update() -> 
     steps = (EscalationStep(after_s=0.0, notify=("chat",)), EscalationStep(after_s=HOUR_S, notify=("pager",)))
     story = Story(replace(config(Route(notify=("oncall",))), escalations={"oncall": steps}))
     book = story.book
-    book.state = replace(book.state, gate=LATER_ACKS_SINCE)
     draft = book.draft("chat", "web", "1.1", NoticeKind.SETTLED)
     book.must(
         "a",

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.core.alerter import without_courses
 from support.core.builders import WALL, Book, peer_services, service, settings
 
 from watchtower.core import commands as c
@@ -49,8 +50,7 @@ WITH_FALLBACK = settings(service("web"), service("api"), *peer_services(), chann
 
 def refused(book: Book, outcome: Outcome = Outcome.DEAD, level: Level = Level.DOWN) -> Any:
     """An open incident whose announcement ended with `outcome`."""
-    book.fails()
-    (item,) = [x for x in book.opened() if x.kind is NoticeKind.FIRING]
+    item = alerted(book)
     book.claim(item)
     book.settle(item, outcome)
     return book.item(item)
@@ -78,11 +78,11 @@ def test_a_minute_of_refusals_is_enough(age_s: float, expected: list[str]) -> No
 def test_what_was_never_tried_has_no_fallback() -> None:
     """A notification that only waits its turn is not sent elsewhere."""
     book = Book()
-    book.fails()
-    book.opened()
+    alerted(book)
     assert kinds(book, WITH_FALLBACK, boot=900.0) == []
 
 
+@without_courses()
 def test_what_waits_behind_a_refusal_falls_back_too() -> None:
     """A worsening that waits behind a refused announcement follows it to the fallback, in order."""
     book = Book()
@@ -134,10 +134,14 @@ def test_a_fallback_copy_withdrawn_by_a_silence_is_sent_when_that_ends() -> None
         assert len([one for one in book.items(1) if one.channel == "mail"]) == turn + 1
 
 
+@without_courses()
 def test_every_worsening_falls_back() -> None:
     """An incident that worsens twice on a dead channel is notified twice on the fallback."""
     book = Book()
-    refused(book)
+    book.fails()
+    (first,) = book.opened()
+    book.claim(first)
+    book.settle(first, Outcome.DEAD)
     do_all(book, WITH_FALLBACK)
     for turn in (1, 2):
         book.must("a", book.shifting(Level.PARTIAL, at_wall=WALL + turn))
@@ -209,6 +213,7 @@ def test_a_full_outbox_gets_no_fallbacks(monkeypatch: pytest.MonkeyPatch) -> Non
     """What the ledger would refuse is not proposed; it is when there is room again."""
     book = Book()
     refused(book)
+    monkeypatch.setattr(outbox, "RESERVED", 0)
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 0)
     assert kinds(book, WITH_FALLBACK) == []
 
@@ -216,10 +221,17 @@ def test_a_full_outbox_gets_no_fallbacks(monkeypatch: pytest.MonkeyPatch) -> Non
 # ---- senders
 
 
-def waiting(book: Book, failures: int = 0, outcome: Outcome = Outcome.REJECTED) -> Any:
-    """A pending notification with this many failures of the alerter."""
+def alerted(book: Book) -> Any:
+    """The notification of an incident that the alerter has opened, and given its course."""
     book.fails()
     (item,) = book.opened()
+    book.must("a", next(one for one in book.decided(CONFIG, 10.0)[0] if isinstance(one, c.Shift)))
+    return item
+
+
+def waiting(book: Book, failures: int = 0, outcome: Outcome = Outcome.REJECTED) -> Any:
+    """A pending notification with this many failures of the alerter."""
+    item = alerted(book)
     for _ in range(failures):
         book.claim(item, by=book.item(item).sender)
         book.settle(item, outcome, by=book.item(item).sender)

@@ -22,7 +22,6 @@ from watchtower.core.model import (
 )
 from watchtower.core.records.certificates import Validity
 from watchtower.core.settings import Service
-from watchtower.core.versions import CERTIFICATES_SINCE
 from watchtower.probes.certificate_watch import CertificateWatch
 
 DAY_S = 86_400
@@ -429,10 +428,3 @@ def test_dozens_of_certificates_are_one_alert_and_one_digest() -> None:
     assert "[EXPIRING] certificate s" in first
     assert "[DIGEST] 44 alerts" in digest
     assert "EXPIRING (expires within 7 days, on " in sites.last().groups[0].lines[0]
-
-
-def test_nothing_is_written_until_every_peer_knows_the_command() -> None:
-    sites = Sites()
-    sites.at_version(CERTIFICATES_SINCE - 1)
-    assert sites.run(40) == []
-    assert not sites.book.state.certificates

@@ -6,17 +6,15 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import PEERS, WALL, Book, settings
+from support.core.builders import PEERS, WALL, Book
 
 from watchtower.core.alerting.delivery import (
     ChannelState,
     NextAttempt,
     channel_state,
-    channel_states,
     next_attempt,
     urgent_messages,
 )
-from watchtower.core.commands import Join
 from watchtower.core.ledger.outbox import lane_of
 from watchtower.core.model import Attempt, ChannelRow, NoticeKind, Notification, Outcome, Severity, Stage
 from watchtower.core.secret import Secret
@@ -257,19 +255,6 @@ def test_breakers_name_another_peer() -> None:
         assert next_attempt(waiting(), chat(closed=closed, on_trial=frozenset(on_trial)), NOW).peer == peer
     reason = "the circuit breakers of all peers are open: timed out"
     assert when(waiting(), chat(closed=dict.fromkeys(PEERS, cut))) == (1.0, reason)
-
-
-def test_a_slow_channel_is_not_left_to_peers_that_would_stop() -> None:
-    """A peer of an older release would send nothing until the next hour. The alerter runs this release."""
-    book = Book()
-    full = {"chat": ChannelRow(hour=HOUR, hour_sent=120)}
-    book.must("c", Join(boot_id="c-new", version="2", command_version=2, at_wall=WALL))
-    for rows, closed in (({}, []), (full, ["b"])):
-        book.state = replace(book.state, channels=rows)
-        found = channel_states(book.state, settings(), PEERS, NOW)["chat"]
-        assert [*found.closed] == closed
-    refused_twice = waiting(failures=2, settled_wall=NOW)
-    assert next_attempt(refused_twice, found, NOW).peer == "c"
 
 
 # ---- the fallback

@@ -12,7 +12,6 @@ from support.core.day import Day
 from watchtower.core.alerting import digest_waits
 from watchtower.core.model import DRILL_PREFIX, Alerted
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
-from watchtower.core.versions import TOGETHER_SINCE
 from watchtower.notify.text_formats import short
 
 NAMES = [f"s{number}" for number in range(10)]
@@ -82,12 +81,6 @@ def test_a_webhook_gets_each_alert_at_once() -> None:
 def test_a_group_keeps_its_own_waits() -> None:
     grouped = FILE.replace("notify: on-call}", "notify: chat, group_by: [service], group_wait: 0s}")
     assert [at_s for at_s, _, _ in Storm(grouped).spread("down").wait(40).told("chat")] == list(range(10))
-
-
-def test_nothing_waits_until_every_peer_knows_the_rule() -> None:
-    storm = Storm()
-    storm.book.state = replace(storm.book.state, gate=TOGETHER_SINCE - 1)
-    assert storm.spread("down").told("pager") == storm.told("hook")
 
 
 def test_each_digest_begins_another_wait_and_a_quiet_wait_ends_them() -> None:

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 from msgspec.structs import replace
-from support.core.alerter import Alerter
+from support.core.alerter import Alerter, without_courses
 from support.core.builders import WALL
 
 from watchtower.core import phrases
-from watchtower.core.alerting import queue
+from watchtower.core.alerting import digest_waits, queue
 from watchtower.core.alerting.delivery import TOGETHER_MAX_S
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
-from watchtower.core.versions import EXTRA_PAGES_SINCE, PROBLEMS_SINCE, TOGETHER_SINCE
 from watchtower.notify.acknowledged_pages import LedgerPages
 from watchtower.notify.render import SHARED_NOTE
 
@@ -162,10 +160,10 @@ def test_outages_during_a_shared_warning_page_as_they_would_without_it(grouped: 
     it.recover()
 
 
-def test_a_shared_page_names_its_other_incidents() -> None:
-    """Before steps wait for each other, the first one opens the page."""
+def test_a_shared_page_names_its_other_incidents(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If steps do not wait for each other, the first one opens the page."""
+    monkeypatch.setattr(digest_waits, "until_walls", lambda *_: {})
     it = OnCall("notify: teams")
-    it.book.state = replace(it.book.state, gate=TOGETHER_SINCE - 1)
     it.storm()
     it.woken(5, degraded=NAMES)
     assert it.messages("platform")[0].notes == (
@@ -200,29 +198,27 @@ def test_a_new_first_recipient_postpones_and_repeats_no_step(at_s: float) -> Non
     assert [at - it.got[0][0] for at, _, one in it.got if one.kind == NoticeKind.ESCALATION] == [5, 10]
 
 
-def sharing_worsenings() -> Iterator[OnCall]:
-    """After a storm of warnings: a group, and a digest during an upgrade. Their outages share a page."""
-    for grouped, gate in ((GROUPED, PROBLEMS_SINCE), ("", PROBLEMS_SINCE - 1)):
-        it = OnCall(f"notify: web{grouped}")
-        it.book.state = replace(it.book.state, gate=gate)
-        it.storm()
-        yield it
+def sharing_worsenings() -> OnCall:
+    """After a storm of warnings in a group, whose outages share a page."""
+    it = OnCall(f"notify: web{GROUPED}")
+    it.storm()
+    return it
 
 
 def test_no_member_joins_an_acknowledged_page() -> None:
-    for it in sharing_worsenings():
-        it.woken(down=ONE, degraded=NAMES)
-        it.acknowledge("s1")
-        assert it.woken(5, down=NAMES) == ["web critical"]
-        it.recover()
+    it = sharing_worsenings()
+    it.woken(down=ONE, degraded=NAMES)
+    it.acknowledge("s1")
+    assert it.woken(5, down=NAMES) == ["web critical"]
+    it.recover()
 
 
 def test_a_page_stays_open_for_a_member_that_joins_as_the_last_one_leaves() -> None:
-    for it in sharing_worsenings():
-        it.woken(down=ONE, degraded=NAMES)
-        it.woken(5, down=NAMES[1:2], degraded=NAMES[1:])
-        assert (len(it.pages), outbox.unfinished(it.book.state)) == (2, [])
-        it.recover()
+    it = sharing_worsenings()
+    it.woken(down=ONE, degraded=NAMES)
+    it.woken(5, down=NAMES[1:2], degraded=NAMES[1:])
+    assert (len(it.pages), outbox.unfinished(it.book.state)) == (2, [])
+    it.recover()
 
 
 def test_a_fallback_of_the_same_account_is_woken() -> None:
@@ -276,16 +272,6 @@ def test_a_renamed_channel_keeps_its_pages(old: str) -> None:
     assert it.woken(down=ONE) + it.woken(8) == []
     closed = {one.thread for one in it.messages("renamed") if one.kind == NoticeKind.RESOLVED}
     assert (it.pages, closed) == ({}, {one.thread for one in it.messages(old)})
-
-
-def test_pages_from_before_an_upgrade_keep_their_keys() -> None:
-    """Until then there are no extra pages, because an older peer would not close them."""
-    it = OnCall("notify: [again, platform], repeat: 10s")
-    it.book.state = replace(it.book.state, gate=EXTRA_PAGES_SINCE - 1)
-    assert len(it.woken(degraded=ONE) + it.woken(8, down=ONE)) == 1
-    it.book.state = replace(it.book.state, gate=EXTRA_PAGES_SINCE)
-    assert it.woken(20, down=ONE) == ["web critical"]
-    it.recover()
 
 
 def test_a_peer_without_a_majority_knows_every_page() -> None:
@@ -375,10 +361,10 @@ def test_each_outage_after_an_acknowledged_warning_pages_once() -> None:
 
 
 @pytest.mark.parametrize("is_passed_on", [True, False])
+@without_courses()
 def test_a_worsening_pages_when_the_timeline_has_lost_the_acknowledgement(is_passed_on: bool) -> None:
     """Before an incident has a course, the timeline is the only record."""
     it = (Acknowledging if is_passed_on else OnCall)("notify: web")
-    it.book.state = replace(it.book.state, gate=PROBLEMS_SINCE - 1)
     it.woken(down=ONE)
     it.acknowledge("s1")
     it.woken(degraded=ONE)

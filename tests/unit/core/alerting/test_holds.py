@@ -12,7 +12,6 @@ from support.core.builders import WALL
 
 from watchtower.config import estimate
 from watchtower.core.model import Opinion, ResultKind, Vote
-from watchtower.core.versions import TOGETHER_SINCE
 
 FILE = """
 notify: {hook: "json://hook.test"}
@@ -75,25 +74,6 @@ def test_needs_that_take_turns_do_not_restart_the_wait(tmp_path: Path) -> None:
     it.votes = {"shop": DOWN, "replica": SUSPECT}
     assert alerts(it, 95) == [64.5]
     assert it.incident("shop").muted is None
-
-
-@pytest.mark.parametrize(
-    ("votes", "more", "held_s"),
-    [
-        ({"shop": DOWN}, "", 5),
-        ({"shop": AWAITED}, "", 37),
-        ({"shop": replace(DOWN, kind=ResultKind.TIMEOUT)}, "", 15),
-        ({"shop": DOWN, "db": SUSPECT}, "", 24),
-        ({"shop": AWAITED}, "alerting: {hold: 5s}", 5),
-    ],
-)
-def test_the_wait_after_a_cause_during_an_upgrade(
-    tmp_path: Path, votes: dict, more: str, held_s: float
-) -> None:
-    it = Alerter(tmp_path, FILE % "db" + more).at_version(TOGETHER_SINCE - 1).until(40)
-    it.votes = {"shop": DOWN, "db": DOWN}
-    it.until(50).votes = votes
-    assert alerts(it, 95) == [51 + held_s]
 
 
 @pytest.mark.parametrize(

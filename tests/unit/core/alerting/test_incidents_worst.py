@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 from support.core.builders import PEERS, WALL, Book, service, settings
 
 from watchtower.core import commands as c
 from watchtower.core.model import Incident, Level, NoticeKind, Opinion, Outcome, Severity, Vote
-from watchtower.core.versions import WORST_LEVEL_SINCE
 from watchtower.notify.render import render
 
 CONFIG = settings(service("web"))
 
 
-def outage(*steps: str, gate: int = WORST_LEVEL_SINCE) -> Book:
+def outage(*steps: str) -> Book:
     """The ledger after each step, which has the votes of a, b and c. Steps are five minutes apart."""
     book = Book()
-    book.state = replace(book.state, gate=gate)
     for number, step in enumerate(steps, 1):
         for peer, word in zip(PEERS, step.split(), strict=True):
             vote = Vote(
@@ -79,13 +76,6 @@ def test_a_flapping_incident_is_not_remembered_as_up() -> None:
     book.must("a", book.shifting(Level.UP, is_flapping=True))
     book.closed()
     assert summary(book.state.incidents[1])[::3] == (Level.DOWN, "down in step 1")
-
-
-def test_older_peers_compute_the_same_state() -> None:
-    """Before its command version the worst is not stored, and an incident ends as it was last."""
-    assert b"worst" not in msgspec.json.encode(outage(DOWN, SLOW, gate=WORST_LEVEL_SINCE - 1).state)
-    incident = outage(DOWN, SLOW, UP, gate=WORST_LEVEL_SINCE - 1).state.incidents[1]
-    assert summary(incident)[::3] == (Level.DEGRADED, "degraded in step 2")
 
 
 def test_the_next_incident_begins_after_the_recovery() -> None:

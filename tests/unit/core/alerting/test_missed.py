@@ -14,7 +14,6 @@ from watchtower.core.alerting.missed import MISSED_MAX, missed_summaries
 from watchtower.core.model import NoticeKind, Notification, Outcome, Stage
 from watchtower.core.phrases import DID_NOT_WORK, WAS_BUSY
 from watchtower.core.settings import Settings
-from watchtower.core.versions import MISSED_SUMMARIES_SINCE, STORMS_SINCE
 
 SETTINGS = settings(service("web"))
 
@@ -48,7 +47,6 @@ def outage(book: Book, outcome: Outcome | None, number: int = 0) -> None:
 def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
     """There are more than the ledger keeps, so the oldest are only counted."""
     book = Book()
-    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     for number in range(350):
         outage(book, Outcome.NOT_SENT, number)
         (note,) = noted(book, number)
@@ -61,7 +59,6 @@ def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
 def test_the_summary_says_why(outcome: Outcome | None, reason: str) -> None:
     """A channel that was only slowed down has worked."""
     book = Book()
-    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     outage(book, outcome)
     assert [note.notice.reason for note in noted(book)] == [reason]
 
@@ -70,7 +67,6 @@ def test_the_summary_says_why(outcome: Outcome | None, reason: str) -> None:
 def test_a_storm_of_short_outages_is_not_pruned_before_its_summaries() -> None:
     """All end before the alerter's next pass. Each is in one summary, also after those are sent."""
     book = Book()
-    book.state = replace(book.state, gate=STORMS_SINCE)
     for _ in range(MISSED_MAX + 20):
         outage(book, None)
     noted(book)
@@ -108,16 +104,8 @@ def test_what_a_pager_or_phone_has_missed_goes_where_people_read(
         config, channels={name: replace(one, schema=schemas[name]) for name, one in config.channels.items()}
     )
     book = Book()
-    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     outage(book, None)
     assert [note.channel for note in noted(book, 0, config)] == channels
-
-
-def test_an_older_release_would_not_know_what_a_note_is() -> None:
-    """No summary is created until every peer runs a release that supports it."""
-    book = Book()
-    outage(book, Outcome.NOT_SENT)
-    assert noted(book) == []
 
 
 @pytest.mark.parametrize(
@@ -126,7 +114,6 @@ def test_an_older_release_would_not_know_what_a_note_is() -> None:
 def test_an_attempt_that_fails_after_the_outage_counts_as_missed(minutes: int, notes_: int) -> None:
     """The next message may have arrived before there is a note: the channel missed this all the same."""
     book = Book()
-    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     book.fails()
     book.must("a", book.opening())
     (missed,) = book.items(1)

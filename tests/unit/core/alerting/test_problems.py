@@ -6,15 +6,17 @@ import re
 
 import pytest
 from msgspec.structs import replace
+from support.core.alerter import without_courses
 from support.core.builders import WALL
+from support.core.checked_passes import CheckedAgenda
 from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
 
 from watchtower.core import commands as c
+from watchtower.core.commands import Upgrade
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import outbox, pruning
-from watchtower.core.model import Level, Matcher, Opinion, ResultKind, Signal, Vote
+from watchtower.core.model import COMMAND_VERSION, Level, Matcher, Opinion, ResultKind, Signal, Vote
 from watchtower.core.records.chaos import Run
-from watchtower.core.versions import PROBLEMS_SINCE
 from watchtower.notify.message import Tone
 from watchtower.notify.webhook import webhook_body
 
@@ -574,10 +576,12 @@ def test_an_alert_keeps_its_evidence_while_the_votes_are_missing() -> None:
 
 def upgraded(*statuses: tuple[str, float], text: str = FILE) -> Day:
     day = Day(text)
-    day.book.state = replace(day.book.state, gate=PROBLEMS_SINCE - 1)
-    for status, for_s in statuses:
-        day.be(status, for_s)
-    day.book.state = replace(day.book.state, gate=PROBLEMS_SINCE)
+    day.book.state = replace(day.book.state, gate=18)
+    with without_courses():
+        for status, for_s in statuses:
+            day.be(status, for_s)
+    day.book.must("a", Upgrade(version=COMMAND_VERSION))
+    day.agenda = CheckedAgenda()  # that of the new alerter
     return day
 
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import msgspec
-import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 from support.core.runs import RunBook, starting
 from support.web.world import world
@@ -13,16 +11,11 @@ from watchtower.core.chaos import proposals
 from watchtower.core.commands import InterruptRun
 from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import MEANINGS_SINCE
 
 SUMMARY = "Passed. No mitigation is proven: db was up."
 
 
 class _Peer(RunBook):
-    def __init__(self, gate: int = MEANINGS_SINCE) -> None:
-        super().__init__()
-        self.state = replace(self.state, gate=gate)
-
     @property
     def snap(self) -> Snapshot:
         return replace(world().snap, state=self.state)
@@ -37,21 +30,20 @@ class _Peer(RunBook):
         return self.last
 
     def infer_failure(self, detail: str) -> Run:
-        command = proposals.set_restored("1", Restored.FAILED, detail, self.snap, is_inferred_failure=True)
+        command = proposals.set_restored("1", Restored.FAILED, detail, is_inferred_failure=True)
         self.must("a", command)
         return self.last
 
 
-@pytest.mark.parametrize("gate", [MEANINGS_SINCE - 1, MEANINGS_SINCE])
-def test_a_run_means_the_same_in_both_versions(gate: int) -> None:
-    peer = _Peer(gate)
+def test_a_run_stores_its_meanings() -> None:
+    peer = _Peer()
     peer.start(by="the schedule", is_scheduled=True)
     peer.progress(outcome=RunOutcome.HELD, summary=SUMMARY, stored_why_unproven="db was up.")
     run = peer.infer_failure("not up after the deadline: db")
     meanings = {"is_scheduled": True, "why_unproven": "db was up.", "is_inferred_failure": True}
     assert {name: getattr(run, name) for name in meanings} == meanings
     stored = {name: value for name, value in msgspec.to_builtins(run).items() if name in meanings}
-    assert stored == (meanings if gate == MEANINGS_SINCE else {})
+    assert stored == meanings
 
 
 def test_the_wording_decides_nothing() -> None:
@@ -64,9 +56,8 @@ def test_the_wording_decides_nothing() -> None:
     assert (run.is_scheduled, run.why_unproven, run.is_inferred_failure) == (True, "db was up.", True)
 
 
-@pytest.mark.parametrize(("gate", "stored"), [(MEANINGS_SINCE - 1, UNSET), (MEANINGS_SINCE, False)])
-def test_a_client_cannot_claim_to_be_the_schedule(gate: int, stored: object) -> None:
-    assert _Peer(gate).start(stored_is_scheduled=True).stored_is_scheduled is stored
+def test_a_client_cannot_claim_to_be_the_schedule() -> None:
+    assert _Peer().start(stored_is_scheduled=True).stored_is_scheduled is False
 
 
 def test_the_summary_of_an_older_runner_is_still_read() -> None:

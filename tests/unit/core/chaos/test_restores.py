@@ -15,10 +15,9 @@ from watchtower.chaos.runner import new_run
 from watchtower.core.chaos import proposals
 from watchtower.core.chaos.restores import compare, hashes_of, matching_experiment, revision_refusal
 from watchtower.core.model import State
-from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate
+from watchtower.core.records.chaos import Restored, Run, RunOutcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
-from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 FLAG = {"action": "POST http://f.test/redis/off", "restore": "POST http://f.test/redis/on"}
 OTHER = "POST http://f.test/payments"
@@ -29,8 +28,8 @@ def _settings(folder: Path, secrets: str = "old", **keys: Any) -> Settings:
     return replace(made, cluster=replace(made.cluster, secrets=tuple(map(Secret, secrets.split()))))
 
 
-def _started(settings: Settings, gate: int = CHAOS_HASHES_SINCE) -> Run:
-    snap = replace(world().snap, settings=settings, state=State(gate=gate))
+def _started(settings: Settings) -> Run:
+    snap = replace(world().snap, settings=settings, state=State())
     return proposals.start(new_run(settings.chaos["trial"], settings, "jane"), snap).run
 
 
@@ -63,14 +62,9 @@ def test_a_run_outlasts_a_rotation(tmp_path: Path, then: str, now: str, *, match
     assert bool(matching_experiment(_started(_settings(tmp_path, then)), _settings(tmp_path, now))) is matches
 
 
-def test_older_peers_get_nothing_that_they_cannot_read(tmp_path: Path) -> None:
-    """Without a hash nothing matches."""
-    settings, snap = _settings(tmp_path), replace(world().snap, state=State(gate=CHAOS_HASHES_SINCE - 1))
-    run = _started(settings, snap.state.gate)
-    assert (run.hashes, matching_experiment(run, settings)) == (UNSET, None)
-    result = RunUpdate(rev=1, outcome=RunOutcome.INCONCLUSIVE, restored=Restored.UNCHECKED)
-    stored = proposals.update(run.id, result, snap).update
-    assert (stored.outcome, stored.restored) == ("aborted", "yes")
+def test_a_run_that_was_stored_without_a_hash_matches_nothing(tmp_path: Path) -> None:
+    settings = _settings(tmp_path)
+    assert matching_experiment(replace(_started(settings), hashes=UNSET), settings) is None
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ def _interrupt(book: Book, rev: int) -> c.InterruptRun:
 
 def test_the_state_keeps_its_bytes_before_the_gate() -> None:
     """Older peers compare its hash."""
-    book = Book()
+    book = Book(gate=1)
     assert "upgrade" in book.do("b", starting("1")).reason
     assert b'"runs"' not in msgspec.json.encode(book.state)
 

@@ -90,7 +90,7 @@ def test_the_timeline_is_bounded() -> None:
 def test_old_incidents_are_pruned_unless_they_are_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     """The newest closed incidents are kept, and all that are open or have unfinished notifications."""
     monkeypatch.setattr(pruning, "CLOSED_KEPT", 1)
-    book = Book()
+    book = Book(gate=1)
     (busy,) = book.opened("busy")
     book.claim(busy)
     book.closed("busy")

@@ -14,7 +14,7 @@ from watchtower.core.model import Evidence, Level, NoticeKind, Opinion, Outcome,
 
 def test_a_shift_brings_its_own_evidence() -> None:
     """What the peers saw at the shift replaces what they saw at the opening; the rest stays."""
-    book = Book()
+    book = Book(gate=1)
     book.opened()
     before = book.state.incidents[1]
     seen = (Evidence(peer="b", opinion=Opinion.DEGRADED, text="slow"),)

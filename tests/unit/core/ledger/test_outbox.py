@@ -210,6 +210,7 @@ def test_recoveries_are_in_the_order_of_their_alerts() -> None:
 
 def test_an_overfull_outbox_sheds_announcements_and_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond the limit announcements are shed and counted, further ones refused; recoveries never are."""
+    monkeypatch.setattr(outbox, "RESERVED", 0)
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 2)
     book, (chat, mail) = firing("chat", "mail")
     for item in (chat, mail):

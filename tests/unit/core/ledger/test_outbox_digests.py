@@ -13,7 +13,7 @@ from watchtower.core import phrases
 from watchtower.core.alerting import muting
 from watchtower.core.ledger import outbox, pruning
 from watchtower.core.model import Acknowledgement, Muted, MuteReason, NoticeKind, Notification, Outcome, Stage
-from watchtower.core.versions import DIGEST_ACKS_SINCE, DIGEST_SPLITS_SINCE
+from watchtower.core.versions import DIGEST_ACKS_SINCE, DIGEST_SPLITS_SINCE, PARTIAL_DIGESTS_SINCE
 
 NAMES = ("web", "api", "db", "job")
 
@@ -74,6 +74,7 @@ def test_one_entry_acknowledges_the_open_members_of_a_digest() -> None:
 
 def test_who_may_join() -> None:
     book, items = waiting(*NAMES)
+    book.state = replace(book.state, gate=PARTIAL_DIGESTS_SINCE - 1)  # later ones leave such a member out
     book.claim(items[0])
     assert not gather(book, items).ok
     assert not gather(book, []).ok

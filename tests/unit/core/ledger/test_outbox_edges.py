@@ -46,6 +46,7 @@ def test_a_refusal_is_a_plain_no() -> None:
 
 def test_the_room_is_counted_within_one_opening(monkeypatch: pytest.MonkeyPatch) -> None:
     """An incident with more channels than there is room for fills the outbox; every one it sheds counts."""
+    monkeypatch.setattr(outbox, "RESERVED", 0)
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 2)
     book, items = firing("chat", "mail", "sms", "pager")
     assert [item.channel for item in items] == ["chat", "mail"]
@@ -65,6 +66,7 @@ def test_drafts_after_a_known_or_shed_one_are_still_handled(monkeypatch: pytest.
     known = book.draft("chat", "web", "1")
     book.must("a", book.shifting(Level.PARTIAL, drafts=(known, book.draft("mail", "web", "1.1"))))
     assert [x.channel for x in book.items(1)] == ["chat", "mail"]
+    monkeypatch.setattr(outbox, "RESERVED", 0)
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 2)
     more = book.draft("sms", "web", "1.2", NoticeKind.WORSENED)
     end = book.draft("chat", "web", "1", NoticeKind.RESOLVED, notice=notice(Level.UP))

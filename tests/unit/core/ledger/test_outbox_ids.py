@@ -38,7 +38,7 @@ def test_a_cluster_founded_again_has_different_ids() -> None:
 
 
 def test_an_alert_of_an_older_release_is_resolved_under_its_old_key() -> None:
-    book = Book()
+    book = Book(gate=1)
     (item,) = book.opened()
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED)

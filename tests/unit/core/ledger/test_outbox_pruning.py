@@ -63,6 +63,7 @@ def test_an_attempt_without_a_request_is_not_counted() -> None:
 
 def test_a_full_outbox_takes_a_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     """It makes room: its members no longer count."""
+    monkeypatch.setattr(outbox, "RESERVED", 0)
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 4)
     book = Book()
     items = [book.opened(f"s{number}")[0] for number in range(4)]

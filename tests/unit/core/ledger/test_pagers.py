@@ -13,7 +13,7 @@ from watchtower.core import commands as c
 from watchtower.core.alerting import announce, assignment, delivery, digests, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import Acknowledgement, Level, NoticeKind, Notification, Outcome, Stage
-from watchtower.core.versions import DIGEST_PAGES_SINCE, PAGE_OPENERS_SINCE, RETRACTIONS_SINCE, STORMS_SINCE
+from watchtower.core.versions import PAGE_OPENERS_SINCE, RETRACTIONS_SINCE, STORMS_SINCE
 from watchtower.notify.render import render
 
 NAMES = ("s1", "s2", "s3", "s4")
@@ -40,10 +40,9 @@ def group(book: Book) -> list[Notification]:
     return [one for one in queue.sendable(book.state, settings()) if one.kind is NoticeKind.DIGEST]
 
 
-def paged(gate: int = DIGEST_PAGES_SINCE) -> tuple[Book, str]:
+def paged() -> tuple[Book, str]:
     """Four incidents that one digest has paged, and its key."""
     book = Book()
-    book.state = replace(book.state, gate=gate)
     for name in NAMES:
         book.opened(name)
     (digest,) = group(book)
@@ -66,12 +65,6 @@ def test_only_the_last_recovery_closes_the_page_of_a_digest(order: tuple[str, ..
     assert deliver(book, ends[-1][0]) == key
 
 
-def test_before_all_peers_know_pages_a_digest_has_the_key_of_a_member() -> None:
-    """An older sender would close no other."""
-    book, key = paged(DIGEST_PAGES_SINCE - 1)
-    assert key in {deliver(book, book.closed(name)[-1]) for name in NAMES}
-
-
 def test_reminders_join_the_open_page_and_new_alerts_open_their_own() -> None:
     book, key = paged()
     assert deliver(book, remind(book, "s2", "alone")) == key
@@ -88,7 +81,6 @@ def test_reminders_join_the_open_page_and_new_alerts_open_their_own() -> None:
 def test_recoveries_are_single_requests_behind_new_alerts() -> None:
     """So what was closed stays closed. One with a new alert of its service behind it does not wait."""
     book = Book()
-    book.state = replace(book.state, gate=DIGEST_PAGES_SINCE)
     for name in NAMES:
         deliver(book, book.opened(name)[0])
     for name in NAMES:
@@ -99,7 +91,7 @@ def test_recoveries_are_single_requests_behind_new_alerts() -> None:
     assert [one.service for one in queue.sendable(book.state, settings())] == ["s3", "n1", "s1", "s2", "s4"]
 
 
-@pytest.mark.parametrize(("gate", "is_free"), [(DIGEST_PAGES_SINCE - 1, False), (DIGEST_PAGES_SINCE, True)])
+@pytest.mark.parametrize(("gate", "is_free"), [(STORMS_SINCE - 1, False), (STORMS_SINCE, True)])
 def test_a_digest_does_not_wait_for_that_of_other_services(gate: int, *, is_free: bool) -> None:
     """The sender of the older one may have died, and its claim lasts."""
     book = Book()
@@ -161,11 +153,8 @@ def follow_up(book: Book, kind: NoticeKind, number: str) -> Notification:
     return book.state.notifications[command.draft.id]
 
 
-@pytest.mark.parametrize("second", [NoticeKind.REMINDER, NoticeKind.ESCALATION])
 @pytest.mark.parametrize("first", ["sent before", "waits during", "queued after"])
-def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_is_pruned(
-    first, second
-) -> None:
+def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_is_pruned(first) -> None:
     """Older ledgers prune it. It is sent before the retraction, waits during it, or is queued after it."""
     book = Book()
     book.state = replace(book.state, gate=RETRACTIONS_SINCE)
@@ -176,9 +165,9 @@ def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_i
     book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL))
     waiting += [follow_up(book, NoticeKind.REMINDER, "1")] if first == "queued after" else []
     opener = book.items(1)[1]
-    keys += [deliver(book, one) for one in (*waiting, follow_up(book, second, "2"))]
+    keys += [deliver(book, one) for one in (*waiting, follow_up(book, NoticeKind.REMINDER, "2"))]
     keys.append(deliver(book, follow_up(book, NoticeKind.REMINDER, "3")))
-    assert set(keys) == {closing_key(book)}
+    assert set(keys) == closing_keys(book)
     assert opener.id not in book.state.notifications
 
 
@@ -192,10 +181,10 @@ def reopened() -> tuple[Book, Notification]:
     return book, follow_up(book, NoticeKind.REMINDER, "1")
 
 
-def closing_key(book: Book) -> str:
-    """Close the incident, and send its recovery."""
+def closing_keys(book: Book) -> set[str]:
+    """Close the incident, and send its recoveries."""
     book.must("a", replace(book.closing("s1"), policy_rev=book.state.policy_rev))
-    return deliver(book, book.items(1)[-1])
+    return {deliver(book, item) for item in book.items(1) if item.kind is NoticeKind.RESOLVED}
 
 
 def test_a_page_keeps_its_key_through_a_reminder_that_names_none() -> None:
@@ -203,7 +192,7 @@ def test_a_page_keeps_its_key_through_a_reminder_that_names_none() -> None:
     book, first = reopened()
     key = deliver(book, first)
     deliver(book, remind(book, "s1"))
-    assert closing_key(book) == key
+    assert closing_keys(book) == {key}
 
 
 def test_a_page_keeps_its_key_through_a_reminder_that_is_given_up() -> None:
@@ -213,7 +202,7 @@ def test_a_page_keeps_its_key_through_a_reminder_that_is_given_up() -> None:
     refused = follow_up(book, NoticeKind.REMINDER, "2")
     assert book.claim(refused, policy_rev=book.state.policy_rev).ok
     assert book.settle(refused, Outcome.DEAD).ok
-    assert closing_key(book) == key
+    assert closing_keys(book) == {key}
 
 
 def given_up() -> tuple[Book, Notification]:
@@ -286,9 +275,9 @@ def test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction()
     """It was sent under the key of the alert that is retracted now."""
     book, first = reopened()
     key = deliver(book, first)
-    deliver(book, follow_up(book, NoticeKind.ESCALATION, "2"))
+    deliver(book, follow_up(book, NoticeKind.REMINDER, "2"))
     book.must("b", c.Retract(ids=(first.id,), at_wall=WALL))
-    assert closing_key(book) == key
+    assert closing_keys(book) == {key}
 
 
 @pytest.mark.parametrize("has_fallback", [True, False], ids=["falls back", "is removed"])

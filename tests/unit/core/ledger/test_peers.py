@@ -142,7 +142,7 @@ def test_a_non_member_cannot_be_declared_gone() -> None:
 
 def test_the_gate_is_the_version_of_all_members() -> None:
     """One without a live session, or one of an older version, keeps the gate where it is."""
-    book = Book()
+    book = Book(gate=1)
     assert version_of_all(book.state) == 1
     for number, peer in enumerate(("a", "b"), 2):
         join = c.Join(boot_id=f"{peer}{number}", version="2", command_version=2, at_wall=WALL)

@@ -50,13 +50,12 @@ def test_only_passwords_are_masked(text: str) -> None:
     assert masked(text.format("p@ss")) == text.format("***")
 
 
-@pytest.mark.parametrize("gate", [ORIGINAL_LABELS_SINCE - 1, ORIGINAL_LABELS_SINCE])
 @pytest.mark.parametrize("keys", [[b"old"], [b"new", b"old"], [b"new"]])
-def test_subjects_outlast_an_upgrade_and_a_new_secret(gate: int, keys: list[bytes]) -> None:
+def test_subjects_outlast_a_new_secret(keys: list[bytes]) -> None:
     """Alerts that differ only in a password stay apart, and a new fingerprint does not help to guess it."""
     sent = _alert("pg://u:hunter1@db"), _alert("pg://u:hunter2@db"), _alert("api:1@sha256:0a  b")
-    before = _put(State(gate=gate), [b"old"], *sent)
-    after = _put(replace(before, gate=ORIGINAL_LABELS_SINCE), keys, *sent)
+    before = _put(EMPTY, [b"old"], *sent)
+    after = _put(before, keys, *sent)
     assert len(before.alerts) == 3
     assert after.alerts.keys() == before.alerts.keys()
     assert {one.labels["instance"] for one in after.alerts.values()} == {
@@ -64,8 +63,16 @@ def test_subjects_outlast_an_upgrade_and_a_new_secret(gate: int, keys: list[byte
         "api:1@sha256:0a  b",
     }
     assert "hunter" not in repr((before, after))
-    assert (fingerprint(sent[0].labels) in repr(after)) is (gate < ORIGINAL_LABELS_SINCE)
-    assert any(one.keyed_hashes for one in before.alerts.values()) is (gate == ORIGINAL_LABELS_SINCE)
+    assert fingerprint(sent[0].labels) not in repr(after)
+    assert any(one.keyed_hashes for one in before.alerts.values())
+
+
+def test_a_subject_that_was_stored_with_the_hash_of_its_password_stays() -> None:
+    """Releases before command version 13 chose it, and its alert may still be firing."""
+    sent = _alert("pg://u:hunter1@db")
+    masked = replace(sent, labels=sent.labels | {"instance": "pg://u:***@db"})
+    subject = f"alert/unnamed/pg://_db/{fingerprint(sent.labels)}"
+    assert _put(replace(EMPTY, alerts={subject: masked}), [b"k"], sent).alerts.keys() == {subject}
 
 
 @pytest.mark.parametrize(("gate", "text"), [(ORIGINAL_LABELS_SINCE - 1, "81"), (ORIGINAL_LABELS_SINCE, "99")])
@@ -107,8 +114,7 @@ def test_an_image_is_shown_and_keeps_its_released_subject() -> None:
 
 def test_the_receiving_peer_cleans_the_reason() -> None:
     sent = _alert("a", summary="full\x1b.")
-    states = EMPTY, State(gate=ORIGINAL_LABELS_SINCE - 1)
-    assert [Reception(one, [b"k"]).stored(sent)[1].reason for one in states] == ["full", ""]
+    assert Reception(EMPTY, [b"k"]).stored(sent)[1].reason == "full"
 
 
 @pytest.mark.parametrize(("gate", "last"), [(ORIGINAL_LABELS_SINCE - 1, 10), (ORIGINAL_LABELS_SINCE, 30)])

@@ -35,7 +35,7 @@ ENACT = c.EnactRevision(epoch=2, number=1, at_wall=WALL)
 @pytest.fixture
 def book() -> Book:
     """A cluster in which revision 1 is proposed."""
-    book = Book()
+    book = Book(gate=1)
     for peer in PEERS:
         book.must(peer, c.Join(boot_id="new", version="2", command_version=REVISIONS_SINCE, at_wall=WALL))
     book.lease("a")
@@ -52,7 +52,7 @@ def answer(book: Book, peers: str = "abc", number: int = 1, lacks: str = "") -> 
 
 def test_the_state_keeps_its_bytes_before_the_gate() -> None:
     """Older peers compare its hash."""
-    book = Book()
+    book = Book(gate=1)
     assert "finish the upgrade" in book.do("a", PROPOSAL).reason
     assert b"revisions" not in msgspec.json.encode(book.state)
 
@@ -127,7 +127,7 @@ def test_refusals_do_not_displace_applied_revisions(book: Book) -> None:
 
 @pytest.mark.parametrize(("version", "older"), [(LAST_FILE_SINCE - 1, []), (LAST_FILE_SINCE, [2])])
 def test_edits_do_not_displace_the_last_file(version: int, older: list[int]) -> None:
-    book = Book()
+    book = Book(gate=1)
     for peer in PEERS:
         book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
     book.lease("a")
@@ -142,7 +142,7 @@ def test_edits_do_not_displace_the_last_file(version: int, older: list[int]) -> 
 @pytest.mark.parametrize("version", [REVISION_DETAILS_SINCE - 1, REVISION_DETAILS_SINCE])
 def test_a_new_channel_is_notified_once_after_the_switch(version: int) -> None:
     """Before its command version, the state has no trace of that."""
-    book, is_known = Book(), version == REVISION_DETAILS_SINCE
+    book, is_known = Book(gate=1), version == REVISION_DETAILS_SINCE
     for peer in PEERS:
         book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
     book.lease("a")
@@ -161,7 +161,7 @@ def test_a_new_channel_is_notified_once_after_the_switch(version: int) -> None:
     ("version", "kept"), [(SHARED_REVISIONS_SINCE - 1, 0), (SHARED_REVISIONS_SINCE, SHARES_MAX)]
 )
 def test_shares_are_recorded_from_their_command_version_on(version: int, kept: int) -> None:
-    book = Book()
+    book = Book(gate=1)
     for peer in PEERS:
         book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
     book.lease("a")

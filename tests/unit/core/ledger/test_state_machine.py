@@ -83,7 +83,7 @@ REFUSALS: list[tuple[str, str, Command, str]] = [
 
 @pytest.mark.parametrize(("by", "command", "reason"), [pytest.param(*x[1:], id=x[0]) for x in REFUSALS])
 def test_a_false_precondition_is_a_no_op(by: str, command: Command, reason: str) -> None:
-    answer = Book().do(by, command)
+    answer = Book(gate=1).do(by, command)
     assert not answer.ok
     assert answer.reason.startswith(reason)
 
@@ -196,7 +196,7 @@ def test_a_report_says_how_far_its_peer_is() -> None:
 
 def gated(*versions: int) -> Book:
     """A cluster whose peers know these command versions, with a as the alerter."""
-    book = Book()
+    book = Book(gate=1)
     for peer, version in zip(book.peers, versions, strict=True):
         join = c.Join(boot_id=f"{peer} v{version}", version="9", command_version=version, at_wall=WALL)
         book.must(peer, join)
@@ -449,7 +449,7 @@ def test_pings_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Unknown heartbeats cannot fill the ledger or block known ones. The next command version has room."""
     monkeypatch.setattr(peers, "HEARTBEATS_MAX_AT_FIRST", 1)
     monkeypatch.setattr(peers, "HEARTBEATS_MAX", 2)
-    book = Book()
+    book = Book(gate=1)
     book.must("a", c.Ping(service="one", at_wall=WALL))
     assert book.do("a", c.Ping(service="two", at_wall=WALL)).reason == "too many heartbeats"
     book.must("a", c.Ping(service="one", at_wall=WALL + 1))

@@ -40,7 +40,12 @@ def test_gone_keeps_the_peer_but_drops_its_votes() -> None:
     book = reported()
     book.must("a", c.Gone(epoch=1, peer="b", peer_session=1))
     row = PeerRow(
-        session=2, version="1", command_version=1, joined_wall=WALL, reported_wall=WALL, members_gen=1
+        session=2,
+        version="1",
+        command_version=book.state.gate,
+        joined_wall=WALL,
+        reported_wall=WALL,
+        members_gen=1,
     )
     assert book.state.row("b") == row
 

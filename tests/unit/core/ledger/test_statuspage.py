@@ -44,7 +44,7 @@ def _queued(book: Book) -> list[tuple[str, NoticeKind]]:
 
 def test_the_state_keeps_its_bytes_before_the_gate() -> None:
     """Older peers compare its hash."""
-    book = Book()
+    book = Book(gate=1)
     assert "upgrade" in book.do("b", c.AddPost(post=post("1"))).reason
     assert not book.do("b", c.DeletePost(id="1")).ok
     assert b"posts" not in msgspec.json.encode(book.state)

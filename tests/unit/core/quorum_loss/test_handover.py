@@ -15,7 +15,6 @@ from watchtower.core.quorum_loss.retraction import second_recovery
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, PeerState, Recovery, UnconfirmedAlert
-from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE, RETRACTIONS_SINCE
 
 
 def test_an_outage_from_before_the_loss_is_followed() -> None:
@@ -63,7 +62,6 @@ def test_a_record_that_comes_long_after_the_recovery_stands_for_no_new_outage() 
 def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> None:
     """It is the last message then, and needs the ledger's recovery."""
     book = Book()
-    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     (item,) = book.opened("web")
     book.claim(item)
     peer = Peer(config(), book.state)
@@ -129,7 +127,6 @@ def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_end
 ) -> None:
     """Either may be the channel's last message, and the outage ends before a new alert is sent."""
     book = Book()
-    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     (item,) = book.opened("web")
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED, at_wall=WALL + settled_s, took_s=took_s)
@@ -152,7 +149,6 @@ def crossing_on_a_pager() -> tuple[Peer, Book]:
     wanted = config(channels={"chat": "", "pager": ""})
     pager = replace(wanted.channels["pager"], schema="pagerduty")
     book = Book()
-    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     book.opened("db")
     (item,) = book.opened("web", ("pager",))
     book.claim(item)
@@ -200,7 +196,6 @@ def test_a_page_that_the_majority_has_gone_on_with_is_not_closed_again() -> None
 def crossing_two_alerts() -> tuple[Peer, Book, tuple[Notification, ...]]:
     """One recovery has crossed the alerts for web and db, which are still being sent."""
     book = Book()
-    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     items = (*book.opened("web"), *book.opened("db"))
     for item in items:
         book.claim(item)
@@ -261,7 +256,6 @@ def test_a_second_recovery_is_no_retry() -> None:
 def test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again() -> None:
     """It was still waiting when the peer looked."""
     book = Book()
-    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     book.opened("db")
     (web,) = book.opened("web")
     peer = Peer(config(), book.state)
@@ -396,7 +390,7 @@ def test_an_alert_of_another_peer_is_in_doubt_if_a_recovery_from_here_has_follow
     alert = UnconfirmedAlert(
         id="b1", by="b", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL
     )
-    peer.state = State(gate=ATTEMPT_DURATIONS_SINCE)
+    peer.state = State()
     peer.answers = {"b": PeerState(has_quorum=True, alerts=(alert,))}
     peer.live(3, WELL, "web")
     assert peer.loss.notified.keys() == expected

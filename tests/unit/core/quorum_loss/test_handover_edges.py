@@ -19,7 +19,6 @@ from watchtower.core.quorum_loss.recoveries import SentRecoveries
 from watchtower.core.quorum_loss.scope import Scope
 from watchtower.core.settings import CLUSTER_SUBJECT, SERVICES_MAX
 from watchtower.core.status import PeerState, Recovery
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 SEEN_DOWN = Evidence(peer="b", opinion=Opinion.DOWN)
 
@@ -65,9 +64,9 @@ def test_an_alert_from_before_a_long_loss_waits_for_new_verdicts(lost_s, back_s,
     assert notified(scene, 100 + back_s) == (None if waits else {})
 
 
-def inherited(*items, up=("web", "db", DISK), gate=RETRACTIONS_SINCE, **position) -> list:
+def inherited(*items, up=("web", "db", DISK), **position) -> list:
     """The records after everything has failed, and the subjects in `up` have recovered."""
-    scene = Scene(state=ledger(*items, gate=gate), **position)
+    scene = Scene(state=ledger(*items), **position)
     scene.step(99, ["web", "db", DISK])
     handover_of(scene).inherit_recovered(scene.step(up=up))
     return list(scene.records)
@@ -109,7 +108,6 @@ def test_a_page_is_inherited_when_all_its_services_have_recovered(up, keys) -> N
         ("quiet", {}),
         ("removed", {}),
         ("chat", SECOND),
-        ("chat", {"gate": RETRACTIONS_SINCE - 1}),
         ("chat", {"scope": Scope(elsewhere=("a",), stranded=frozenset({"db"}))}),
         ("chat", {"settings": routed("match: {service: web}, notify: chat, resolved: false")}),
     ],

@@ -14,7 +14,6 @@ from watchtower.core.status import (
     Outgoing,
     Recovery,
 )
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 NOW = Instant(wall=100, boot=10)
 WEB = Recovery("web", "chat", 100)
@@ -78,18 +77,11 @@ def test_only_an_accepted_alert_outdates_a_recovery(
     assert (WEB in recoveries.saved) is is_kept
 
 
-@pytest.mark.parametrize(
-    ("gate", "is_final", "is_kept"),
-    [
-        (RETRACTIONS_SINCE, False, True),
-        (RETRACTIONS_SINCE, True, False),
-        (RETRACTIONS_SINCE - 1, False, False),
-    ],
-)
-def test_recoveries_are_kept_for_the_final_comparison(gate: int, *, is_final: bool, is_kept: bool) -> None:
+@pytest.mark.parametrize("is_final", [False, True])
+def test_recoveries_are_kept_for_the_final_comparison(*, is_final: bool) -> None:
     recoveries = running(WEB)
-    assert recoveries.crossed(ledger(item(), gate=gate), set(), is_final=is_final) == {("chat", 100): ["n"]}
-    assert (WEB in recoveries.saved) is is_kept
+    assert recoveries.crossed(ledger(item()), set(), is_final=is_final) == {("chat", 100): ["n"]}
+    assert (WEB in recoveries.saved) is not is_final
 
 
 def after_retraction(channel: str = "chat") -> SentRecoveries:

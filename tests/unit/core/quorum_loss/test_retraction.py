@@ -21,7 +21,6 @@ from watchtower.core.status import (
     RecordKind,
     UnconfirmedAlert,
 )
-from watchtower.core.versions import RETRACTIONS_SINCE
 
 ENDED = record(subjects=(), replaces=("n",))
 """The recovery of the ledger's alert n, which chat received at 100."""
@@ -56,8 +55,7 @@ def test_a_command_has_at_most_500_ids() -> None:
 SETTLED = {
     "retracted": (ledger(RETRACTED), ENDED, True),
     "pruned": (ledger(), ENDED, True),
-    "the ledger cannot retract": (ledger(item(), gate=RETRACTIONS_SINCE - 1), ENDED, True),
-    "the ledger can retract": (ledger(item(), gate=RETRACTIONS_SINCE), ENDED, False),
+    "not yet retracted": (ledger(item()), ENDED, False),
     "sent with the recovery": (ledger(attempted(100)), ENDED, False),
     "sent later": (ledger(attempted(101)), ENDED, True),
     "sent later in a digest": (ledger(*in_digest(attempted(101))), ENDED, True),

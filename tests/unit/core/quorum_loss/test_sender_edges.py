@@ -118,11 +118,11 @@ def test_a_buffered_alert_is_shared_and_written_with_a_majority_before_any_retra
     assert (peer.loss.posted.kept, peer.loss.retraction(at(95)).ids) == ({}, ("n",))
 
 
-@pytest.mark.parametrize(("entries", "is_grouped"), [(0, True), (1, False)])
-def test_an_empty_ledger_is_not_taken_for_one_that_is_too_old_for_groups(entries, is_grouped) -> None:
+@pytest.mark.parametrize("entries", [0, 1])
+def test_alerts_are_grouped_also_with_an_empty_or_old_ledger(entries) -> None:
     peer = Peer(settings=routed("notify: hook, group_by: []"), state=State(entries=entries)).post()
     (alert,) = (message for message in peer.until(110) if message.channels == ("hook",))
-    assert bool(alert.group) is is_grouped
+    assert alert.group
 
 
 def test_an_alert_that_expires_before_any_peer_may_send_is_kept_for_its_summary() -> None:

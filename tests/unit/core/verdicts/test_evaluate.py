@@ -254,14 +254,14 @@ def test_some_unknowns_are_expected() -> None:
 
 def test_a_heartbeat_whose_pings_are_refused_is_not_taken_for_new(monkeypatch: pytest.MonkeyPatch) -> None:
     """A missing ping would never be noticed, so the cluster reports that its status is unknown."""
-    monkeypatch.setattr(peers, "HEARTBEATS_MAX_AT_FIRST", 1)
+    monkeypatch.setattr(peers, "HEARTBEATS_MAX", 1)
     book, target = Book(), HeartbeatTarget(period_s=60.0, grace_s=10.0)
     config = settings(service("one", target), service("two", target))
     for expected in (Level.UP, Level.DEGRADED):
         held_verdicts = look(book, 100.0, config=config)
         assert look(book, 401.0, held_verdicts, config)["cluster"].level is expected
         book.do("a", c.Ping(service="one", at_wall=WALL + 400.0))
-    reason = "the cluster accepts heartbeats of at most 1 services until every peer runs the new release"
+    reason = "the cluster accepts heartbeats of at most 1 services"
     assert look(book, 401.0, held_verdicts, config)["two"].verdict.reason == reason
 
 

@@ -34,11 +34,11 @@ UNPROBED = {"changed", "moved", "added"}
 class Rollout:
     """All probes succeed, except that those which only the new file asks for never end."""
 
-    def __init__(self, command_version: int = COMMAND_VERSION) -> None:
+    def __init__(self) -> None:
         self.book = Book()
         self.settings, self.views, self.vantages, self.observers = {}, {}, {}, {}
         for peer in PEERS:
-            join = c.Join(boot_id=peer, version="1", command_version=command_version, at_wall=WALL)
+            join = c.Join(boot_id=peer, version="1", command_version=COMMAND_VERSION, at_wall=WALL)
             self.book.must(peer, join)
             self.start(peer, OLD, "h1")
         self.book.lease("a")
@@ -188,14 +188,6 @@ def test_the_last_peer_with_the_old_file_knows_which_named_peer_still_probes() -
     made.activate()
     made.settle()
     assert made.up("b") & {"web", "wiki", "moved"} == {"web", "wiki"}
-
-
-def test_the_default_of_an_earlier_release_keeps_a_status_but_ends_no_outage() -> None:
-    made = Rollout(command_version=14)
-    made.activate()
-    made.book.report("a", config_hash="h2")
-    made.book.opened("moved")
-    assert made.up("b") & {"wiki", "moved"} == {"wiki"}
 
 
 @pytest.mark.parametrize("how", ["reload", "start"])

@@ -14,9 +14,14 @@ BOOK = Book().state
 
 def reason(state: State = BOOK, status: ClusterStatus = LINKED, me: str = "a", **fields: str | int) -> str:
     """Why peer `me` is not ready."""
-    given = {"session": 1, "aside": "", **fields}
+    given = {"session": 1, "aside": "", "gate": "", **fields}
     return unready(
-        state, status, settings(me=me), session=int(given["session"]), drain_reason=str(given["aside"])
+        state,
+        status,
+        settings(me=me),
+        session=int(given["session"]),
+        drain_reason=str(given["aside"]),
+        gate_reason=str(given["gate"]),
     )
 
 

@@ -20,7 +20,6 @@ from watchtower.core.ledger.prometheus_intake import ALERT_BYTES_MAX, LABELS_MAX
 from watchtower.core.quorum_loss.prometheus_buffer import overlaid
 from watchtower.core.records.prometheus import SHORT_MAX, Alert, merged
 from watchtower.core.rules.action_links import signing_keys
-from watchtower.core.versions import PROMETHEUS_SINCE
 from watchtower.core.view import is_clock_off
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
@@ -108,8 +107,6 @@ class AlertmanagerApi(Resource):
     async def _write(self, sent: dict[str, Alert]) -> int:
         """Write what would change the ledger, so that neither resends nor a full ledger fill the log."""
         await self._require_writable()
-        if self._snapshot().state.gate < PROMETHEUS_SINCE:
-            raise HttpError(409, "not accepted", ledger.NOT_YET)
         state = self._snapshot().state
         after, answer = ledger.put(state, PutAlerts(alerts=sent))
         known, stored, refusal = state.alerts or {}, after.alerts or {}, answer.reason

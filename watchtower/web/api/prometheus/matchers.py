@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -68,15 +67,6 @@ def _of_subject(matcher: Matcher) -> Matcher:
         with suppress(BadBody):
             return _matcher(from_matcher(matcher))
     return matcher
-
-
-def as_globs(matchers: Iterable[Matcher]) -> tuple[Matcher, ...]:
-    """Convert to globs for peers of an older release, omitting the no-op `=~".*"`. Raises BadBody."""
-    needed = (one for one in matchers if from_matcher(one) != LabelMatcher(one.label, ".*", is_regex=True))
-    try:
-        return tuple(_matcher(from_matcher(one)) if one.syntax else one for one in needed)
-    except BadBody as error:
-        raise BadBody(f"until every peer runs this release, {error.detail}") from None
 
 
 def _matcher(matcher: LabelMatcher) -> Matcher:

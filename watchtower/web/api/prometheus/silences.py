@@ -25,12 +25,10 @@ from watchtower.core.rules import matching
 from watchtower.core.rules.action_links import label_key
 from watchtower.core.schema.passwords import masked
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 from watchtower.web.api.prometheus.alerts import wall_of
 from watchtower.web.api.prometheus.matchers import (
     FILTER,
     LabelMatcher,
-    as_globs,
     filters,
     flag,
     from_matcher,
@@ -132,12 +130,11 @@ class AlertmanagerSilences(SilencesApi):
         silence = timed_silence(
             body, _matchers(posted, known, snap), known.kind if known else SilenceKind.SILENCE, by, snap
         )
-        if snap.state.gate >= ORIGINAL_LABELS_SINCE:
-            annotations = {name: masked(text) for name, text in sorted((posted.annotations or {}).items())}
-            details = SilenceDetails(
-                comment=masked(posted.comment), annotations=annotations, updated_wall=snap.now.wall
-            )
-            silence = replace(silence, details=details)
+        annotations = {name: masked(text) for name, text in sorted((posted.annotations or {}).items())}
+        details = SilenceDetails(
+            comment=masked(posted.comment), annotations=annotations, updated_wall=snap.now.wall
+        )
+        silence = replace(silence, details=details)
         await self.save(silence)
         return SilenceId(silence.id)
 
@@ -169,7 +166,7 @@ def _matchers(posted: PostedSilence, known: Silence | None, snap: Snapshot) -> t
         raise BadBody("at least one matcher must not match the empty string, or everything would be muted")
     if matching.fits(matchers, {}) and not (known and known.matchers == matchers):
         matchers += (_ONLY_ALERTS,)
-    return matchers if snap.state.gate >= ORIGINAL_LABELS_SINCE else as_globs(matchers)
+    return matchers
 
 
 def _state(silence: Silence, now_wall: float) -> str:

@@ -8,7 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from watchtower.core.rules import matching
-from watchtower.web.api.prometheus.matchers import LabelMatcher, as_globs, from_matcher, to_matcher
+from watchtower.web.api.prometheus.matchers import LabelMatcher, _matcher, from_matcher, to_matcher
 from watchtower.web.routes import BadBody
 
 PARTS = ["a", "b", ".", ".*", ".+", "|", "\\.", "(", ")", "^", "$", "+", "[ab]", "a?", "\\d"]
@@ -20,7 +20,7 @@ PARTS = ["a", "b", ".", ".*", ".+", "|", "\\.", "(", ")", "^", "$", "+", "[ab]",
 def test_globs_agree_with_the_expression(regex: str, value: str) -> None:
     for is_equal in (True, False):
         try:
-            matchers = as_globs([to_matcher(LabelMatcher("x", regex, is_regex=True, is_equal=is_equal))])
+            matchers = [_matcher(LabelMatcher("x", regex, is_regex=True, is_equal=is_equal))]
         except BadBody:
             continue
         wanted = bool(re.fullmatch(regex, value)) is is_equal
@@ -29,5 +29,5 @@ def test_globs_agree_with_the_expression(regex: str, value: str) -> None:
 
 
 def test_groups_and_ranges_within_a_value() -> None:
-    (matcher,) = as_globs([to_matcher(LabelMatcher("instance", "(db|web)[1-2]:.*", is_regex=True))])
+    matcher = _matcher(LabelMatcher("instance", "(db|web)[1-2]:.*", is_regex=True))
     assert matcher.patterns == ("db1:*", "db2:*", "web1:*", "web2:*")
