@@ -2,15 +2,15 @@
 
 import tempfile
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from watchtower.config import loader, services
-from watchtower.config.folding import FoldingParser
-from watchtower.config.loader import Loader, Parser
+from watchtower.config.document import TreeCache, parse
+from watchtower.config.loader import Loader
 from watchtower.core.settings import sharing_services
 from watchtower.errors import ConfigError
 from watchtower.revisions.host_file import HostFile
@@ -60,7 +60,7 @@ def test_nothing_goes_stale(steps):
     now = {key: values[0] for key, values in CHOICES.items()} | {"local": ENTRIES[2], "included": ENTRIES[1]}
     with tempfile.TemporaryDirectory() as folder:
         path, environ = Path(folder, "main.yaml"), {}
-        used = Loader(path, peer=None, environ=environ, parser=Parser())
+        used = Loader(path, peer=None, environ=environ, parse=TreeCache().parse)
         for (key, value), has_revision in steps:
             now[key] = value
             head = f"{'#' * 1000}\n{now['rest']}\nservices:\n"
@@ -98,9 +98,8 @@ def test_unchanged_texts_are_not_read_again_but_their_variables_are(tmp_path):
     text = "services: {a: {exec: [/bin/true]}, b: 'tcp://db:${PORT}', c: 'tcp://db:1'}"
     (path := tmp_path / "main.yaml").write_text(text)
     environ = {"PORT": "1"}
-    used = Loader(path, peer=None, environ=environ, parser=Parser())
-    with patch.object(FoldingParser, "folded", autospec=True, side_effect=FoldingParser.folded) as parsed:
-        assert used.load(text) == used.load(text)
+    used = Loader(path, peer=None, environ=environ, parse=(parsed := Mock(wraps=parse)))
+    assert used.load(text) == used.load(text)
     assert parsed.call_count == 2
     environ["PORT"] = "2"
     assert used.load(text)[0].services["b"].target.port == 2
@@ -139,8 +138,8 @@ def test_a_secret_file_is_relative_to_the_included_file_that_names_it(tmp_path: 
     }
     for name, content in files.items():
         (tmp_path / name).write_text(content)
-    folding = Loader(tmp_path / "main.yaml", peer=None, environ={}, parser=Parser())
+    used = Loader(tmp_path / "main.yaml", peer=None, environ={}, parse=TreeCache().parse)
     for revision in (None, text.replace("shop:", "store:").replace("file:", "file:team/")):
-        assert [one.value.reveal() for one in folding.load(revision)[0].insertions] == ["right"]
+        assert [one.value.reveal() for one in used.load(revision)[0].insertions] == ["right"]
     with pytest.raises(ConfigError, match="does not allow"):
-        folding.load(text)
+        used.load(text)

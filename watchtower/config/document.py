@@ -11,7 +11,7 @@ import hmac
 import json
 import re
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, cast
@@ -52,9 +52,6 @@ VALUES_MAX: Final = 2_500_000
 _TOO_DEEP: Final = ("nested too deeply, or too many aliases", "write it out, or flatten it")
 _PLAIN_TAG: Final = "tag:yaml.org,2002:"
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
-
-canonical: Final = json.JSONEncoder(sort_keys=True, ensure_ascii=True, separators=(",", ":")).encode
-"""Content as the JSON that is hashed."""
 
 
 class Problem(Struct, frozen=True, kw_only=True):
@@ -124,29 +121,10 @@ class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
     refused: tuple[Tree, ...] = ()
     refused_keys: tuple[Span, ...] = ()
 
-    def content(self, *, expanded: bool = False, empty: str | None = None) -> dict[str, Any]:
-        """See `as_content`."""
-        return {
-            name: as_content(entry.value, expanded=expanded, empty=empty)
-            for name, entry in self.entries.items()
-        }
-
-    def encoded(self) -> str:
-        """The `canonical` form of the content as written."""
-        return canonical(self.content())
-
-    def entries_with(self, _texts: Collection[str | None], /) -> Mapping[str, Entry]:
-        """At least the entries with a value that contains one of the texts. None finds empty values."""
-        return self.entries
-
-    def with_expanded(self, entries: dict[str, Entry]) -> Table:
-        """A copy in which these entries have their `${}` expanded."""
-        return replace(self, entries={**self.entries, **entries})
-
 
 Tree = Scalar | Sequence | Table
 Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
-"""The function `parse`, or a method of a TreeCache or of the loader's Parser."""
+"""The function `parse`, or that of a TreeCache."""
 _PACKED_BYTES_MAX: Final = 20 * 2**20
 _PACKED_AT_ONCE: Final = 1_000
 _PACKED_TEXT_MIN: Final = 1_000
@@ -155,10 +133,10 @@ _PACKED_CHARACTERS_MAX: Final = 2**24
 
 def parse(text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
     """The tree of `text` and its YAML errors. An empty file is an empty mapping."""
-    return read(text, file)[:2]
+    return _read(text, file)[:2]
 
 
-def read(text: str, file: int) -> tuple[Tree | None, list[Problem], int]:
+def _read(text: str, file: int) -> tuple[Tree | None, list[Problem], int]:
     """Like `parse`; also returns how many characters aliases add to the tree."""
     try:
         return syntax.read(text, lambda events: _Reader(events, file).document())
@@ -197,7 +175,7 @@ class TreeCache:
             packed = self._packed.get(key)
         if packed is not None:
             return _unpacked(packed), []
-        tree, problems, aliased_characters = read(text, file)
+        tree, problems, aliased_characters = _read(text, file)
         # Packing writes aliases out, so a short text could fill the memory.
         is_worth_it = len(text) >= _PACKED_TEXT_MIN and aliased_characters <= _PACKED_CHARACTERS_MAX
         if is_worth_it and isinstance(tree, Table) and not problems:
@@ -307,12 +285,11 @@ def section_hashes(
 
 
 def as_content(tree: Tree, *, expanded: bool = False, empty: str | None = None) -> Any:
-    """The tree as dicts, lists, text and `empty`. The text is as written, unless `expanded`.
-
-    Trees may share the content of a service, so never modify that.
-    """
+    """The tree as dicts, lists, text and `empty`. The text is as written, unless `expanded`."""
     if isinstance(tree, Table):
-        return tree.content(expanded=expanded, empty=empty)
+        return {
+            name: as_content(one.value, expanded=expanded, empty=empty) for name, one in tree.entries.items()
+        }
     if isinstance(tree, Sequence):
         return [as_content(item, expanded=expanded, empty=empty) for item in tree.items]
     text = tree.text if expanded else tree.written
@@ -331,37 +308,8 @@ def as_list(value: Any) -> list[Any]:
     return [value] if value else []
 
 
-class _Encoded(Struct, frozen=True):
-    text: str
-
-
-def content_to_hash(tree: Table) -> dict[str, Any]:
-    """The content for `fingerprint` and `section_hashes`, with the services encoded once for all hashes."""
-
-    def encoded(service: Tree) -> str:
-        return service.encoded() if isinstance(service, Table) else canonical(as_content(service))
-
-    def section(key: str, value: Tree) -> Any:
-        if key != "services" or not isinstance(value, Table):
-            return as_content(value)
-        pairs = (f"{canonical(name)}:{encoded(value.entries[name].value)}" for name in sorted(value.entries))
-        return _Encoded("{" + ",".join(pairs) + "}")
-
-    return {key: section(key, entry.value) for key, entry in tree.entries.items()}
-
-
 def _hashed(items: list[Any]) -> bytes:
-    """The `canonical` form of a list whose items, or their values, may be encoded already."""
-
-    def encoded(value: Any) -> str:
-        return value.text if isinstance(value, _Encoded) else canonical(value)
-
-    def item(one: Any) -> str:
-        if not isinstance(one, dict):
-            return encoded(one)
-        return "{" + ",".join(f"{canonical(key)}:{encoded(one[key])}" for key in sorted(one)) + "}"
-
-    return f"[{','.join(map(item, items))}]".encode()
+    return json.dumps(items, sort_keys=True, ensure_ascii=True, separators=(",", ":")).encode()
 
 
 def _without(content: Any, path: KeyPath) -> Any:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,24 +21,24 @@ from watchtower.config.allow import SECRET_NOT_ALLOWED, Allowance, Use, uses
 from watchtower.config.capacity import capacity_faults
 from watchtower.config.chaos import build_experiment, with_variables
 from watchtower.config.document import (
+    Parse,
     Problem,
     Scalar,
     Sequence,
     Table,
     Tree,
-    content_to_hash,
+    as_content,
     find,
     fingerprint,
+    parse,
     section_hashes,
 )
-from watchtower.config.folding import FoldingParser
 from watchtower.config.masking import InvalidConfig, mask_url, mask_value
-from watchtower.config.placeholders import PLACEHOLDER, placeholders_in, unmask
 from watchtower.config.placement import affects_placement, unknown_names
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
 from watchtower.config.services import ServiceBuilder, ServiceReader, ServiceType, build_service, digest
-from watchtower.config.sources import Expansion, Faults, Source, Sources, is_local, normalized
+from watchtower.config.sources import Expansion, Faults, Source, Sources, is_local
 from watchtower.config.statuspage import read_logo
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
@@ -82,40 +81,6 @@ def load(
     return loader.load(revision, is_in_force=is_in_force)[0]
 
 
-class Parser:
-    """Parses and edits texts, quickly if a recent one had most of their services. Any thread may use it."""
-
-    def __init__(self) -> None:
-        self._folding = FoldingParser()
-
-    def parse(self, text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
-        """Like the function `parse`."""
-        return self._folding.folded(text, file)
-
-    def excerpt(self, text: str, services: Collection[str] = ()) -> str:
-        """A shorter text in which to read or mask these `services`, or any other section."""
-        return self._folding.abridged(text, services).text
-
-    def edit(
-        self, text: str, change: Callable[[str], str], services: Collection[str] = (), *, sections: bool
-    ) -> str:
-        """Like `change(text)`, if that concerns only these `services`, and with `sections` the other ones."""
-        part = self._folding.abridged(text, services, with_aliases=sections)
-        return part.restored(change(part.text))
-
-    def unmask(self, text: str, original: str) -> str:
-        """Like the function `unmask`."""
-        if not PLACEHOLDER.search(text):
-            return text
-        # A placeholder is usually where its secret was, so the other services are read last.
-        with suppress(InvalidConfig):
-            part = self._folding.abridged(normalized(text))  # it keeps every service with a placeholder
-            paths = [path for path, _ in placeholders_in(part.text, self.parse)]
-            services = {str(path[1]) for path in paths if path[0] == "services" and path[1:]}
-            return part.restored(unmask(part.text, self.excerpt(normalized(original), services), self.parse))
-        return unmask(text, original, self.parse)
-
-
 class _Valid(Struct, frozen=True):
     """The result that depends only on the texts and the values of their `${}`, which are its `inputs`."""
 
@@ -124,15 +89,6 @@ class _Valid(Struct, frozen=True):
     uses: tuple[Use, ...]
     outlines: dict[tuple[str, int], Table]
     """The trees by text and number of their file, without the services that are the same on every host."""
-
-
-class _Checked(Struct, frozen=True):
-    """The outcome of a validation, without `settings` if it failed. `paths` have a problem or a warning."""
-
-    settings: Settings | None
-    uses: tuple[Use, ...]
-    problems: list[Problem]
-    paths: list[KeyPath]
 
 
 class Loader:
@@ -149,7 +105,7 @@ class Loader:
         peer: str | None,
         environ: Mapping[str, str],
         is_peer: bool = True,
-        parser: Parser | None = None,
+        parse: Parse = parse,
         invalid_services_max: int = INVALID_SERVICES_MAX,
         inspect: Callable[[Settings], Iterable[Fault]] = lambda _: (),
     ) -> None:
@@ -162,9 +118,7 @@ class Loader:
         self._peer = peer or (environ.get(PEER_VARIABLE) if is_peer else None)
         self._environ = environ
         self._is_peer = is_peer
-        self._parser = parser._folding if parser else None  # noqa: SLF001 - private to this module
-        self._unfolded: frozenset[str] = frozenset()
-        """The services that had a warning or an error last time, and are likely to have it again."""
+        self._parse = parse
         self._builder = ServiceBuilder()
         self._invalid_max = invalid_services_max
         self._services = ServiceReader()
@@ -191,7 +145,7 @@ class Loader:
 
     def files(self) -> list[Source]:
         """The local file and its includes, without trees. Any thread may call this. Raises ConfigError."""
-        sources = self._sources(None, frozenset())
+        sources = Sources(self._path, self._environ, None, self._parse)
         if sources.problems:
             raise InvalidConfig(sources.files, sources.problems)
         return [replace(file, tree=None) for file in sources.files]
@@ -218,34 +172,17 @@ class Loader:
     def _read(
         self, revision: str | None, running: Mapping[str, str] | None, refusals: _Refusals
     ) -> tuple[_Valid, Sources]:
-        # A folded service has no positions, so the text is read again if one of them has to be pointed at.
-        unfolded = self._unfolded
-        while True:
-            sources = self._sources(revision, unfolded)
-            tree, expansion, allowance = expand(sources, self._environ, running)
-            inputs, last = _inputs(sources, expansion), self._last
-            is_same = last and last.inputs == inputs and not (sources.problems or expansion.problems)
-            if last and is_same and not self._forbidden(last.uses, allowance):
-                return last, sources
-            checked = self._validate(sources, tree, expansion, allowance, refusals)
-            named = frozenset(str(at[1]) for at in checked.paths if at[1:] and at[0] == "services")
-            if self._parser is None or named <= unfolded:
-                break
-            unfolded |= named
-        if checked.settings is None:
-            raise InvalidConfig(sources.files, checked.problems)
-        paths = [*(at for at, _ in expansion.values), *(use.at for use in checked.uses)]
-        valid = _Valid(inputs, checked.settings, checked.uses, _outlines(sources.files, paths))
-        self._last, self._unfolded = None if checked.settings.errors else valid, named
+        sources = Sources(self._path, self._environ, revision, self._parse)
+        tree, expansion, allowance = expand(sources, self._environ, running)
+        inputs, last = _inputs(sources, expansion), self._last
+        is_same = last and last.inputs == inputs and not (sources.problems or expansion.problems)
+        if last and is_same and not self._forbidden(last.uses, allowance):
+            return last, sources
+        settings, used = self._validate(sources, tree, expansion, allowance, refusals)
+        paths = [*(at for at, _ in expansion.values), *(use.at for use in used)]
+        valid = _Valid(inputs, settings, used, _outlines(sources.files, paths))
+        self._last = None if settings.errors else valid
         return valid, sources
-
-    def _sources(self, revision: str | None, unfolded: frozenset[str]) -> Sources:
-        read = partial(Sources, self._path, self._environ, revision)
-        if self._parser is None:
-            return read()
-        sources = read(partial(self._parser.folded, unfolded=unfolded))
-        # The report of a service that two files define needs both positions.
-        return read(self._parser.whole) if sources.problems and sources.files[1:] else sources
 
     def _validate(
         self,
@@ -254,7 +191,8 @@ class Loader:
         expansion: Expansion,
         allowance: Allowance | None,
         refusals: _Refusals,
-    ) -> _Checked:
+    ) -> tuple[Settings, tuple[Use, ...]]:
+        """The settings, and what they need the host to allow. Raises InvalidConfig."""
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
         tolerated.excuse_ended_tokens(self.ended_tokens, sources, expansion, content)
@@ -283,8 +221,7 @@ class Loader:
             return faults.tolerated.issuperset(problems())
 
         if values is None or forbidden or not is_runnable():
-            refused = refusals(problems(), faults.tolerated) or problems()
-            return _Checked(None, used, refused, [*faults.paths, *expansion.failed])
+            raise InvalidConfig(sources.files, refusals(problems(), faults.tolerated) or problems())
         settings = _settings(values, me, sources, tree, expansion, faults=faults, builder=self._builder)
         settings = tolerated.with_missing_secrets(settings, needed)
         lacking = {at[:2] for at in faults.paths}  # a URL with a placeholder cannot be validated
@@ -293,10 +230,9 @@ class Loader:
             if fault.path not in lacking:
                 faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
         if refused := refusals(problems(), faults.tolerated):
-            return _Checked(None, used, refused, faults.paths)
-        warnings = _warnings(settings, expansion)
-        settings = _with_errors(replace(settings, cautions=_cautions(sources, warnings)), sources, problems())
-        return _Checked(settings, used, problems(), [*faults.paths, *(at for at, _ in warnings)])
+            raise InvalidConfig(sources.files, refused)
+        cautions = _cautions(sources, _warnings(settings, expansion))
+        return _with_errors(replace(settings, cautions=cautions), sources, problems()), used
 
     def _check_revision(
         self, sources: Sources, tree: Table, expansion: Expansion, faults: Faults
@@ -369,7 +305,7 @@ def _settings(
     builder: ServiceBuilder,
 ) -> Settings:
     """Build the Settings. An experiment that conflicts with them is left out, and reported in `faults`."""
-    written, invalid = content_to_hash(tree), list[Fault]()
+    written, invalid = as_content(tree), list[Fault]()
     settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS), builder)
     placing = sorted((path_text(at), value) for at, value in expansion.values if affects_placement(at))
     if placing and (settings.spread or settings.pinned):

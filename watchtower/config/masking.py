@@ -19,7 +19,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.config.conditions import ALL_OPERATORS
-from watchtower.config.document import Parse, Problem, Scalar, Sequence, Span, Table, Tree, parse, problem_at
+from watchtower.config.document import (
+    Parse,
+    Problem,
+    Scalar,
+    Sequence,
+    Span,
+    Table,
+    Tree,
+    as_content,
+    parse,
+    problem_at,
+)
 from watchtower.config.schema import FILE
 from watchtower.config.services import import_kind
 from watchtower.config.sources import REVISION, Source, normalized
@@ -121,7 +132,7 @@ def parsed(text: str, parse: Parse = parse) -> Table:
 def _import_kinds(tree: Table) -> None:
     """All keys of a kind from another package count as secret until it is imported."""
     section = tree.entries.get("services")
-    services = section.value.content() if section and isinstance(section.value, Table) else {}
+    services = as_content(section.value) if section and isinstance(section.value, Table) else {}
     for keys, scheme in dict.fromkeys(map(_selection, services.values())):
         import_kind(keys, scheme)
 

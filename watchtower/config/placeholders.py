@@ -33,8 +33,7 @@ from watchtower.config.sources import is_local, normalized
 from watchtower.config.values import read_secret
 from watchtower.core.keys import InvalidValue, KeyPath
 
-PLACEHOLDER_START: Final = "__secret_"
-PLACEHOLDER: Final = re.compile(PLACEHOLDER_START + "[0-9a-f]{12}__")
+PLACEHOLDER: Final = re.compile("__secret_[0-9a-f]{12}__")
 _CLUSTER_SECRET: Final = ("cluster", "secret")
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from watchtower.config.document import Scalar, Sequence, Span, Table, Tree, as_content, parse
@@ -14,17 +14,14 @@ _PROPERTIES: Final = re.compile(r"(?:[&!]\S*\s+(?:#.*\s+)*)*")
 BLOCK_COMMENT: Final = re.compile(r"[|>]\S*([ \t]+#.*)")
 
 
-def scalars(
-    tree: Tree, path: KeyPath = (), containing: Collection[str | None] = ()
-) -> Iterator[tuple[KeyPath, Scalar]]:
-    """Every scalar with its path, in the order of the text. With `containing`, see `Table.entries_with`."""
+def scalars(tree: Tree, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Scalar]]:
+    """Every scalar with its path, in the order of the text."""
     if isinstance(tree, Table):
-        entries = tree.entries_with(containing) if containing else tree.entries
-        for name, entry in entries.items():
-            yield from scalars(entry.value, (*path, name), containing)
+        for name, entry in tree.entries.items():
+            yield from scalars(entry.value, (*path, name))
     elif isinstance(tree, Sequence):
         for index, item in enumerate(tree.items):
-            yield from scalars(item, (*path, index), containing)
+            yield from scalars(item, (*path, index))
     else:
         yield path, tree
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from watchtower.config.allow import ALLOW
 from watchtower.config.chaos import CHAOS, PERIOD
-from watchtower.config.document import Table
+from watchtower.config.document import Table, as_content
 from watchtower.config.matchers import Match, matchers_of
 from watchtower.config.mentions import MENTION, SLACK_ID, direct_recipient
 from watchtower.config.oncall import ROTATIONS
@@ -457,8 +457,8 @@ def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
 
     Any other key without a value is an error, usually in the indentation.
     """
-    content = tree.content(expanded=True, empty="")
-    for path, scalar in scalars(tree, containing=[None]):
+    content: dict[str, Any] = as_content(tree, expanded=True, empty="")
+    for path, scalar in scalars(tree):
         if scalar.text is not None:
             continue
         if len(path) == 1 and path[0] in MAY_BE_EMPTY:

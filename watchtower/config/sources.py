@@ -341,13 +341,13 @@ class Expansion:
     def expand_table(self, table: Table, path: KeyPath = ()) -> Table:
         """The mapping with every scalar expanded."""
         changed = {}
-        for name, entry in table.entries_with(["${"]).items():
+        for name, entry in table.entries.items():
             value = entry.value
             if isinstance(value, Scalar) and "${" not in (value.written or ""):
                 continue
             if (new := self.expand(value, (*path, name))) is not value:
                 changed[name] = Entry(entry.key, new)
-        return table.with_expanded(changed) if changed else table
+        return replace(table, entries={**table.entries, **changed}) if changed else table
 
     def _scalar(self, scalar: Scalar, path: KeyPath) -> Scalar:
         if scalar.written is None or "${" not in scalar.written:

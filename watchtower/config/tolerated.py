@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.config.conditions import parse_condition
 from watchtower.config.document import Problem, Table, as_content, as_keys, as_list, find
-from watchtower.config.placeholders import PLACEHOLDER, PLACEHOLDER_START, placeholder_for
+from watchtower.config.placeholders import PLACEHOLDER, placeholder_for
 from watchtower.config.references import check_peers
 from watchtower.config.rewriting import scalars
 from watchtower.config.schema import FILE, file_content
@@ -58,7 +58,7 @@ def check_placeholders(
     if not any(PLACEHOLDER.search(file.text) for file in sources.files):
         return []
     needed = []
-    for path, scalar in scalars(tree, containing=[PLACEHOLDER_START]):
+    for path, scalar in scalars(tree):
         if not PLACEHOLDER.search(scalar.written or ""):
             continue
         fix = "write the secret itself, or ${VAR}"
@@ -209,7 +209,7 @@ def excuse_ended_tokens(
 
 def uses_of_secrets(tree: Table, expansion: Expansion, secrets: Collection[str]) -> Iterator[KeyPath]:
     """The paths at which a revision uses a cluster secret, through any variable, file or alias."""
-    texts = ((path, scalar.text or "") for path, scalar in scalars(tree, containing=secrets))
+    texts = ((path, scalar.text or "") for path, scalar in scalars(tree))
     for path, text in (*expansion.values, *texts) if secrets else ():
         for secret in secrets:
             if secret in text and not is_local(path):

@@ -12,7 +12,6 @@ from functools import cache
 from typing import Any, Final
 
 from watchtower.config.document import Parse, Table
-from watchtower.config.loader import Parser
 from watchtower.config.masking import parsed, secret_ranges
 from watchtower.config.placeholders import mask
 from watchtower.config.rewriting import scalars
@@ -31,12 +30,12 @@ _Secrets = dict[KeyPath, str]
 
 
 async def compare(
-    given: str, current: str, earlier: AsyncGenerator[str], *, local: str, parser: Parser
+    given: str, current: str, earlier: AsyncGenerator[str], *, local: str, parse: Parse
 ) -> FileComparison:
     """Compare the `given` file with the `current` text. `local` is this peer's file. Raises ConfigError."""
-    secrets = cache(lambda text: _secrets(parsed(text, parser.parse)))
+    secrets = cache(lambda text: _secrets(parsed(text, parse)))
     left = COMPARED_CHARACTERS_MAX
-    origin = await to_thread(_Origin, given, current, await to_thread(secrets, given), parser.parse)
+    origin = await to_thread(_Origin, given, current, await to_thread(secrets, given), parse)
     async with aclosing(earlier):
         while origin.distance and left > 0 and (text := await anext(earlier, None)) is not None:
             await to_thread(origin.consider, text)
@@ -44,11 +43,11 @@ async def compare(
 
     def result() -> FileComparison:
         return FileComparison(
-            text=mask(current, parser.parse),
-            changes=tuple(one.text for one in changes(given, current, parser.parse)),
+            text=mask(current, parse),
+            changes=tuple(one.text for one in changes(given, current, parse)),
             edits=tuple(map(path_text, origin.edits)),
             secrets=tuple(_shared_secrets(secrets(given), secrets(current), secrets(origin.text))),
-            local_keys=_local_keys(parsed(parser.excerpt(local))),
+            local_keys=_local_keys(parsed(local, parse)),
         )
 
     return await to_thread(result)

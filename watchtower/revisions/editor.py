@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
-from watchtower.config.placeholders import mask, without_cluster_secret
+from watchtower.config.placeholders import mask, unmask, without_cluster_secret
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.formatting import clean, joined, listed, plural, with_more
@@ -120,12 +120,11 @@ class ConfigEditor:
         self._checks = checks
         self._proposer = proposer
         self._send_test = send_test
-        self._parser = texts.parser
-        self._parse = texts.parser.parse
+        self._parse = texts.parse
         # A change is planned and then proposed, with the same texts.
         self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
-        self._unmask = lru_cache(maxsize=1)(self._parser.unmask)
-        self._with_synced = lru_cache(maxsize=1)(partial(sync.with_synced, parser=self._parser))
+        self._unmask = lru_cache(maxsize=1)(partial(unmask, parse=self._parse))
+        self._with_synced = lru_cache(maxsize=1)(partial(sync.with_synced, parse=self._parse))
         self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._parse))
 
     async def text(self, revision: Revision | None = None) -> str:
@@ -156,7 +155,7 @@ class ConfigEditor:
         """How the text of a file differs from the one in force."""
         revision = in_force(self._state().revisions)
         current, local = await self._text(revision), await self._texts.loaded_text()
-        found = await compare(given, current, self._texts.earlier(since), local=local, parser=self._parser)
+        found = await compare(given, current, self._texts.earlier(since), local=local, parse=self._parse)
         _, kept = await to_thread(with_running_secrets, given, current, self._parse)
         lost = {*kept, *(f"{key}.url" for key in kept)}  # a secret file that is gone is not an edit
         edits = tuple(one for one in found.edits if one not in lost)
@@ -263,7 +262,7 @@ class ConfigEditor:
         """The keys of every kind of entry in a section. That of another package is imported if `picked`."""
         if section != SERVICES:
             return channel_forms() if section == CHANNELS else page_forms()
-        return await to_thread(kind_forms, await self._other_sections(), self._parse, picked)
+        return await to_thread(kind_forms, await self._text(), self._parse, picked)
 
     async def dependents(self, name: str, after: ServiceDraft | None = None) -> list[str]:
         """The services and components, paused or not, whose entries say that they need this one."""
@@ -274,25 +273,25 @@ class ConfigEditor:
     ) -> ServiceDraft:
         """The current text, or that `after` a draft, with these keys set or for None without the service."""
         old = after.text if after else await self._text()
-        draft = await self._draft(old, await to_thread(with_services, old, {name: keys}, self._parser))
+        draft = await self._draft(old, await to_thread(with_services, old, {name: keys}, self._parse))
         return replace(draft, entry=await self._entry(draft.text, name))
 
     async def with_services(self, edits: Mapping[str, ServiceKeys | None]) -> ServiceDraft:
         """Like `with_service`, for several at once."""
         old = await self._text()
-        return await self._draft(old, await to_thread(with_services, old, edits, self._parser))
+        return await self._draft(old, await to_thread(with_services, old, edits, self._parse))
 
     async def with_source(self, request: SyncRequest) -> tuple[ServiceDraft, SyncReport]:
         """The current text, in which a source has these services."""
         old = await self._text()
-        text, report = await to_thread(sync.synced, old, request, self._parser)
+        text, report = await to_thread(sync.synced, old, request, self._parse)
         draft = await self._draft(old, text)
         try:
             if any(not line.startswith("+") for line in draft.changes):
                 await self._load(draft.text)
         except InvalidConfig as error:
             # A route or a page may name what is changed or pruned. New services must not wait for that.
-            text, report = await to_thread(sync.synced, old, request, self._parser, clean(error.summary))
+            text, report = await to_thread(sync.synced, old, request, self._parse, clean(error.summary))
             draft = await self._draft(old, text)
         return draft, report
 
@@ -304,8 +303,6 @@ class ConfigEditor:
             content = with_entries(content, CHANNELS, {name: keys})
             return with_alerts(content, name, alerts, settings) if alerts else content
 
-        if alerts:  # this may change the `alert` of any service
-            return await to_thread(edited, await self._text(), edit, self._parse)
         return await self._edited(edit)
 
     async def with_page(self, name: str, keys: ServiceKeys | None) -> str:
@@ -326,17 +323,13 @@ class ConfigEditor:
 
     async def mail_fields(self, name: str) -> dict[str, str]:
         """The mail server and addresses of a channel, if it was made of such fields."""
-        return shown_mail_fields(
-            await to_thread(written_url, await self._other_sections(), name, self._parse)
-        )
+        return shown_mail_fields(await to_thread(written_url, await self._text(), name, self._parse))
 
     async def channel_url(self, name: str, changed: Mapping[str, str]) -> str:
         """The URL, not masked, for a pasted `url` or for changed fields of a mail channel."""
         if "url" in changed:
             return await to_thread(pasted_url, changed["url"])
-        return mail_url(
-            await to_thread(written_url, await self._other_sections(), name, self._parse), changed
-        )
+        return mail_url(await to_thread(written_url, await self._text(), name, self._parse), changed)
 
     async def try_channel(self, text: str, name: str) -> ChannelTest:
         """Send a test message from this peer, if it could run `text`."""
@@ -407,17 +400,10 @@ class ConfigEditor:
 
     async def _entry(self, text: str, name: str, section: str = SERVICES) -> ServiceEntry | None:
         secret = editor_secret(self._snapshot().settings)
-        excerpt = await to_thread(self._parser.excerpt, text, {name})
-        return await to_thread(service_entry, excerpt, name, secret, self._parse, section)
-
-    async def _other_sections(self) -> str:
-        """The current text with as few of its services as possible."""
-        return await to_thread(self._parser.excerpt, await self._text())
+        return await to_thread(service_entry, text, name, secret, self._parse, section)
 
     async def _edited(self, edit: Callable[[Content], Content]) -> str:
-        """The current text after an edit that leaves the services alone."""
-        change = partial(edited, edit=edit, parse=self._parse)
-        return await to_thread(self._parser.edit, await self._text(), change, sections=True)
+        return await to_thread(edited, await self._text(), edit, self._parse)
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import glob
 import io
+import json
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +16,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.document import Parse, Problem, Table, Tree, as_content, canonical, parse
+from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse
 from watchtower.config.masking import InvalidConfig, parsed, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
 from watchtower.config.sources import INCLUDE, SHARED, Source, Sources, file_text, is_in_user_info, is_local
@@ -144,7 +145,7 @@ def rebased(file: Source, folder: Path) -> str:
     """The text of `file`, with each relative `${file:}` starting from `folder`."""
     if file.folder == folder or file.tree is None:
         return file.text
-    if not RELATIVE_FILE.search(canonical(as_content(file.tree))):
+    if not RELATIVE_FILE.search(json.dumps(as_content(file.tree))):
         return file.text
     prefix = folder_prefix(file.folder, folder)
     rewriter = Rewriter(file.text)

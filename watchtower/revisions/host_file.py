@@ -21,7 +21,8 @@ from msgspec.structs import replace
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.config.access import load_rules, read_tokens, token_names
-from watchtower.config.loader import Loader, Parser
+from watchtower.config.document import Parse, TreeCache
+from watchtower.config.loader import Loader
 from watchtower.config.sources import FILE_BYTES_MAX, Source
 from watchtower.core.formatting import clean, listed
 from watchtower.core.keys import Fault, InvalidValue
@@ -82,13 +83,13 @@ class HostFile:
         will_probe: bool = True,
     ) -> None:
         self.path = path
-        self.parser = Parser()
+        self.parse: Parse = TreeCache().parse
         self._environ = environ
         self._keep_history = keep_history
         self._listen = listen
         self._will_probe = will_probe
         self._loader = Loader(
-            path, peer=peer, environ=environ, is_peer=is_peer, parser=self.parser, inspect=_unusable_channels
+            path, peer=peer, environ=environ, is_peer=is_peer, parse=self.parse, inspect=_unusable_channels
         )
         self._loading = threading.Lock()
         self._loaded: dict[str, tuple[Source, ...]] = {}
@@ -205,9 +206,8 @@ class HostFile:
         return self.text() if files is None else self._flattened(files)
 
     def _flatten(self, files: tuple[Source, ...]) -> str:
-        parse = self.parser.parse
         return flatten_files(
-            [replace(one, tree=parse(one.text, at)[0]) for at, one in enumerate(files)], parse
+            [replace(one, tree=self.parse(one.text, at)[0]) for at, one in enumerate(files)], self.parse
         )
 
     def rules(self, current: Current, text: str | None, instead: Settings) -> AccessRules:

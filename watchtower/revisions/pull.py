@@ -17,8 +17,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.document import Parse, Tree, as_content, parse
-from watchtower.config.loader import Parser
+from watchtower.config.document import Parse, Tree, TreeCache, as_content, parse
 from watchtower.config.masking import parsed, secret_ranges
 from watchtower.config.placeholders import PLACEHOLDER, mask, placeholders_in
 from watchtower.config.rewriting import Rewriter, comments
@@ -61,7 +60,7 @@ def as_applied(files: list[Source], unwritten: dict[Path, str] | None = None, pa
 
 def pulled(files: list[Source], found: FileComparison, stored: str) -> Pulled:
     """What to write. `stored` is the text in force from a data folder, or "". Raises ConfigError."""
-    parse = Parser().parse
+    parse = TreeCache().parse
     main, whole = files[0], _with_secrets(found, as_applied(files, parse=parse), stored, parse)
     joined = [_parsed(one, rebased(one, main.folder), parse) for one in with_pulled_secrets(files)]
     contents = [_content(one.tree) for one in joined]

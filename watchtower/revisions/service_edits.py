@@ -13,7 +13,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from difflib import SequenceMatcher
-from functools import lru_cache, partial
+from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
 
@@ -21,7 +21,6 @@ from yaml import events
 
 from watchtower.config import syntax
 from watchtower.config.document import Parse, Sequence, Table, Tree, as_content, as_keys, parse
-from watchtower.config.loader import Parser
 from watchtower.config.placeholders import mask, masked_values
 from watchtower.config.references import dependents_by_name
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
@@ -105,21 +104,19 @@ def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
     return dependents_by_name(as_content(_tree(text, parse), empty="")).get(name, [])
 
 
-def with_services(text: str, edits: Edits, parser: Parser | None = None) -> str:
+def with_services(text: str, edits: Edits, parse: Parse = parse) -> str:
     """A valid `text` with services added, changed or removed. Raises ConfigError."""
-    read = parser.parse if parser else parse
-    tree, _ = read(text, 0)
-    present = tree.content().get(SERVICES) if isinstance(tree, Table) else None
+    tree, _ = parse(text, 0)
+    section = tree.entries.get(SERVICES) if isinstance(tree, Table) else None
+    present = section.value.entries if section and isinstance(section.value, Table) else {}
     removed = {name for name, keys in edits.items() if keys is None}
-    if len({*(present or ()), *edits} - removed) > SERVICES_MAX:
+    if len({*present, *edits} - removed) > SERVICES_MAX:
         raise ConfigError(f"the cluster has reached its limit of {SERVICES_MAX:,} services: remove one first")
 
     def edit(content: Content) -> Content:
         return with_entries(with_new_titles(content, edits), SERVICES, edits)
 
-    change = partial(edited, edit=edit, parse=read)
-    has_titles = any(keys and "title" in keys for keys in edits.values())  # status pages follow them
-    return parser.edit(text, change, edits, sections=has_titles) if parser else change(text)
+    return edited(text, edit, parse)
 
 
 def with_entries(content: Content, section: str, edits: Edits) -> Content:

@@ -11,8 +11,8 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from watchtower.config.document import Parse, as_content, as_list
-from watchtower.config.loader import Parser
 from watchtower.config.masking import parsed
+from watchtower.config.placeholders import unmask
 from watchtower.config.references import dependents_by_name
 from watchtower.core.formatting import shown_key
 from watchtower.core.keys import InvalidValue, path_text
@@ -42,13 +42,13 @@ _T = TypeVar("_T")
 _Alternatives = Mapping[str, Mapping[str, str]]
 
 
-def synced(text: str, request: SyncRequest, parser: Parser, refusal: str = "") -> tuple[str, SyncReport]:
+def synced(text: str, request: SyncRequest, parse: Parse, refusal: str = "") -> tuple[str, SyncReport]:
     """A valid `text` in which the source has the services of `request`. Raises ConfigError.
 
     It updates the services that the source owns, prunes those that it no longer has, and adds the new ones.
     With the `refusal` of an earlier result, services are only added, and the other edits are skipped.
     """
-    content = _content(text, parser.parse)
+    content = _content(text, parse)
     services = _services(content)
     owned = {name: entry for name, entry in services.items() if source_of(entry) == request.source}
     found, alternatives = _under_synced_names(_read(request), request.alternatives, owned)
@@ -82,16 +82,16 @@ def synced(text: str, request: SyncRequest, parser: Parser, refusal: str = "") -
         else:
             edits[name] = new_entry(discovered, request.source)
 
-    new = with_services(text, edits, parser) if edits else text
+    new = with_services(text, edits, parse) if edits else text
     return new, SyncReport(unchanged, tuple(gone), monitored_by, skipped)
 
 
-def with_synced(new: str, old: str, parser: Parser) -> str:
+def with_synced(new: str, old: str, parse: Parse) -> str:
     """`new` with the synced services of `old` that it lacks or has outdated. Raises ConfigError."""
-    if outdated := _outdated_copies(old, new, parser.parse):
-        new = parser.unmask(with_services(new, dict.fromkeys(outdated), parser), new)
-    lacking = _lacking(old, new, parser.parse)
-    return parser.unmask(with_services(new, lacking, parser), new) if lacking else new
+    if outdated := _outdated_copies(old, new, parse):
+        new = unmask(with_services(new, dict.fromkeys(outdated), parse), new, parse)
+    lacking = _lacking(old, new, parse)
+    return unmask(with_services(new, lacking, parse), new, parse) if lacking else new
 
 
 def dropped(old: str, new: str, parse: Parse) -> dict[str, str]:

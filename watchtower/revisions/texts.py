@@ -63,7 +63,7 @@ class RevisionTexts:
     def __init__(
         self, file: HostFile, settings: Callable[[], Settings], cluster: Cluster, calls: Calls
     ) -> None:
-        self.parser = file.parser
+        self.parse = file.parse
         self._file = file
         self._settings = settings
         self._me = settings().me
@@ -120,7 +120,7 @@ class RevisionTexts:
             with suppress(ConfigError):  # the restore says that the text is missing
                 masked = (
                     await asyncio.to_thread(
-                        mask_for_backup, await self.text(revision), revision.id, self.parser.parse
+                        mask_for_backup, await self.text(revision), revision.id, self.parse
                     )
                     if revision
                     else ""
@@ -162,8 +162,8 @@ class RevisionTexts:
                     loaded = self._file.text_as_loaded().encode()
                     current = replace(current, local_hash=self._store.keep(loaded))
                 local = self._file.text()
-                edits = overridden_edits(self._store, current, text, local, self.parser.parse)
-                if edits and previous and not changes(previous.decode(), local, self.parser.parse):
+                edits = overridden_edits(self._store, current, text, local, self.parse)
+                if edits and previous and not changes(previous.decode(), local, self.parse):
                     edits = ()  # the file was pulled just before this revision
                 if not edits:
                     current = replace(current, local_hash=self._store.keep(local.encode()))
@@ -177,7 +177,7 @@ class RevisionTexts:
         if (revision := in_force(self._cluster.state.revisions)) is None:
             return ()
         text, current = await self.text(revision), await asyncio.to_thread(self._store.current)
-        return await asyncio.to_thread(overridden_edits, self._store, current, text, local, self.parser.parse)
+        return await asyncio.to_thread(overridden_edits, self._store, current, text, local, self.parse)
 
     def _unwritable(self, error: OSError) -> ConfigError:
         return ConfigError(f"{self._store.path} cannot be written: {reason(error)}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from watchtower.config.document import as_content
-from watchtower.config.loader import Parser
 from watchtower.config.masking import parsed
 from watchtower.revisions.service_edits import with_services
 
@@ -31,7 +30,7 @@ def _pages(text: str) -> dict:
 
 @pytest.mark.parametrize(("name", "rows"), [("shop", ["New", "blog"]), ("blog", ["Shop", "New"])])
 def test_a_row_and_its_heading_follow(name: str, rows: list[str]) -> None:
-    text = with_services(FILE, {name: {"title": "New"}}, Parser())
+    text = with_services(FILE, {name: {"title": "New"}})
     pages = _pages(text)
     assert list(pages["one"]["services"].values()) == pages["one"]["headings"]["Main"] == rows
     assert pages["own"] == _pages(FILE)["own"]

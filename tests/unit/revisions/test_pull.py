@@ -16,7 +16,8 @@ import pytest
 from watchtower import installed
 from watchtower.cli import revisions_pull
 from watchtower.cli.files import NewFile
-from watchtower.config.loader import Parser, load
+from watchtower.config.document import parse
+from watchtower.config.loader import load
 from watchtower.errors import ConfigError
 from watchtower.revisions.changes import is_same
 from watchtower.revisions.comparison import compare
@@ -57,9 +58,7 @@ class Host:
             for text in reversed(history):
                 yield text
 
-        found = asyncio.run(
-            compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parser=Parser())
-        )
+        found = asyncio.run(compare(flatten(self.file, {}), history[-1], earlier(), local=FIRST, parse=parse))
         assert b"hunter" not in msgspec.json.encode(found)
         return read_files(self.file, {}), found
 

@@ -7,7 +7,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from watchtower.config.loader import Parser, load
+from watchtower.config.document import parse
+from watchtower.config.loader import load
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.core.revisions.editing import SyncRequest
 from watchtower.errors import ConfigError
@@ -20,7 +21,7 @@ URL = "https://a.test"
 
 
 def sync(text, wanted, source="inventory", *, prune=False):
-    return synced(text, SyncRequest(source, wanted, prune=prune), Parser())
+    return synced(text, SyncRequest(source, wanted, prune=prune), parse)
 
 
 def services(text):
@@ -200,7 +201,7 @@ def sync_backend(text, paths, *, prune=False):
     first, *others = paths.split()
     alternatives = {first: {name: f"{URL}/{name}" for name in others}}
     request = SyncRequest("inventory", {first: f"{URL}/{first}"}, ("a.test",), prune, alternatives)
-    return synced(text, request, Parser())
+    return synced(text, request, parse)
 
 
 def test_a_service_keeps_its_name_when_another_rule_of_its_backend_is_probed():
@@ -226,7 +227,7 @@ def test_a_service_by_hand_covers_the_backend_that_it_reaches():
     request = SyncRequest(
         "inventory", {"portal": URL, "c": f"{URL}/c"}, alternatives={"c": {"api": f"{URL}/api"}}
     )
-    assert synced(text, request, Parser())[1].monitored_by == {"c": "core"}
+    assert synced(text, request, parse)[1].monitored_by == {"c": "core"}
 
 
 def test_a_login_page_is_unknown_without_a_key_that_earlier_releases_refuse(tmp_path):
@@ -273,19 +274,19 @@ def test_the_input_is_data(entry, cause):
 
 
 def test_a_file_drops_or_keeps_the_synced_services():
-    parser, new = Parser(), FILE.replace("mine", "next")
+    new = FILE.replace("mine", "next")
     old = with_services(sync(FILE, {"a": URL})[0], {"a": {"headers": {"X-Key": "k"}, "enabled": "false"}})
-    assert dropped(old, new, parser.parse) == {"services.a": "inventory"}
-    kept = with_synced(new, old, parser)
+    assert dropped(old, new, parse) == {"services.a": "inventory"}
+    kept = with_synced(new, old, parse)
     assert services(kept) == services(new) | {"a": services(old)["a"]}
-    assert dropped(old, kept, parser.parse) == {}
+    assert dropped(old, kept, parse) == {}
 
 
 @given(_ENTRIES)
 def test_a_pulled_copy_undoes_no_later_sync(entry):
     pulled, _ = sync(FILE, {"a": entry, "b": "https://b.test"})
     in_force, _ = sync(pulled, {"a": "https://moved.test"}, prune=True)
-    assert services(with_synced(pulled, in_force, Parser())) == services(in_force)
-    assert with_synced(pulled, FILE, Parser()) == pulled
+    assert services(with_synced(pulled, in_force, parse)) == services(in_force)
+    assert with_synced(pulled, FILE, parse) == pulled
     edited = with_services(pulled, {"a": {"title": "Mine"}})
-    assert services(with_synced(edited, in_force, Parser()))["a"]["title"] == "Mine"
+    assert services(with_synced(edited, in_force, parse))["a"]["title"] == "Mine"

@@ -12,7 +12,7 @@ import pytest
 from support.cli.config_files import load_text
 from support.web.world import http_service, settings
 
-from watchtower.config.loader import Parser
+from watchtower.config.document import parse
 from watchtower.config.placeholders import unmask
 from watchtower.core.alerting.routing import by_default
 from watchtower.core.model import State
@@ -59,7 +59,7 @@ class Browser:
 
     def _editor(self) -> ConfigEditor:
         rest: Any = SimpleNamespace(
-            parser=Parser(), running_text=AsyncMock(return_value=self.text), settings=self.settings
+            parse=parse, running_text=AsyncMock(return_value=self.text), settings=self.settings
         )
         return ConfigEditor("a", State, lambda: rest, texts=rest, checks=rest, proposer=rest, send_test=rest)
 
