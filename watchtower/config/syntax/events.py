@@ -31,5 +31,5 @@ class BeyondLimit(InvalidYaml):
 def is_null(scalar: Any) -> bool:
     """Whether the event of a scalar stands for no value."""
     if scalar.tag in (None, "!"):
-        return scalar.value in NULLS and bool(scalar.implicit[0])
+        return scalar.value in NULLS and bool(scalar.implicit[0] or not scalar.style)
     return bool(scalar.tag.endswith(":null"))

@@ -63,11 +63,11 @@ _RESERVED: Final = "!&%@`|>?"
 _CLOSED: Final = re.compile(r"""'(?:[^']|'')*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
 
 
-def events(text: str, anchors: frozenset[str] = frozenset()) -> Iterator[Any]:
-    """The events of `text`, in which `anchors` count as defined. Raises InvalidYaml."""
+def events(text: str) -> Iterator[Any]:
+    """The events of `text`. Raises InvalidYaml."""
     parser = YAML(typ="safe", pure=True)
     parser.Scanner = _TabScanner if "\t" in text else _LimitedScanner
-    defined, line = set(anchors), 1
+    defined, line = set[str](), 1
     try:
         for event in map(_converted, parser.parse(text)):
             line = event.end_mark.line + 1
@@ -76,7 +76,7 @@ def events(text: str, anchors: frozenset[str] = frozenset()) -> Iterator[Any]:
             if isinstance(event, yaml.NodeEvent):
                 defined.add(event.anchor)
             elif isinstance(event, yaml.DocumentEndEvent):
-                defined = set(anchors)
+                defined.clear()
             yield event
     except MarkedYAMLError as error:
         raise _explain(error, text) from None
