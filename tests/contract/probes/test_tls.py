@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from support.probes.probing import PATIENCE_S, at_deadline, condition, probe_once
 from support.servers.chains import below_intermediate, weak_key
 from support.servers.targets import (
@@ -332,3 +335,47 @@ def test_only_the_web_is_offered_http(authority: Authority) -> None:
 
     asyncio.run(run())
     assert offered == [None, "http/1.1", None]
+
+
+DEVICES = {
+    "a negative serial number": (b"\2\2\x12\x34", b"\2\2\x92\x34", "CN=ilo_1,O=Acme"),
+    "a long country": (b"\x55\4\x0a\x0c", b"\x55\4\6\x0c", "CN=ilo_1,C=Acme"),
+    "a duplicate extension": (b"\6\3\x2a\3\2", b"\6\3\x2a\3\1", "CN=ilo_1,O=Acme"),
+    "CA:FALSE written out": (b"\x30\3\1\1\xff", b"\x30\3\1\1\0", "CN=ilo_1,O=Acme"),
+    "a name in Latin-1": (b"\x0c\4Acme", b"\x14\4Acm\xe9", ""),
+    "an underscore in a PrintableString": (b"\x0c\5ilo_1", b"\x13\5ilo_1", ""),
+    "critical:FALSE written out": (b"\1\1\xff\4\5", b"\1\1\0\4\5", ""),
+}
+"""What OpenSSL accepts although it breaks RFC 5280: the bytes to replace, and the issuer that is shown."""
+
+
+@pytest.mark.parametrize("kind", ["tls", "https"])
+@pytest.mark.parametrize("flaw", DEVICES)
+def test_the_expiry_of_a_flawed_certificate_is_seen(tmp_path: Path, kind: str, flaw: str) -> None:
+    right, wrong, issuer = DEVICES[flaw]
+    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=ilo_1,O=Acme")
+    begins, ends = datetime(2020, 1, 2, tzinfo=UTC), datetime(2090, 3, 4, tzinfo=UTC)
+    der = (
+        x509.CertificateBuilder(name, name, key.public_key(), 0x1234, begins, ends)
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .add_extension(x509.UnrecognizedExtension(x509.ObjectIdentifier("1.2.3.1"), b""), critical=False)
+        .add_extension(x509.UnrecognizedExtension(x509.ObjectIdentifier("1.2.3.2"), b""), critical=False)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .sign(key, hashes.SHA256())
+        .public_bytes(Encoding.DER)
+    )
+    assert right in der
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+    (file := tmp_path / "device.pem").write_text(
+        ssl.DER_cert_to_PEM_cert(der.replace(right, wrong)) + private
+    )
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(file)
+    result = see(
+        context,
+        kind=kind,
+        verify=False,
+        expect=(condition("cert.expires > 14d", "cert.expires", ">", 14.0 * DAY_S),),
+    )
+    assert result.opinion is Opinion.UP, result.text
+    assert (result.facts["cert.expires_at"], result.facts["cert.issuer"]) == (ends.timestamp(), issuer)

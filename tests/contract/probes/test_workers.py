@@ -434,8 +434,7 @@ def test_a_worker_imports_only_what_probing_needs() -> None:
     loaded = set(run.stdout.split())
     unwanted = {
         *("aiohttp", "apprise", "jinja2", "rich", "click", "pysyncobj", "prometheus_client"),
-        *("cryptography", "re2"),
-        *("ruamel", "sqlite3", "watchtower.config", "watchtower.cluster", "watchtower.notify"),
+        *("re2", "ruamel", "sqlite3", "watchtower.config", "watchtower.cluster", "watchtower.notify"),
         *(
             "watchtower.history",
             "watchtower.web",

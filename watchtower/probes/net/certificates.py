@@ -1,6 +1,6 @@
 """X.509 certificates: TLS contexts, parsing, chain expiry, and explanations of verification failures.
 
-OpenSSL verifies; x509.py only parses. Contexts should be shared, because creating one loads all system
+OpenSSL verifies; cryptography only parses. Contexts should be shared, because creating one loads all system
 roots and takes tens of milliseconds.
 """
 
@@ -12,20 +12,26 @@ import os
 import re
 import ssl
 import time
-from collections.abc import Iterable
+import warnings
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.x509.oid import NameOID, PublicKeyAlgorithmOID
 from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean, listed, span, utc
 from watchtower.core.records.certificates import WARN_AHEAD_S, Validity
 from watchtower.core.targets import Trusting
-from watchtower.probes.net import x509
 from watchtower.probes.probe import CURRENT
+
+T = TypeVar("T")
 
 _DAY_S: Final = 86_400
 # X509_V_ERR_* of OpenSSL's x509_vfy.h.
@@ -52,6 +58,22 @@ _LEGACY_SERVER_CONNECT: Final = 0x4
 """SSL_OP_LEGACY_SERVER_CONNECT, which has a name from Python 3.12 on."""
 _CACHE_SIZE: Final = 2_048
 _CACHED_BYTES_MAX: Final = 8_192
+_UNKNOWN: Final = "of an unknown kind"
+_OTHER_KEYS: Final = {
+    PublicKeyAlgorithmOID.DSA: "DSA",
+    PublicKeyAlgorithmOID.ED25519: "Ed25519",
+    PublicKeyAlgorithmOID.ED448: "Ed448",
+}
+_UNREADABLE: Final = (
+    ValueError,
+    TypeError,
+    KeyError,
+    UnsupportedAlgorithm,
+    x509.DuplicateExtension,
+    x509.InvalidVersion,
+    x509.UnsupportedGeneralNameType,
+)
+"""What cryptography raises for a field that breaks RFC 5280, as those of many devices do."""
 
 _BUNDLES: Final = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Alpine, Arch
@@ -67,7 +89,7 @@ _PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICA
 
 
 class Certificate(Struct, frozen=True, kw_only=True):
-    """A parsed certificate. Times are Unix seconds; texts are cleaned.
+    """A parsed certificate. Times are Unix seconds; texts are cleaned, and empty if they cannot be read.
 
     `names` are the subject alternative names, or the common name if there are none (`no_san`). `key` and
     `signature` read like `RSA 2048 bits` and `sha256`. `above` is the rest of the chain as sent. `name` and
@@ -105,7 +127,8 @@ class Certificate(Struct, frozen=True, kw_only=True):
     def facts(self, now_wall: float) -> dict[str, float | str]:
         """The `cert.*` fields of conditions."""
         note = {} if self.weakest is None else {"cert.expires.note": self.weakest.label}
-        return {"cert.expires": self.ends_wall - now_wall, "cert.issuer": self.issuer, **note}
+        issuer = {"cert.issuer": self.issuer} if self.issuer else {}
+        return {"cert.expires": self.ends_wall - now_wall, **issuer, **note}
 
     def kept(self) -> dict[str, float | str]:
         """The facts worth keeping in a Result."""
@@ -231,54 +254,104 @@ def peer_certificate(ssl_object: ssl.SSLObject | None) -> Certificate | None:
     """
     unverified = getattr(getattr(ssl_object, "_sslobj", None), "get_unverified_chain", None)
     sent = (unverified() if unverified is not None else None) or ()
-    return read_chain([one.public_bytes(_DER) for one in sent[: CHAIN_MAX + 1]])
+    return read_chain(
+        [one.public_bytes(_DER) for one in sent[: CHAIN_MAX + 1]],
+        lambda at: (sent[at].get_info()["notBefore"], sent[at].get_info()["notAfter"]),
+    )
 
 
-def read_chain(sent: Iterable[bytes]) -> Certificate | None:
-    """The first DER certificate with the others above it; None if there is none, or one is malformed."""
+def read_chain(sent: Sequence[bytes], dates: Callable[[int], tuple[str, str]]) -> Certificate | None:
+    """The first DER certificate with the others above it; None if there is none, or one has no dates.
+
+    `dates` gives the start and end of the one at an index as OpenSSL prints them. OpenSSL accepts
+    certificates that cryptography refuses, and those expire too.
+    """
+
+    def one(at: int) -> Certificate:
+        try:
+            return read(sent[at])
+        except ValueError:
+            begins_wall, expires_wall = map(ssl.cert_time_to_seconds, dates(at))
+            dated = Certificate(names=(), issuer="", begins_wall=begins_wall, expires_wall=expires_wall)
+            return _with_validity(dated, sent[at], "")
+
     try:
-        chain = [read(der) for der in sent]
+        chain = [one(at) for at in range(len(sent))]
     except ValueError:
         return None
     return replace(chain[0], above=tuple(chain[1:])) if chain else None
 
 
 def read(der: bytes) -> Certificate:
-    """Parse a DER certificate. Raises ValueError if it is malformed."""
+    """Parse a DER certificate. Raises ValueError if not even its dates can be read."""
     return _parse_cached(der) if len(der) <= _CACHED_BYTES_MAX else _parse(der)
 
 
 def _parse(der: bytes) -> Certificate:
-    fields = x509.fields_of(der)
-    names = fields.common_names if fields.alternative_names is None else fields.alternative_names
-    return Certificate(
-        names=tuple(clean(name, 80) for name in names),
-        no_san=fields.alternative_names is None,
-        issuer=clean(fields.issuer),
-        begins_wall=fields.begins_wall,
-        expires_wall=fields.expires_wall,
-        subject=clean(fields.subject, _SUBJECT_MAX),
-        key=fields.key,
-        signature=fields.signature,
-        name=fields.subject.casefold(),
-        signer=fields.issuer.casefold(),
-        key_id=fields.key_id,
-        signer_key_id=fields.signer_key_id,
-        validities=(_validity(der, fields),),
+    # cryptography warns of a serial number that is not positive, and of a name of the wrong length.
+    with warnings.catch_warnings(action="ignore"):
+        try:
+            return _certificate(x509.load_der_x509_certificate(der), der)
+        except _UNREADABLE as error:
+            raise ValueError("the certificate is malformed") from error
+
+
+def _certificate(parsed: x509.Certificate, der: bytes) -> Certificate:
+    named = _field(lambda: parsed.subject, x509.Name([]))
+    subject, issuer = named.rfc4514_string(), _field(lambda: parsed.issuer, x509.Name([])).rfc4514_string()
+    common = [str(one.value) for one in named.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    readable = _field(lambda: parsed.extensions, None)
+    extensions: dict[type, Any] = {type(one.value): one.value for one in readable or ()}
+    alternatives = extensions.get(x509.SubjectAlternativeName)
+    hosts = [str(one.value) for one in alternatives or () if isinstance(one, x509.DNSName | x509.IPAddress)]
+    certificate = Certificate(
+        names=tuple(clean(name, 80) for name in (common if alternatives is None else hosts)),
+        no_san=alternatives is None and readable is not None,
+        issuer=clean(issuer),
+        begins_wall=parsed.not_valid_before_utc.timestamp(),
+        expires_wall=parsed.not_valid_after_utc.timestamp(),
+        subject=clean(subject, _SUBJECT_MAX),
+        key=_field(lambda: _key(parsed), _UNKNOWN),
+        signature=_field(
+            lambda: getattr(parsed.signature_hash_algorithm, "name", "without a separate hash"), _UNKNOWN
+        ),
+        name=subject.casefold(),
+        signer=issuer.casefold(),
+        key_id=getattr(extensions.get(x509.SubjectKeyIdentifier), "digest", b""),
+        signer_key_id=getattr(extensions.get(x509.AuthorityKeyIdentifier), "key_identifier", None) or b"",
     )
+    # It is named by its common name, unless clients would ignore that.
+    names = hosts or common
+    name = next((one for one in common if one in names), names[0] if names else subject)
+    return _with_validity(certificate, der, name)
 
 
-def _validity(der: bytes, fields: x509.Fields) -> Validity:
-    """It is named by its common name, unless clients would ignore that."""
-    names = fields.alternative_names or fields.common_names
-    name = next((one for one in fields.common_names if one in names), names[0] if names else fields.subject)
-    return Validity(
+def _field(get: Callable[[], T], unreadable: T) -> T:
+    """Cryptography parses a field only when it is asked for, and one that is malformed spoils no other."""
+    try:
+        return get()
+    except _UNREADABLE:
+        return unreadable
+
+
+def _key(parsed: x509.Certificate) -> str:
+    if name := _OTHER_KEYS.get(parsed.public_key_algorithm_oid):
+        return name
+    key = parsed.public_key()
+    if isinstance(key, rsa.RSAPublicKey):
+        return f"RSA {key.key_size} bits"
+    return f"EC {key.curve.name}" if isinstance(key, ec.EllipticCurvePublicKey) else _UNKNOWN
+
+
+def _with_validity(certificate: Certificate, der: bytes, name: str) -> Certificate:
+    validity = Validity(
         fingerprint=hashlib.sha256(der).hexdigest()[:_FINGERPRINT_DIGITS],
         name=clean(name, _SUBJECT_MAX) or "unnamed",
-        issuer=clean(fields.issuer, _SUBJECT_MAX),
-        begins_wall=fields.begins_wall,
-        expires_wall=fields.expires_wall,
+        issuer=clean(certificate.issuer, _SUBJECT_MAX),
+        begins_wall=certificate.begins_wall,
+        expires_wall=certificate.expires_wall,
     )
+    return replace(certificate, validities=(validity,))
 
 
 # A server sends the same certificate for nearly every probe.
@@ -386,7 +459,7 @@ def _identity(one: Certificate) -> tuple[str, str, bytes, float]:
 def _has_signed(above: Certificate, below: Certificate) -> bool:
     """Compare names, and key identifiers if both have one."""
     is_key = not below.signer_key_id or not above.key_id or below.signer_key_id == above.key_id
-    return above.name == below.signer and is_key
+    return bool(above.name) and above.name == below.signer and is_key
 
 
 # ---- Verification failures
@@ -412,7 +485,7 @@ def verification_failure(error: BaseException, name: str, seen: Certificate | No
 
 
 def _wrong_name(name: str, seen: Certificate | None) -> str:
-    if seen is None:
+    if seen is None or not seen.names:
         return f"certificate is not for {name}"
     if seen.no_san:
         return f"certificate is not for {name}: it has only a common name, {listed(seen.names, _NAMES_MAX)}"
@@ -444,8 +517,9 @@ def _not_yet(seen: Certificate | None, now_wall: float) -> str:
 
 def _unknown_issuer(seen: Certificate | None, *, is_self_signed: bool) -> str:
     if is_self_signed:
-        return "certificate is self-signed" + (f" (for {listed(seen.names, _NAMES_MAX)})" if seen else "")
-    if seen is None:
+        names = listed(seen.names, _NAMES_MAX) if seen and seen.names else ""
+        return "certificate is self-signed" + (f" (for {names})" if names else "")
+    if seen is None or not seen.issuer:
         return "certificate has an unknown issuer"
     if not seen.above:
         issuer = clean(seen.issuer, _SUBJECT_MAX)

@@ -465,6 +465,6 @@ def _decode_line(line: bytes, read_as: str) -> str:
 
 def sent_certificate(easy: Easy) -> Certificate | None:
     """The server's certificate with its chain; None if it is missing or malformed."""
-    sent = easy.getinfo_raw(pycurl.INFO_CERTINFO)[: CHAIN_MAX + 1]
-    pem = b"".join(value for fields in sent for name, value in fields if name == b"Cert")
-    return read_chain(ders_in(pem))
+    sent = [dict(fields) for fields in easy.getinfo_raw(pycurl.INFO_CERTINFO)[: CHAIN_MAX + 1]]
+    ders = list(ders_in(b"".join(one.get(b"Cert", b"") for one in sent)))
+    return read_chain(ders, lambda at: (sent[at][b"Start date"].decode(), sent[at][b"Expire date"].decode()))

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 from base64 import b64decode
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import NameOID
+from requests.utils import DEFAULT_CA_BUNDLE_PATH
 
-from watchtower.probes.net.certificates import read, verification_failure
+from watchtower.probes.net.certificates import ders_in, read, verification_failure
 
 DSA = b64decode(
     "MIIC1TCCAoKgAwIBAgIUeFtk11SZjy3zjMh7Rmrl08Ef8KcwCwYJYIZIAWUDBAMCMA4xDDAKBgNVBAMMA29sZDAgFw0yNjEyMTgx"
@@ -27,8 +30,6 @@ DSA = b64decode(
 )
 """A certificate for CN=old with a DSA key, which cryptography no longer makes without a warning."""
 
-ONE, TWO = x509.ObjectIdentifier("1.2.3.4.1"), x509.ObjectIdentifier("1.2.3.4.2")
-
 
 class Refused(Exception):  # noqa: N818 - stands for ssl.SSLCertVerificationError, which cannot be built
     """An error with OpenSSL's number."""
@@ -39,7 +40,7 @@ class Refused(Exception):  # noqa: N818 - stands for ssl.SSLCertVerificationErro
 
 
 def made(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> bytes:
-    """A DER certificate for CN=shop with two unknown extensions."""
+    """A DER certificate for CN=shop."""
     now = datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "shop")])
     algorithm = None if isinstance(key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
@@ -51,8 +52,6 @@ def made(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519Pr
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - timedelta(days=1))
         .not_valid_after(now + timedelta(days=1))
-        .add_extension(x509.UnrecognizedExtension(ONE, b"\x05\x00"), critical=False)
-        .add_extension(x509.UnrecognizedExtension(TWO, b"\x05\x00"), critical=False)
         .sign(key, algorithm)
     )
     return built.public_bytes(serialization.Encoding.DER)
@@ -82,14 +81,21 @@ def test_a_deprecated_key_is_named_without_being_read() -> None:
     assert (certificate.subject, certificate.signature) == ("CN=old", "sha256")
 
 
-def test_a_duplicate_extension_is_malformed() -> None:
-    """A hostile certificate is not readable, which is a ValueError and no other."""
+def test_damage_at_any_byte_raises_nothing_but_value_error() -> None:
     der = made(ec.generate_private_key(ec.SECP256R1()))
-    assert der.count(b"\x2a\x03\x04\x02") == 1
-    with pytest.raises(ValueError, match=r"1\.2\.3\.4\.1"):
-        read(der.replace(b"\x2a\x03\x04\x02", b"\x2a\x03\x04\x01"))
-    with pytest.raises(ValueError, match=r".+"):
-        read(b"\x30\x03\x02\x01\x01")
+    for at, byte in enumerate(der):
+        with pytest.raises(ValueError, match="malformed"):
+            read(der[:at])
+        for other in (0, 0x80, 0xFF, byte ^ 1):
+            with contextlib.suppress(ValueError):
+                read(der[:at] + bytes([other]) + der[at + 1 :])
+
+
+def test_the_public_roots_are_read_without_a_warning() -> None:
+    """Some have the serial number 0."""
+    roots = list(map(read, ders_in(Path(DEFAULT_CA_BUNDLE_PATH).read_bytes())))
+    assert len(roots) > 50
+    assert [one for one in roots if not one.name or "unknown" in one.key + one.signature] == []
 
 
 @pytest.mark.parametrize(
