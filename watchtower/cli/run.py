@@ -24,7 +24,7 @@ from watchtower.cli.options import config_option, is_typed, peer_option
 from watchtower.core.addresses import parse_listen
 from watchtower.core.formatting import clean, redact
 from watchtower.core.keys import InvalidValue
-from watchtower.peer.libraries import load_libraries
+from watchtower.core.schema.label_matchers import load_re2
 from watchtower.process import end_with, switch_threads_often
 
 MESSAGE_MAX: Final = 2_000
@@ -100,7 +100,7 @@ def run(
             options.append("--no-history")
         if (peers := LocalPeers(config_path, options, is_logfmt=log_format == "logfmt")).count > 1:
             raise click.exceptions.Exit(asyncio.run(peers.run()))
-    load_libraries()
+    load_re2()  # a silence may need it at any time, also when the disk hangs
     from watchtower.app import run_peer  # noqa: PLC0415 - slow, and `check` imports this module
 
     raise_open_files_limit()
