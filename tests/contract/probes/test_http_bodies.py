@@ -79,7 +79,7 @@ def test_conditions_on_a_long_page(line: str, opinion: str) -> None:
 
 @pytest.mark.parametrize(
     ("charset", "declared"),
-    [("utf-8", ""), ("latin-1", ""), ("utf-16", ""), ("utf-16-le", "utf-16"), ("utf-8", "idna")],
+    [("utf-8", ""), ("latin-1", "latin1"), ("utf-16", ""), ("utf-16-le", "utf-16"), ("utf-8", "idna")],
 )
 def test_the_charset_holds_to_the_end(charset: str, declared: str) -> None:
     answer = http(200, page("Grüße!", charset), Content_Type=f"text/html; charset={declared}")

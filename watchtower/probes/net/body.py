@@ -135,7 +135,7 @@ class _BodySearch:
     def feed(self, piece: bytes) -> None:
         if not self.is_done:
             with self._limited():
-                self._search.feed(self._decoder.decode(piece))
+                self._search.feed(self._decoder.feed(piece))
 
     def results(self, cut: str) -> dict[Clause, Match | bool | str]:
         known = self._search.found

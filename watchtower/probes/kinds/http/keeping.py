@@ -14,7 +14,7 @@ from watchtower.core.secret import Secret
 from watchtower.probes.failures import LocalError, RefusalError
 from watchtower.probes.kinds.http import header_secrets
 from watchtower.probes.kinds.http.steps import PLACEHOLDER, Source, Step, json_escaped, looks_like_json
-from watchtower.probes.net.charsets import Decoder
+from watchtower.probes.net.charsets import text_of
 from watchtower.probes.net.http import Cookies, HttpResponse
 from watchtower.probes.net.tokens import TOKEN_BYTES_MAX
 from watchtower.probes.probe import cpu_limit, json_facts
@@ -70,7 +70,7 @@ def _texts(field: str, answer: HttpResponse, cookies: Cookies) -> list[str]:
         return [unquote(value.strip('"')) for key, value in cookies.items() if key == name]
     if family == "url":
         return [f"{request.url}{request.fragment}"]
-    text = Decoder(answer.body.raw, answer.headers.get("content-type")).decode(answer.body.raw)
+    text = text_of(answer.body.raw, answer.headers.get("content-type"))
     if family == "body":
         return [text.strip()]
     facts = json_facts(text)
