@@ -6,7 +6,6 @@ only partly read could wrongly pass the audit.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
@@ -45,7 +44,7 @@ def read_literal(raw: bytes, on_object: Callable[[Any], Any]) -> object:
 
     if len(raw) > BYTES_MAX:
         raise InvalidValue("larger than 1 MiB", "save the map with JSON.stringify")
-    text = normalized(raw.decode(json.detect_encoding(raw)))
+    text = normalized(raw.decode())
     code = [one for one in _TOKEN.finditer(text) if not one["comment"]]
     maps = list(filter(_lists_dependents, _literals(code)))
     if not maps:

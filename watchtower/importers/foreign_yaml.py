@@ -6,7 +6,6 @@ Errors name a line and never quote it, because it may hold a secret.
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
 import sys
@@ -170,11 +169,10 @@ def _read(path: Path, bytes_max: int = BYTES_MAX) -> str:
         raise CannotImport(f"cannot read {where}: {error.strerror}") from None
     if len(data) > bytes_max:
         raise CannotImport(f"{where} is larger than {bytes_max >> 20} MiB")
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return normalized(data.decode("utf-16" if is_utf16 else "utf-8"))
+        return normalized(data.decode())
     except UnicodeDecodeError:
-        raise CannotImport(f"{where} is not text in UTF-8 or UTF-16") from None
+        raise CannotImport(f"{where} is not UTF-8 text; save it as UTF-8") from None
 
 
 def parse(text: str, where: str, shape: Callable[[object], Any] = lambda one: one) -> list[Any]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import codecs
 import re
 import ssl
 import stat
@@ -20,14 +19,14 @@ _OTHER_CONTENT: Final = {
     "TRUSTED CERTIFICATE-----": "it has OpenSSL's trust settings; convert it with `openssl x509 -in FILE`",
     " KEY-----": "it holds a key, not the certificate of the authority",
     " REQUEST-----": "it holds a signing request, not the certificate of the authority",
+    "\0".join("-----BEGIN"): "it is not UTF-8 text; save it as UTF-8",
 }
 
 
 def read(path: str) -> list[bytes]:
     """The certificates in a PEM, DER or PKCS #7 file, as DER. Raises CaFileError with the cause."""
     content = _content(Path(path))
-    is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # as PowerShell writes it
-    text = content.decode("utf-16" if is_wide else "ascii", "ignore")
+    text = content.decode("ascii", "ignore")
     blocks = _BEGIN.split(text)[1:]
     try:
         return [

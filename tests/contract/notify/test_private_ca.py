@@ -103,7 +103,6 @@ def test_ca_files_in_common_formats_are_accepted(ca, public, tmp_path):
     forms = {
         "der": ssl.PEM_cert_to_DER_cert(pem),
         "notepad": pem.replace("\n", "\r\n").encode("utf-8-sig"),
-        "powershell": pem.encode("utf-16"),
         "comment": f"# Behörde\n{pem}".encode(),
         "one line": pem.replace("\n", " ").encode(),
         "joined": both.encode(),
@@ -128,6 +127,7 @@ def test_ca_files_in_common_formats_are_accepted(ca, public, tmp_path):
         (lambda path: path.write_text("-----BEGIN EC PRIVATE KEY-----\nAAAA"), "holds a key"),
         (lambda path: path.write_text("-----BEGIN CERTIFICATE REQUEST-----\nAAAA"), "signing request"),
         (lambda path: path.write_text("-----BEGIN CERTIFICATE-----\nAAAA"), "truncated"),
+        (lambda path: path.write_text("-----BEGIN CERTIFICATE-----\n", "utf-16"), "save it as UTF-8"),
         (lambda path: path.write_bytes(bytes(private_ca.BYTES_MAX + 1)), "larger than 2 MiB"),
     ],
 )

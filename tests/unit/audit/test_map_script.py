@@ -39,9 +39,8 @@ SAME = {
         "/* const old = {a: {dependents: ['b']}} */ let map = MAP\nfunction f() { return {dependents: []} }",
     ],
 )
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_script_gives_the_same_map_as_json(tmp_path: Path, script: str, encoding: str) -> None:
-    (tmp_path / "map.ts").write_text(script.replace("MAP", LITERAL), encoding, newline="\r\n")
+def test_a_script_gives_the_same_map_as_json(tmp_path: Path, script: str) -> None:
+    (tmp_path / "map.ts").write_text(script.replace("MAP", LITERAL), "utf-8-sig", newline="\r\n")
     (tmp_path / "map.json").write_text(json.dumps(SAME))
     assert read_map(tmp_path / "map.ts").parts == read_map(tmp_path / "map.json").parts
 
@@ -77,3 +76,9 @@ def test_a_map_is_never_read_in_part(tmp_path: Path, script: str, reason: str) -
     (tmp_path / "map.js").write_text(script, "utf-8")
     with pytest.raises(ConfigError, match=reason):
         read_map(tmp_path / "map.js")
+
+
+def test_a_script_in_another_encoding_is_refused_with_the_cause(tmp_path: Path) -> None:
+    (tmp_path / "map.ts").write_text(f"const map = {LITERAL}", "utf-16")
+    with pytest.raises(ConfigError, match="save the file as UTF-8"):
+        read_map(tmp_path / "map.ts")

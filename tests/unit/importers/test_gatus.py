@@ -303,9 +303,9 @@ def test_what_is_missing_is_listed_without_secrets(tmp_path: Path) -> None:
 
 
 def test_files_and_config_maps_are_merged(tmp_path: Path) -> None:
-    """Encodings may differ, and equal names get their group."""
+    """A byte order mark and CRLF change nothing, and equal names get their group."""
     text = f"kind: ConfigMap\r\ndata:\r\n  config.yaml: |\r\n    endpoints: [{{name: a, group: x, {WEB}}}]"
-    (tmp_path / "a.yml").write_text(text, encoding="utf-16")
+    (tmp_path / "a.yml").write_text(text, encoding="utf-8-sig")
     result = imported(tmp_path, f"config: {{endpoints: [{{name: a, group: y, {WEB}}}]}}")
     assert list(result.services) == ["x-a", "y-a"]
 
@@ -511,3 +511,10 @@ def test_a_suite_that_does_not_fit_is_reported(tmp_path: Path, old: str, new: st
     (skipped,) = result.skipped
     assert (result.services, skipped.name) == ({}, "checkout")
     assert skipped.text.startswith(reason)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "latin-1"])
+def test_a_file_in_another_encoding_is_refused_with_the_cause(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "a.yml").write_text(f"endpoints: [{{name: Größe, {WEB}}}]", encoding=encoding)
+    with pytest.raises(CannotImport, match=r"a\.yml is not UTF-8 text; save it as UTF-8"):
+        imported(tmp_path, "")

@@ -418,7 +418,7 @@ def test_each_form_of_input_gives_the_same():
     objects = [ingress(), ingress("b.test")]
     bare = [{key: one[key] for key in ("metadata", "spec")} for one in objects]
     for text in (
-        json.dumps({"kind": "List", "items": objects}, indent="\t").encode("utf-16"),
+        json.dumps({"kind": "List", "items": objects}, indent="\t").encode("utf-8-sig"),
         json.dumps({"apiVersion": "networking.k8s.io/v1", "kind": "IngressList", "items": bare}),
         "\n".join(map(json.dumps, objects)),
         "Pulled: chart\r\n---\r\n# Source: empty\r\n---\r\n" + yaml.dump_all([{"kind": "Secret"}, *objects]),
