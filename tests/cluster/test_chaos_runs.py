@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import re
 import urllib.error
 import urllib.request
@@ -70,11 +69,6 @@ def test_a_failed_run_is_alerted_and_shown(tmp_path: Path) -> None:
         cluster.act("a", "/api/v1/silences", {"matchers": ["service=experiment/redis-down"], "for": "1h"})
         assert cluster.act("a", f"{RUNS}/1/restored", {"checked": False})["restored"] == "unchecked"
         arrived("[RECOVERED] restore of redis-down")
-        older = urllib.request.Request(
-            f"http://127.0.0.1:{cluster.http['a']}{RUNS}/1", headers={"User-Agent": "watchtower-cli"}
-        )
-        with urllib.request.urlopen(older, timeout=30) as answer:  # noqa: S310 - a peer on loopback
-            assert json.load(answer)["restored"] == "yes"
 
 
 @pytest.mark.full

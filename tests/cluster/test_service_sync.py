@@ -7,10 +7,8 @@ import re
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
-from compat.release import RELEASES
 from support.cli.commands import in_process, refusing_address, watchtower
 from support.cluster.processes import ADMIN_TOKEN, Cluster, running
 from support.repo.source import ROOT
@@ -149,18 +147,6 @@ def test_a_backend_keeps_one_of_its_services(peers: Cluster) -> None:
     assert said.endswith("probes the same host and backend:\n- localhost_hook\n")
     assert "- services.localhost_hook " in sync_ingress(peers, "/hook /api /", "--prune")
     assert sync_ingress(peers, "/ /api /hook") == "1 unchanged\n"
-
-
-def test_a_peer_of_an_earlier_release_takes_a_sync(tmp_path: Path) -> None:
-    (release,) = (one for one in RELEASES if one.name == "e834f71")
-    old = Cluster(
-        tmp_path, services="db: {heartbeat: 1d}", notify=f"hook: json://{refusing_address()}/", names=("a",)
-    )
-    old.environ["a"] = {"PYTHONPATH": str(release.unpack_code(tmp_path / "code")), "PYTHONSAFEPATH": "1"}
-    old.command_version = release.command_version
-    with running(old, timeout_s=60):
-        assert '"0.15.0"' in json.dumps(old.get("a", "/api/v1/cluster"))
-        assert "+ services.localhost " in sync_ingress(old, "/ /api", "--override-files")
 
 
 def test_sources_and_single_changes_at_once_all_succeed(peers: Cluster) -> None:

@@ -61,13 +61,10 @@ def _signature(thing: object) -> list[inspect.Parameter]:
 
 
 def listed(home: Path) -> Facts:
-    """What the list of public names below `home` promises. Of its second table, only that they exist."""
+    """What the list of public names below `home` promises."""
     section = (home / EXTENDING).read_text().partition("\n## Public names\n")[2]
-    stable, importable = TABLE.findall(section)
-    facts: Facts = {PREFIX + name: set() for name in _names(importable)}
-    for name in _names(stable):
-        facts |= dict(_with_members(name))
-    return facts
+    (table,) = TABLE.findall(section)
+    return {subject: words for name in _names(table) for subject, words in _with_members(name)}
 
 
 def _names(table: str) -> Iterator[str]:

@@ -475,7 +475,9 @@ class LogWatch(logging.Handler):
         if record.name.startswith("pysyncobj"):
             # pysyncobj logs a problem and continues, so anything that it logs fails the run.
             self._history.problem(record.getMessage())
-        elif record.name == "watchtower.quorum_loss" and record.levelno >= logging.ERROR and error is None:
+        elif (
+            record.name == "watchtower.peer.quorum_loss" and record.levelno >= logging.ERROR and error is None
+        ):
             self._history.problem(record.getMessage())  # a move that the transition table lacks
         elif error is not None and not isinstance(error, SimCrash):
             self._history.problem(f"{record.getMessage()} {type(error).__name__}: {error}")

@@ -24,26 +24,6 @@ from watchtower.core.settings import Settings
 
 AuditResult = Literal["clean", "findings", "not_judged"]
 EXIT_CODES: Final = {"clean": 0, "findings": 1, "not_judged": 3}
-_REWORDED: Final = {
-    "Route53": "Route 53",
-    "claimed isSPOF, yet by this map": "marked isSPOF, but according to the map",
-    "redundancy is claimed and not there": "the declared redundancy is missing",
-    "its failover needs what it protects": "its failover has a circular dependency",
-    " peers stand in ": " peers are in ",
-    " ask the nameserver": " use the nameserver",
-    "does not work now: ": "currently unavailable: ",
-    "AWS need not keep": "AWS is not required to keep",
-    "its target's view of itself can start": "the target's self-reported health can trigger",
-    "nobody gets these records": "these records are never served",
-    "nobody asks ": "nobody queries ",
-    " asks ": " probes ",
-    " that ask other hosts": " that probe other hosts",
-}
-"""Phrases in the summaries of earlier releases, and their replacements, which are applied in this order.
-
-Add an entry when you reword a summary. Otherwise its finding differs from a saved report and shows as
-changed.
-"""
 
 
 class Change(Struct, frozen=True):
@@ -257,11 +237,5 @@ def _difference(old: Finding, new: Finding) -> str:
         texts.append(f"mitigation: {new.mitigation or 'none'}")
     if old.proven != new.proven:
         texts.append(f"proven: {new.proven.on if new.proven else 'never'}")
-    has_new_summary = _current_wording(old.summary) != _current_wording(new.summary)
+    has_new_summary = old.summary != new.summary
     return "; ".join(texts) or (new.summary if has_new_summary and not new.down and not new.degraded else "")
-
-
-def _current_wording(summary: str) -> str:
-    for former, current in _REWORDED.items():
-        summary = summary.replace(former, current)
-    return summary

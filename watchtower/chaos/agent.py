@@ -47,7 +47,7 @@ class _Request(Struct, frozen=True):
 
 
 class _Answer(Struct, frozen=True):
-    """`can_verify` follows `inject`. An agent before 0.17 omits it, and hangs up on the step `verify`."""
+    """`can_verify` follows `inject`. A runner of 0.20.0 refuses to stop a process without it."""
 
     error: str = ""
     is_gone: bool = False
@@ -176,7 +176,6 @@ class AgentFault:
         self._experiment, self._cluster, self._run_id = experiment, cluster, run_id
         self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._is_untouched = False
-        self._can_verify = False
 
     async def arm(self, deadline_s: float) -> None:
         """Have the agent start the guardian."""
@@ -186,14 +185,12 @@ class AgentFault:
     async def inject(self) -> None:
         """Have the agent run the action."""
         self._is_untouched = False
-        self._can_verify = (await self._request("inject")).can_verify
+        await self._request("inject")
 
     async def why_incomplete(self) -> str:
         """Have the agent verify that a process is stopped with its descendants."""
         if not isinstance(self._experiment.action, StopProcess):
             return ""
-        if not self._can_verify:
-            return f"{self._experiment.on.text} is older than 0.17 and stops no descendants: upgrade it"
         if why := self.lost():
             raise FaultError(why)
         return clean((await self._request("verify")).why_incomplete)

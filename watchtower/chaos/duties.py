@@ -168,9 +168,6 @@ class ExperimentSupervisor:
             await self._submit(command)
 
 
-Duties = ExperimentSupervisor  # The former name is a public interface.
-
-
 def _is_abandoned(run: Run, watch: _Watch, snap: Snapshot) -> bool:
     is_repaired = run.experiment == BREAK_CHANNEL and run.abort
     if (

@@ -470,10 +470,6 @@ class Runner:
             with contextlib.suppress(LedgerError):
                 kept = await self._write(run, result)
                 self.is_recorded = True
-                if result.outcome is RunOutcome.INCONCLUSIVE and kept.outcome is RunOutcome.ABORTED:
-                    return replace(
-                        kept, outcome=result.outcome
-                    )  # the exit code is the same during an upgrade
                 return kept
             await _pause(POLL_S)
         changes = {name: value for name, value in asdict(result).items() if value is not None}

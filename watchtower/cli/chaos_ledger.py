@@ -17,7 +17,6 @@ from watchtower.core.formatting import clean
 from watchtower.core.history.run_probes import RunProbes
 from watchtower.core.records.chaos import Run, RunUpdate
 from watchtower.core.schema.chaos import Experiment
-from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 CHAOS: Final = "/api/v1/chaos"
 _FINAL_STATUSES: Final = (400, 401, 403, 409)
@@ -67,15 +66,13 @@ class HttpLedger:
 
     async def restored(self, run_id: str, author: str, detail: str, *, is_checked: bool) -> Run:
         """Record that the fault of a run that has ended is gone."""
-        unchecked = {} if is_checked or await self._is_older() else {"checked": False}
+        unchecked = {} if is_checked else {"checked": False}
         return await self._ask(
             Run, f"{run_path(run_id)}/restored", {"author": author, "detail": detail, **unchecked}
         )
 
     async def compare(self, run_id: str, experiment: Experiment) -> Match:
         """How the experiment compares with the one that the run has started."""
-        if await self._is_older():
-            return Match.UNKNOWN
         return (
             await self._ask(Comparison, f"{run_path(run_id)}/compare", hashes_of(experiment, run_id))
         ).match
@@ -83,9 +80,6 @@ class HttpLedger:
     async def runs(self) -> tuple[Run, ...]:
         """The runs, oldest first."""
         return (await self._ask(RunList, f"{CHAOS}/runs")).runs
-
-    async def _is_older(self) -> bool:
-        return (await self.observe()).gate < CHAOS_HASHES_SINCE
 
     async def _ask(self, kind: type[_Answer], path: str, body: object = None) -> _Answer:
         reasons = []

@@ -9,8 +9,8 @@ A command reads a response in one of two ways, depending on what it does with it
 
 - A response that the command only prints or picks fields from stays plain JSON. Its Struct in `web/` would
   drop a newer peer's fields from `--json`, reject an older peer's response for one missing field, and import
-  the web server, which doubles the start-up time of `watchtower status`. Read a field with `get` if an older
-  release does not send it.
+  the web server, which doubles the start-up time of `watchtower status`. Read a field with `get` if the
+  previous release does not send it.
 - A response that goes to code shared with the peers (experiments, audits, routing, status pages) is converted
   to the Struct that the peer encoded. That Struct is declared once, outside `web/`.
 """
@@ -68,7 +68,7 @@ POLL_S: Final = 0.2
 _BY_HEADER: Final = "send 'Authorization: Bearer <token>'"
 """The advice that a peer gives to a caller without a token."""
 _IDENTIFYING_PATHS: Final = ("/livez", "/api/v1/cluster")
-"""Every release has both. The second is for a proxy that passes on only the API."""
+"""The second is for a proxy that passes on only the API."""
 
 _url_option = click.option(
     "--url",

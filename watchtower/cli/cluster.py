@@ -72,14 +72,6 @@ def members(*, client: Client, as_json: bool) -> None:
             click.echo(f"{raft['peer']}: {label}{raft[key]}")
 
 
-def _can_write(doc: dict[str, Any]) -> bool:
-    """Whether the cluster accepts writes, even if it is stalled: a transfer or a resize may end the stall.
-
-    Older peers report only `quorum`.
-    """
-    return bool(doc.get("can_write", doc["quorum"]))
-
-
 def _member_row(peer: dict[str, Any], facts: dict[str, Any], *, has_quorum: bool) -> Row:
     offset = peer["clock_offset_s"]
     why = exclusion_text(peer["reason"], peer) if has_quorum else "no majority"
@@ -113,7 +105,7 @@ def _configuration(peer: dict[str, Any]) -> Cell | str:
 def leader(*, client: Client, as_json: bool) -> None:
     """Print the Raft leader. Exits with 1 when there is none."""
     doc = client.read(CLUSTER)
-    name = doc["leader"] if _can_write(doc) else None
+    name = doc["leader"] if doc["can_write"] else None
     if as_json:
         print_json({"leader": name, "term": doc["term"], "asked": doc["peer"]})
     elif name:
@@ -136,7 +128,7 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
     try:
         before = admin.latest()
         old = before["leader"]
-        if not old or not _can_write(before):
+        if not old or not before["can_write"]:
             fail("there is no leader: the cluster has no majority")
         if peer != old:
             admin.at(old, before).post("/api/v1/cluster/transfer", {"to": peer})
@@ -406,7 +398,7 @@ class Resize:
             self.doc = self._admin.latest()
         except NoAnswerError as error:
             return f"a peer that answers ({error})"
-        return "" if _can_write(self.doc) else "a majority of the members with a leader"
+        return "" if self.doc["can_write"] else "a majority of the members with a leader"
 
     def _check_new_peer(self, name: str) -> str:
         """Check that the peer has started with an empty data folder and is connected to the leader."""
@@ -519,7 +511,7 @@ class AdminClient:
         docs = self.documents(self.peers.urls) or [_cluster_document(self.peers.get(CLUSTER))]
         names = [peer["name"] for peer in docs[0]["peers"] if peer["name"] not in self._answered]
         docs += self.documents([url for name in names if (url := self.url_of(name, docs[0]))])
-        return max(docs, key=lambda doc: (_can_write(doc), doc["index"]))
+        return max(docs, key=lambda doc: (doc["can_write"], doc["index"]))
 
     def url_of(self, name: str, doc: dict[str, Any]) -> str:
         """The URL of peer `name`; "" if it is unknown."""

@@ -10,11 +10,11 @@ from typing import Any, Final
 import click
 from click.shell_completion import CompletionItem
 
-_SYNONYMS: Final = (("list", "ls", "show"), ("end", "delete", "remove", "expire"))
+_SYNONYMS: Final = ("end", "delete")
 
 
 class Group(click.Group):
-    """Runs `default` without a command, and accepts the words that other groups use for its commands."""
+    """Runs `default` without a command, and accepts `end` and `delete` for each other."""
 
     def __init__(self, *args: Any, default: str = "", **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -33,20 +33,20 @@ class Group(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Replace an alias with the name of its command."""
         word = args[0]
-        synonyms = (one for words in _SYNONYMS if word in words for one in words)
+        synonyms = _SYNONYMS if word in _SYNONYMS else ()
         name = next((one for one in (word, *synonyms) if one in self.commands), word)
         return super().resolve_command(ctx, [name, *args[1:]])
 
 
 class Listing(click.Command):
-    """A command that lists things, and may be called like a group: `incidents list`, `incidents show 5`."""
+    """A command that lists things, and may be called like a group: `incidents list`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Drop the verb, also after options."""
         with_value = {name for one in self.params if not getattr(one, "is_flag", True) for name in one.opts}
         words = (at for at, word in enumerate(args) if word[:1] != "-" and ["", *args][at] not in with_value)
         first = next(words, None)
-        kept = [word for at, word in enumerate(args) if at != first or word not in _SYNONYMS[0]]
+        kept = [word for at, word in enumerate(args) if at != first or word != "list"]
         return super().parse_args(ctx, kept)
 
 

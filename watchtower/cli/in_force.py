@@ -150,9 +150,7 @@ class InForce:
         except NoAnswerError as error:
             status = error.status if isinstance(error, RefusedError) else 0
             self.why_not, self._is_refused = failure_text(error), bool(status)
-            if status == 404:
-                self.why_not = "the peers run an earlier release, which does not support this query"
-            elif status in (401, 403):
+            if status in (401, 403):
                 self.why_not = f"the peers require a different token in --token or WATCHTOWER_TOKEN ({error})"
         except msgspec.ValidationError:
             self.why_not = "the peer's response has an unexpected format"

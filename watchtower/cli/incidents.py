@@ -223,7 +223,7 @@ def _row(incident: dict[str, Any]) -> Row:
 
 def _state(incident: dict[str, Any]) -> str:
     if not incident["open"]:
-        return str(incident.get("ending", "resolved"))
+        return str(incident["ending"])
     if incident["withheld"]:
         why, root = str(incident["withheld"]["why"]), incident["withheld"]["root"]
         return f"{_MUTED.get(why, why)}{f' #{root}' if root else ''}"

@@ -25,7 +25,6 @@ from watchtower.config.values import weakness
 from watchtower.core.alerting import muting, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.formatting import listed
-from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
 from watchtower.core.rules import matching
 from watchtower.core.rules.channels import misused_switches, read_by_people
@@ -33,7 +32,6 @@ from watchtower.core.rules.reachability import accepts_unreachable
 from watchtower.core.schema.prometheus import USUAL_LABELS
 from watchtower.core.secret import Secret
 from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Service, Settings
-from watchtower.core.targets import HeartbeatTarget
 from watchtower.notify import cautions
 from watchtower.outbound import public_roots
 from watchtower.probes.kinds.http import NO_BODY, HttpTarget, reads_body
@@ -137,12 +135,6 @@ def _failure_domains(settings: Settings) -> Iterator[str]:
 def _service_counts(settings: Settings) -> Iterator[str]:
     if settings.monitors_nothing:
         yield "the file names no services: nothing is monitored."
-    count = sum(isinstance(service.target, HeartbeatTarget) for service in settings.services.values())
-    if count > HEARTBEATS_MAX_AT_FIRST:
-        yield (
-            f"{count} heartbeats: until every peer runs this release, the cluster keeps the pings of "
-            f"{HEARTBEATS_MAX_AT_FIRST} and does not monitor the others."
-        )
 
 
 def _expected_redirects(settings: Settings) -> Iterator[str]:

@@ -39,7 +39,7 @@ from watchtower.cli.output import (
     time_text,
 )
 from watchtower.core import phrases
-from watchtower.core.formatting import clean, delivery_text, kind_text, stage_called, stage_word
+from watchtower.core.formatting import clean, delivery_text, kind_text, stage_word
 from watchtower.core.model import Stage
 
 TEST_TIMEOUT_S: Final = 150.0
@@ -82,9 +82,9 @@ def notifications(
         else:
             _print_notification(item)
         return
-    if service := id_ or service:
-        _require_service_filter(client, service, is_guess=bool(id_))
-    stage = stage_called(stage)  # peers of earlier releases know only one name
+    if id_ and "hint" in client.read("/api/v1/notifications", service=id_, limit=1):
+        raise click.UsageError(f"notification {clean(id_)} not found")
+    service = id_ or service
     doc = client.read(
         "/api/v1/notifications", limit=limit, incident=incident, service=service, channel=channel, stage=stage
     )
@@ -104,18 +104,6 @@ def _with_id(client: Client, id_: str) -> Any:
         return client.reader.get(f"/api/v1/notifications/{quote(id_, safe='')}")
     except NoAnswerError as error:
         return None if isinstance(error, RefusedError) and error.status == 404 else fail(failure_text(error))
-
-
-def _require_service_filter(client: Client, service: str, *, is_guess: bool) -> None:
-    """Refuse an argument that is no service either, and a peer that would list everything instead."""
-    # Only a release that knows this filter objects to a name that nothing can have.
-    is_known = "hint" in client.read("/api/v1/notifications", service="-", limit=1)
-    if is_guess and (
-        not is_known or "hint" in client.read("/api/v1/notifications", service=service, limit=1)
-    ):
-        raise click.UsageError(f"notification {clean(service)} not found")
-    if not is_known:
-        fail("this peer runs an earlier release, which cannot select by service: use --incident")
 
 
 def _row(item: dict[str, Any]) -> Row:
@@ -143,7 +131,7 @@ def _response(item: dict[str, Any]) -> str:
     is_said = last["outcome"] == item["stage"] or cause.is_refused or cause.is_deferred
     outcome = "" if is_said else str(last["outcome"]).replace("_", " ")
     attempt = f"{outcome} {last['detail']}".strip()
-    until = f"next attempt at {time_text(item['waits_until'])}" if item.get("waits_until") else ""
+    until = f"next attempt at {time_text(item['waits_until'])}" if item["waits_until"] else ""
     return "; ".join(part for part in (attempt, reason, until) if part)
 
 
@@ -190,7 +178,7 @@ def channels(*, client: Client, as_json: bool) -> None:
 
 def _channel_row(channel: dict[str, Any]) -> Row:
     state = Cell("ok", "good")  # the last state that applies is shown
-    if channel.get("last_refusal"):  # older releases do not send this field
+    if channel["last_refusal"]:
         state = Cell(f"last message {channel['last_refusal']}", "warn")
     if channel["waiting"]:
         state = Cell("sending", "warn")
@@ -198,7 +186,7 @@ def _channel_row(channel: dict[str, Any]) -> Row:
         state = Cell(
             "; ".join(f"unreachable from {peer}: {why}" for peer, why in channel["paths"].items()), "warn"
         )
-    if channel.get("slowed_until"):  # older releases do not send this field
+    if channel["slowed_until"]:
         state = Cell(f"rate limited until {time_text(channel['slowed_until'])}", "warn")
     if channel["full_until"]:
         state = Cell(f"rate limit reached until {time_text(channel['full_until'])}", "warn")

@@ -41,8 +41,7 @@ _ASCII: Final = str.maketrans("├└│…", "+`|~")
 Line = Sequence[Cell]
 
 
-# The fields that every release sends, and later ones with a default. Words are not checked against this
-# release's, so that a newer peer can be read too.
+# Words are not checked against this release's, so that a newer peer can be read too.
 
 
 class _Vote(Struct, frozen=True, gc=False):
@@ -197,7 +196,7 @@ class Report:
         return self.services.get(problem.subject) or self.incidents[problem.subject]
 
     def since(self, problem: Problem) -> str:
-        """Since when it has had its status. Earlier releases say only when its incident began."""
+        """Since when it has had its status."""
         source = self.source(problem)
         return time_text(source.status_since or source.since)
 

@@ -383,15 +383,11 @@ def _change(
     query = f"?{urlencode({key: one for key, one in given.items() if one}, quote_via=quote)}" if file else ""
     plan = peers.post(f"{CONFIG}/check{query}", body, timeout_s=TIMEOUT_S)
     _print_plan(plan, source, err=as_json)
-    # A peer of an earlier release only marks them.
-    if not (overwrite or plan["refusal"]) and any(
-        not one.get("source") for one in plan.get("overwrites", ())
-    ):
+    # A peer of 0.20.0 only marks them.
+    if not (overwrite or plan["refusal"]) and any(not one["source"] for one in plan["overwrites"]):
         plan["refusal"] = (
             "the lines marked with ! undo changes. Run `watchtower config pull`, or add --overwrite"
         )
-    # A peer of an earlier release shows the new address in a secret file, but compares only the texts.
-    plan["is_needed"] |= bool(plan.get("rerouted"))
     # A pipeline may remember nothing, so the history must show that its file has had the edits.
     plan["is_needed"] |= yes and bool(plan.get("has_new_edits"))
     if plan["refusal"] or dry_run or not plan["is_needed"]:
@@ -418,15 +414,14 @@ def _exit_if_refused(doc: dict[str, Any]) -> None:
 
 
 def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
-    # A peer of an earlier release sends none of the fields that are read with `get`.
-    marks = {one["path"]: one["text"] for one in plan.get("overwrites", ())}
+    marks = {one["path"]: one["text"] for one in plan["overwrites"]}
     print_changes(plan["changes"], marks, err=err)
-    lines = [*(line for one in plan.get("on_call", ()) for line in one["lines"]), *plan.get("rerouted", ())]
-    if plan.get("notified"):
+    lines = [*(line for one in plan["on_call"] for line in one["lines"]), *plan["rerouted"]]
+    if plan["notified"]:
         lines.append(f"A notice goes to {', '.join(plan['notified'])}.")
     if lines:
         click.echo(without_controls("\n".join(("", *lines, ""))), err=err)
-    if kept := plan.get("kept_synced"):
+    if kept := plan.get("kept_synced"):  # 0.20.0 does not send it
         click.echo(f"Keeping {plural(kept, 'synced service')} that the file lacks.", err=err)
     for warning in plan["warnings"]:
         click.echo(f"Warning: {safe_line(_with_file_name(warning, source))}", err=True)

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from watchtower import installed
-from watchtower.cli.client import Peers, RefusedError
+from watchtower.cli.client import Peers
 from watchtower.cli.files import NewFile, in_place_of, write_files
 from watchtower.cli.revisions_stored import data_owner, has_readable_data, stored_text
 from watchtower.config.sources import Source, normalized
@@ -38,10 +38,6 @@ def compare(peers: Peers, files: list[Source], timeout_s: float, since: int = 0)
         body = {"text": as_applied(files), "since": since}
         doc = peers.post("/api/v1/config/compare", body, timeout_s=timeout_s)
         return msgspec.convert(doc, FileComparison)
-    except RefusedError as error:
-        if error.status == 404:
-            raise ConfigError("this peer runs an earlier release: name an upgraded one with --url") from None
-        raise
     except msgspec.ValidationError:
         raise ConfigError("the peer's response has an unexpected format") from None
 

@@ -49,7 +49,6 @@ FAILING_FOR_S: Final = 10.0
 EXIT_SKIPPED: Final = 3
 _RETRY_S: Final = 0.5
 _NAMED_MAX: Final = 20
-_ALTERNATIVES: Final = "alternatives"
 _BUSY: Final = ("too busy", "not ready")
 _KEY: Final = re.compile(r"[\w-]+(?:\.[^.\s]+){0,5}")
 
@@ -221,9 +220,8 @@ def sync(*, source: str, file: Path, prune: bool, override_files: bool, **option
         "unconverted": unconverted,
         "prune": prune,
         "override_files": override_files,
+        "alternatives": alternatives,
     }
-    if alternatives:
-        body[_ALTERNATIVES] = alternatives
     doc = _submit("PUT", f"{SOURCES}/{source}", body, {}, **options)
     for line in _left_alone(doc, source, alternatives, prune=prune):
         click.echo(safe_line(line), err=options["as_json"])
@@ -416,10 +414,6 @@ def _send(
                 path, body, method=method, headers=headers, timeout_s=min(left_s, REQUEST_TIMEOUT_S)
             )
         except NoAnswerError as error:
-            if _ALTERNATIVES in body and f"unknown field `{_ALTERNATIVES}`" in _detail(error):
-                # Peers before 0.17.0 refuse it. They sync by names alone.
-                body = {key: value for key, value in body.items() if key != _ALTERNATIVES}
-                continue
             code = _passing_code(error)
             may_be_applied |= is_sent and code in ("", "not known")
             if is_sent and time.monotonic() > began + FAILING_FOR_S:  # it was queued, until a proxy gave up
@@ -433,10 +427,6 @@ def _send(
         time.sleep(_RETRY_S)
     unknown = f"{reason}. The change may have been applied; it is safe to repeat the command"
     return fail(unknown if may_be_applied else f"not applied: {reason}")
-
-
-def _detail(error: NoAnswerError) -> str:
-    return str(error.doc.get("detail", "")) if isinstance(error, RefusedError) else ""
 
 
 def _passing_code(error: NoAnswerError) -> str:

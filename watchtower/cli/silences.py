@@ -188,8 +188,6 @@ def _add(
         body["starts"] = timestamp(starts, "--starts", timezone)
     if not body["reason"]:
         click.echo("No reason given. Add one with --reason.", err=True)
-    if not body.get("public_text"):
-        body.pop("public_text", None)  # an earlier release would refuse the key
     doc = client.write(f"/api/v1/{resource}", body)
     if as_json:
         print_json(doc)

@@ -125,8 +125,6 @@ def _read(peers: Peers, matchers: Sequence[str] = (), *, only_failing: bool = Fa
             doc = peers.get(f"/api/v1/status?{urlencode({'match': matchers}, doseq=True)}")
             return Reading(*_summarize_selection(doc), doc, is_selection=True)
         doc = peers.get("/api/v1/status?match=level!=up" if only_failing else "/api/v1/status")
-        if only_failing and "paused" not in doc:  # 0.1.0 takes `level` for a label that no service has
-            return _read(peers)
         return Reading(*summarize(doc, _peer_details(doc, peers)), doc)
     except NoAnswerError as error:
         return Reading(Health.UNKNOWN, failure_text(error))

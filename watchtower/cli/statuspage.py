@@ -160,7 +160,7 @@ def export(*, page: str, folder: Path, client: Client, as_json: bool) -> None:
 
 
 def _request_body(options: dict[str, Any]) -> dict[str, Any]:
-    """The body of a request. It has only what was given, because older peers refuse unknown fields."""
+    """The body of a request. It has only what was given."""
     text, rows = options["text"], options["affected"]
     if (text is not None and not 1 <= len(text) <= TEXT_MAX) or len(options["title"]) > TITLE_MAX:
         raise click.UsageError(

@@ -13,7 +13,6 @@ from watchtower.cli.client import Client, client_options
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import timestamp
 from watchtower.cli.output import (
-    fail,
     period_text,
     print_details,
     print_json,
@@ -47,8 +46,6 @@ def uptime(
     path = "/api/v1/uptime" + (f"/{quote(service)}" if service else "")
     doc = client.read(path, window=window, month=month, at=at and _end(at, client))
     services = [doc] if service else doc["services"]
-    if month and services and not any("-" in name for name in services[0]["windows"]):
-        fail("--month needs release 0.18.0 on the peer that answers")
     if as_json:
         print_json(doc)
         return

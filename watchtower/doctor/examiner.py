@@ -20,7 +20,6 @@ from watchtower.core.model import COMMAND_VERSION
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts.selfcheck import channel_error
-from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.doctor.trials import TEST_S, Trials, free_bytes, in_thread, needs_resolver
 from watchtower.doctor.visits import Question, Reply, Visitor, Wanted, seal_of
 from watchtower.outbound.proxies import is_loopback
@@ -34,7 +33,6 @@ NAMES_MAX: Final = 100
 """Thousands of lookups at once could make a resolver reject the probes' queries."""
 
 _LISTENS_REQUEST: Final = msgspec.json.encode(PartRequest("listens", 0))
-"""An earlier release takes this for a text that it lacks. It would log any other request as an error."""
 _LISTENS_S: Final = 2.0
 
 _T = TypeVar("_T")
@@ -131,10 +129,9 @@ class PeerExaminer:
 
     async def _ask_listens(self, peer: str) -> dict[str, str]:
         """Ask over the Raft link, since a peer whose HTTP port is wrong cannot be visited."""
-        if self._snapshot().state.gate >= REVISIONS_SINCE:
-            with suppress(ValueError):
-                reply = await self._calls.call(peer, _LISTENS_REQUEST, _LISTENS_S)
-                return msgspec.json.decode(reply, type=dict[str, str])
+        with suppress(ValueError):
+            reply = await self._calls.call(peer, _LISTENS_REQUEST, _LISTENS_S)
+            return msgspec.json.decode(reply, type=dict[str, str])
         return {}
 
     async def _reply_listens(self, _peer: str, _request: bytes) -> bytes:

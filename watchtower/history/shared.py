@@ -98,7 +98,7 @@ class OfRun(Struct, frozen=True):
 class Question(Struct, frozen=True, tag=True):
     """Asks for a series, a run's probes, addresses, sightings, or what follows the cursors of `process`.
 
-    An earlier release has no `incident_cursor`, and gets no incidents.
+    Without `incident_cursor`, the reply has no incidents.
     """
 
     nonce: str
@@ -329,7 +329,7 @@ class SharedHistory(LatencyReader):
             self._failures[peer.name] = 0 if reply else self._failures.get(peer.name, 0) + 1
             if self._failures[peer.name] == FAILURES_LOGGED:
                 log.warning(
-                    "peer %s shares no uptime history: it keeps none, runs an earlier release, "
+                    "peer %s shares no uptime history: it keeps none, "
                     "or cannot be reached at its `http` address",
                     peer.name,
                 )

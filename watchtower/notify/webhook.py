@@ -21,18 +21,11 @@ from watchtower.core.settings import Channel
 from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.claims import Found, Trace
 from watchtower.notify.failures import phrase
-from watchtower.notify.message import BEGAN, GROUPED, IMPACT, NOT_DELIVERED, NOTICE, Message, Tone
+from watchtower.notify.message import NOTICE, Message, Tone
 from watchtower.notify.text_formats import plain
 
 WEBHOOK_VERSION: Final = 1
 
-_EARLIER: Final = {
-    BEGAN: "Trouble began",
-    GROUPED: "Folded in",
-    NOT_DELIVERED: "Not told on it",
-    IMPACT: "Means",
-}
-"""The labels of version 0.1.0. Receivers may use them as keys, so both are sent."""
 
 Json = dict[str, Any]
 
@@ -64,7 +57,7 @@ def webhook_body(message: Message) -> Json:
             }
             for vote in message.evidence
         ],
-        "facts": {key: text for label, text in message.facts for key in (label, _EARLIER.get(label, label))},
+        "facts": dict(message.facts),
         "groups": [{"title": group.title, "lines": list(group.lines)} for group in message.groups],
         "members": [to_builtins(member) for member in message.members],
         "links": {link.label: link.url for link in message.links},

@@ -15,7 +15,7 @@ from watchtower.core.formatting import span, utc
 from watchtower.core.model import DRILL_PREFIX, Incident, MuteReason, Opinion, PeerRow, State, finding_of
 from watchtower.core.records.revisions import RevisionStage
 
-log = logging.getLogger("watchtower.event_log")
+log = logging.getLogger(__name__)
 
 
 def log_changes(before: State, after: State, me: str) -> None:

@@ -25,7 +25,7 @@ from watchtower.outbound.sockets import keep_spare_descriptors
 from watchtower.outbound.threads import Threads
 from watchtower.supervision import TaskSupervisor
 
-log = logging.getLogger("watchtower.lookahead")
+log = logging.getLogger(__name__)
 
 FILE: Final = "addresses.json"
 _NEW: Final = "addresses.new"

@@ -51,7 +51,7 @@ from watchtower.peer.other_peers import TIMEOUT_S, OtherPeers
 from watchtower.peer.seal import Posted, Seal
 from watchtower.probes.votes import Vantage
 
-log = logging.getLogger("watchtower.quorum_loss")
+log = logging.getLogger(__name__)
 
 _CONTENT: Final = {
     Content.NO_MAJORITY: "no majority",
@@ -219,7 +219,7 @@ class QuorumLossNotices:
             self._settings().me,
             self._new_id,
             (*self._saved.alerts, *posted.alerts),
-            self._saved.stepped_wall or self._saved.current_wall,
+            self._saved.stepped_wall or self._saved.current_wall or 0.0,
             self._saved.recoveries,
             unsent=(*self._saved.unsent, *posted.unsent),
             maybe_outdated=self._saved.maybe_outdated,
@@ -471,7 +471,7 @@ class QuorumLossNotices:
             alerts=tuple(one for one in loss.alerts if not one.has_posted),
             stepped_wall=stepped_wall,
             maybe_outdated=loss.maybe_outdated if stepped_wall else None,
-            current_wall=stepped_wall if loss.maybe_outdated is None else 0.0,
+            current_wall=msgspec.UNSET,
             recoveries=loss.recoveries,
             unsent=tuple(one for one in unsent if not is_posted(one.service)),
             posted=Posted(
@@ -491,18 +491,14 @@ class QuorumLossNotices:
 
 
 class SavedAlerts(Struct, frozen=True, kw_only=True):
-    """The content of the alert file.
-
-    Releases before 0.2.0 read `current_wall` instead of `stepped_wall`, and do not know `maybe_outdated`.
-    `current_wall` is therefore 0.0 after an absence, which makes them repeat all alerts.
-    """
+    """The content of the alert file. Files from before 0.2.0 have `current_wall` for `stepped_wall`."""
 
     format: int
     cluster: str
     alerts: tuple[UnconfirmedAlert, ...]
     stepped_wall: float = 0.0
     maybe_outdated: tuple[str, ...] | None = None
-    current_wall: float = 0.0
+    current_wall: float | msgspec.UnsetType = msgspec.UNSET
     recoveries: tuple[Recovery, ...] = ()
     unsent: tuple[Unsent, ...] = ()
     posted: Posted = Posted()

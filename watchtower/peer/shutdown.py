@@ -19,7 +19,7 @@ from watchtower.core.model import State
 from watchtower.core.status import Clock
 from watchtower.notify.dispatcher import Dispatcher
 
-log = logging.getLogger("watchtower.shutdown")
+log = logging.getLogger(__name__)
 
 LEAVING_FOR_S: Final = 60.0
 DRAIN_MAX_S: Final = 86_400.0

@@ -55,10 +55,9 @@ class DryRun(Struct, frozen=True):
     lacks: str = ""
     result: Result | None = None
     grants: tuple[str, ...] | None = None
-    """A peer of an earlier release sends None."""
+    """This and `secrets` are None if there is a `result`, or the peer `lacks` something."""
     restart: tuple[str, ...] = ()
     secrets: secret_files.SecretsReport | None = None
-    """A peer of an earlier release sends None."""
     is_outdated: bool = False
     """Whether a local key or a logo has changed on its disk, so that even the same text has an effect."""
 

@@ -203,7 +203,7 @@ class ConfigEditor:
         names = (one.path.removeprefix(f"{SERVICES}.") for one in changed)
         warnings += await unlisted_warnings(filter(None, map(settings.services.get, names)))
 
-        is_needed = any((change.release, lines, runs_files, _is_needed_by_a_peer(answers, old, new)))
+        is_needed = any((change.release, lines, runs_files, _is_needed_by_a_peer(answers)))
         if not is_needed:
             is_pulled = file is not None and file.pulled == base
             is_needed = not await to_thread(is_same, old, new, self._parse, with_comments=not is_pulled)
@@ -535,13 +535,9 @@ def _secret_warnings(settings: Settings, answers: dict[str, DryRun | None], kept
         yield from _uncompared(answers)
 
 
-def _is_needed_by_a_peer(answers: dict[str, DryRun | None], old: str, new: str) -> bool:
+def _is_needed_by_a_peer(answers: dict[str, DryRun | None]) -> bool:
     """Whether a revision has an effect on some peer, although no setting changes."""
-    for answer in filter(None, answers.values()):
-        is_earlier_release = not answer.secrets
-        if answer.grants or answer.is_outdated or (is_earlier_release and new != old):
-            return True
-    return False
+    return any(answer.grants or answer.is_outdated for answer in answers.values() if answer)
 
 
 def _undone_shares(revisions: Revisions, change: ChangeBody, changed: Sequence[Change]) -> tuple[str, ...]:
@@ -601,9 +597,7 @@ def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[
                 found.setdefault(clean(name), []).append(peer)
     for name, peers in grants.items():
         yield f"this {'revives' if is_return else 'allows'} {name} on {joined(peers)}"
-    untold = sorted(
-        peer for peer, one in answers.items() if not one or (one.grants is None and not one.lacks)
-    )
+    untold = sorted(peer for peer, one in answers.items() if not one)
     if untold and is_return:
         yield f"it is not known which tokens this revives on {joined(untold)}"
     for key, peers in restarts.items():
@@ -614,11 +608,6 @@ def _uncompared(answers: dict[str, DryRun | None]) -> Iterator[str]:
     """Name the peers whose secret files are unknown."""
     if silent := sorted(peer for peer, one in answers.items() if one is None):
         yield f"the secret files on {joined(silent)} were not compared (no answer): apply again later"
-    if older := sorted(peer for peer, one in answers.items() if one and not one.lacks and not one.secrets):
-        yield (
-            f"the secret files on {joined(older)} were not compared (an earlier release): "
-            "they are read again only with a new revision or a reload"
-        )
 
 
 def _channel_cautions(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:

@@ -34,7 +34,7 @@ from watchtower.errors import ConfigError
 from watchtower.revisions.host_file import HostFile, Start, cannot_run, in_one_line
 from watchtower.revisions.texts import RETRY_S, MissingTextError
 
-log = logging.getLogger("watchtower.revision_follower")
+log = logging.getLogger(__name__)
 
 FETCH_FOR_S: Final = 10.0
 """A peer that cannot get a proposed text for this long refuses the revision."""

@@ -35,7 +35,7 @@ from watchtower.notify import channels
 from watchtower.probes.permissions import check_permissions
 from watchtower.revisions.flatten import flatten_files, with_pulled_secrets
 
-log = logging.getLogger("watchtower.host_file")
+log = logging.getLogger(__name__)
 
 _LOADED_KEPT: Final = 3
 """Keep three versions, because after a refused reload an older one still runs."""

@@ -54,7 +54,7 @@ class PartRequest(Struct, frozen=True, tag="part"):
     text_hash: str
     offset: int
     compress: bool = False
-    """Ask for a part of the compressed text. An earlier release ignores this."""
+    """Ask for a part of the compressed text."""
 
 
 class RevisionTexts:
@@ -273,9 +273,7 @@ def overridden_edits(
 
 
 def _verified(received: bytes, text_hash: str) -> bytes | None:
-    """The text with this hash, whether it has come compressed or not."""
-    if hash_of_text(received) == text_hash:
-        return received
+    """The decompressed text, if it has this hash."""
     try:
         text = zlib.decompressobj().decompress(received, TEXT_BYTES_MAX)
     except zlib.error:

@@ -41,22 +41,18 @@ _PERIOD: Final = (
     Param("since", "Only what had not ended by this time (RFC 3339, or a duration ago).", example="7d"),
     Param("until", "Only what had begun by this time (RFC 3339, or a duration ago).", example="1h"),
 )
-_STATUS_KEYS: Final = ("status", "state", "level", "verdict", "stage", "opinion", "outcome")
+_STATUS_KEYS: Final = ("status", "state", "level", "verdict", "stage")
 """The documents call a status by all of these names."""
 _SYNONYMS: Final = (
-    ("up", "ok", "healthy"),
-    ("failing", "unhealthy", "failed", "dead"),
-    ("open", "active", "firing", "unresolved", "running"),
-    ("resolved", "closed", "ended"),
-    ("ended", "expired", "over"),
-    ("pending", "waits", "waiting", "scheduled", "planned"),
-    ("muted", "withheld"),
-    ("grouped", "suppressed", "folded", "digested"),
-    ("acknowledged", "acked", "ack"),
-    ("delivered", "sent"),
+    ("resolved", "closed"),
+    ("ended", "over"),
+    ("pending", "waits", "waiting"),
     ("sending", "claimed"),
     ("unconfirmed", "uncertain"),
+    ("failed", "dead"),
+    ("grouped", "digested"),
 )
+"""A status may be given as the documents have it."""
 _YES: Final = ("", "true", "1", "yes", "on")
 _NO: Final = ("false", "0", "no", "off")
 _PLAIN_MATCHER: Final = re.compile(r"\s*(\w+!?)=([\w,! -]+)")
@@ -82,7 +78,6 @@ class Listing(Generic[_T]):
         period: When an item began and ended.
         fields: Further values, by parameter.
         own: The parameters that the handler reads itself.
-        described: Released descriptions of filters, whose types generated clients rely on.
         strict: The parameters whose first value is refused if it is invalid.
     """
 
@@ -92,7 +87,6 @@ class Listing(Generic[_T]):
     period: Callable[[_T], tuple[float, float]] | None = None
     fields: Mapping[str, Field[_T]] = field(default_factory=dict)
     own: tuple[Param, ...] = ()
-    described: tuple[Param, ...] = ()
     strict: Collection[str] = ()
 
     @property
@@ -104,7 +98,6 @@ class Listing(Generic[_T]):
             *((_SERVICE, _GROUP, MATCH) if self.is_about else ()),
             *(Param(name, f"Only those with this {name}.") for name in self.fields),
             *(_PERIOD if self.period else ()),
-            *self.described,
             *self.own,
         )
         return tuple({one.name: one for one in found}.values())

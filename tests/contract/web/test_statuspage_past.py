@@ -152,8 +152,6 @@ def test_the_ids_of_earlier_releases_stay(tmp_path: Path) -> None:
     names = ("api-1789999100", "Planned maintenance: APIFrom 2026-09-21 14:23 UTC to 2026-09-21 14:28 UTC.")
     assert set(site.feed()) == {uuid.uuid5(uuid.NAMESPACE_URL, f"Shop/pub/{name}").urn for name in names}
     assert site.snap.state.page_records
-    older = replace(site.doc(), announcements=(), feed_base="")
-    assert render.file(older, render.FEED) == render.file(site.doc(), render.FEED)
     site.plan(DAY_S, 1)
     assert "Maintenance cancelled: API" in site.feed().values()
 

@@ -16,7 +16,7 @@ from watchtower.audit import followers, outages, render
 from watchtower.audit.inference import infer, loss_with_experiments, outcomes_of
 from watchtower.audit.report import Report, audit, compared
 from watchtower.core.dependencies.dependency_map import map_of
-from watchtower.core.dependencies.inferred import Inference, InferenceRule, Inferences
+from watchtower.core.dependencies.inferred import Inferences
 from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span
 from watchtower.core.history.uptime import Uptime
 from watchtower.core.model import State
@@ -427,14 +427,9 @@ def test_only_an_experiment_says_that_a_fallback_fails(load: Load) -> None:
 
 
 def test_what_earlier_releases_called_a_cause_is_a_guess(load: Load) -> None:
-    """Their peers send it as `cause`, and their reports and accepted risks have it as the subject."""
-    sent = Inference(rule=InferenceRule.FAIL_TOGETHER, services=("a",), cause="redis", when="4 times")
+    """Their reports and accepted risks have it as the subject."""
     found = inferred(load(), {"redis": FOUR, "a": FOUR})
-    (ours,), (theirs,) = (
-        [one for one in report(load(), each).findings if one.is_inferred]
-        for each in (found, Inferences((sent,)))
-    )
-    assert replace(theirs, evidence=ours.evidence) == ours
+    (ours,) = (one for one in report(load(), found).findings if one.is_inferred)
     accepting = load(
         "audit: {accepted: [{part: redis, finding: fail-together, owner: x, until: 2027-03-01}]}"
     )

@@ -180,7 +180,7 @@ def test_a_finding_changes_only_with_its_impact(audited: Audit) -> None:
     assert changes("db") == ["now takes down blog"]
 
 
-def test_the_wording_of_an_earlier_release_is_not_a_change(audited: Audit) -> None:
+def test_another_summary_is_a_change(audited: Audit) -> None:
     report = audited({"zone: pb": "zone: pa"})
     (finding,) = (finding for finding in report.findings if finding.rule == "peers-share-zone")
     report = replace(report, findings=(finding,))
@@ -189,18 +189,8 @@ def test_the_wording_of_an_earlier_release_is_not_a_change(audited: Audit) -> No
         earlier = replace(report, findings=(replace(finding, summary=earlier_summary),))
         return [change.summary for change in compared(report, earlier).changes]
 
-    assert changes("2 of 3 peers stand in pa") == []
-    assert changes("all three peers stand in pa") == ["2 of 3 peers are in pa"]
-
-
-def test_the_former_spelling_of_route_53_is_not_a_change(audited: Audit) -> None:
-    report = audited({"zone: pb": "zone: pa"})
-    (finding,) = (finding for finding in report.findings if finding.rule == "peers-share-zone")
-    earlier, later = (
-        replace(report, findings=(replace(finding, summary=f"{name} accepts only one PRIMARY"),))
-        for name in ("Route53", "Route 53")
-    )
-    assert compared(later, earlier).changes == ()
+    assert changes("2 of 3 peers are in pa") == []
+    assert changes("all three peers are in pa") == ["2 of 3 peers are in pa"]
 
 
 def test_the_limits_of_pairs_are_reported() -> None:

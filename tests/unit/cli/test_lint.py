@@ -20,7 +20,6 @@ from watchtower.core.settings import (
     Settings,
     Token,
 )
-from watchtower.core.targets import HeartbeatTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.route53 import Route53Target
 
@@ -29,18 +28,6 @@ def tidy(*services: Service, **http: Any) -> Settings:
     """Two channels, and pages that only this machine reads."""
     served = HttpSettings(**{"listen_host": "127.0.0.1", **http})
     return replace(settings(*services, channels={"chat": "mail", "mail": ""}), http=served)
-
-
-def test_more_heartbeats_than_the_first_release_keeps() -> None:
-    """They are accepted, with a warning about peers that are not upgraded yet."""
-    heartbeats = [
-        service(f"job-{number}", HeartbeatTarget(period_s=60.0, grace_s=10.0)) for number in range(5_001)
-    ]
-    assert warnings(tidy(*heartbeats[1:])) == []
-    (warning,) = warnings(tidy(*heartbeats))
-    assert warning.startswith(
-        "5001 heartbeats: until every peer runs this release, the cluster keeps the pings"
-    )
 
 
 def test_a_file_without_services() -> None:

@@ -239,7 +239,7 @@ DIFFERENCES = (
     Difference(
         "Dependents are grouped at once, not after the alert.",
         {"alert"},
-        unconfirmed=r"^facts.(Grouped|Folded in)> .*",
+        unconfirmed=r"^facts.Grouped> .*",
     ),
     differs(
         "It is dated when it is sent, not when it is queued.",

@@ -6,7 +6,6 @@ from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 
 from watchtower.core.model import State
 from watchtower.revisions.host_file import HostFile
@@ -23,16 +22,15 @@ def peer(tmp_path, call=None):
     )
 
 
-@pytest.mark.parametrize(("is_earlier_release", "parts"), [(False, 1), (True, 4)])
-def test_a_text_is_fetched_once_for_its_plan_and_its_revision(tmp_path, is_earlier_release, parts):
+def test_a_text_is_fetched_once_for_its_plan_and_its_revision(tmp_path):
     async def answer(_peer, body, _timeout_s):
         request = msgspec.json.decode(body, type=PartRequest)
-        return await sender.part(replace(request, compress=False) if is_earlier_release else request)
+        return await sender.part(request)
 
     sender, receiver = peer(tmp_path), peer(tmp_path, call := AsyncMock(wraps=answer))
     with sender.offering(TEXT) as text_hash:
         assert [asyncio.run(receiver.fetch(text_hash, "b")) for _ in range(2)] == [TEXT] * 2
-    assert call.call_count == parts
+    assert call.call_count == 1
 
 
 @pytest.mark.parametrize("reply", [b"", b"services: {}", b"x\x9cKL\x04"])

@@ -174,7 +174,7 @@ def is_declared(graph: DependencyMap, name: str, cause: str) -> bool:
 def applicable(found: Iterable[Inference], graph: DependencyMap) -> tuple[Inference, ...]:
     """What remains of `found` for a map that was edited after the rules ran."""
     kept = []
-    for one in map(_with_current_fields, found):
+    for one in found:
         if one.cause and one.cause not in graph.parts:
             continue
         names = [name for name in one.services if name in graph.parts]
@@ -186,10 +186,3 @@ def applicable(found: Iterable[Inference], graph: DependencyMap) -> tuple[Infere
         if left := one.about(set(names)):
             kept.append(left)
     return tuple(kept)
-
-
-def _with_current_fields(one: Inference) -> Inference:
-    """Peers before 0.17.0 send the guess of `fail-together` as its cause."""
-    if one.rule is not InferenceRule.FAIL_TOGETHER or not one.cause:
-        return one
-    return replace(one, cause="", guess=one.cause, services=(one.cause, *one.services))

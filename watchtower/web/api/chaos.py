@@ -22,13 +22,11 @@ from watchtower.core.records.chaos import (
     RunOutcome,
     RunUpdate,
     StepHashes,
-    in_version,
     without_meanings,
 )
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.status import Snapshot
-from watchtower.core.versions import CHAOS_SINCE
 from watchtower.web.auth import Scope, author
 from watchtower.web.filtering import Field, Listing, Query, one_of
 from watchtower.web.routes import (
@@ -61,14 +59,9 @@ class RestoredBody(AbortBody, frozen=True, forbid_unknown_fields=True):
     checked: bool = True
 
 
-def _for_client(run: Run, request: web.Request) -> Run:
-    """The run as this client can read it.
-
-    The CLI of older releases sends no version, and rejects a whole response that has one unknown result.
-    """
-    run = masked_run(run)  # during an upgrade the ledger still has the arguments
-    is_older = request.headers.get("User-Agent") == "watchtower-cli"
-    return replace(in_version(run, CHAOS_SINCE) if is_older else run, hashes=UNSET)
+def _for_client(run: Run) -> Run:
+    """The run without the arguments and hashes of its commands, which may hold or reveal secrets."""
+    return replace(masked_run(run), hashes=UNSET)
 
 
 def _start_refusal(run: Run, snap: Snapshot) -> str:
@@ -93,22 +86,22 @@ class ChaosApi(Resource):
     """Handlers for runs. Every write may be repeated at any peer, because the runner's peer may be frozen."""
 
     @route("GET", "/api/v1/chaos/snapshot", Scope.READ)
-    async def chaos_snapshot(self, request: web.Request) -> ClusterSnapshot:
+    async def chaos_snapshot(self, _request: web.Request) -> ClusterSnapshot:
         """The statuses, incidents and notifications that a runner uses to evaluate its experiment."""
         found = snapshot_of(self._snapshot())
-        return replace(found, runs=tuple(_for_client(run, request) for run in found.runs))
+        return replace(found, runs=tuple(_for_client(run) for run in found.runs))
 
     @route("GET", RUNS, Scope.READ, query=_RUNS.params)
     async def list_runs(self, request: web.Request) -> RunList:
         """The runs of experiments, oldest first."""
         query = Query(_RUNS, self._snapshot(), request.query)
         runs = query.select(query.snap.state.runs or ())
-        return RunList(tuple(_for_client(run, request) for run in runs), query.hint)
+        return RunList(tuple(_for_client(run) for run in runs), query.hint)
 
     @route("GET", RUNS + "/{id}", Scope.READ)
     async def get_run(self, request: web.Request) -> Run:
         """One run with its timeline."""
-        return _for_client(self._run(request.match_info["id"]), request)
+        return _for_client(self._run(request.match_info["id"]))
 
     @route("GET", RUNS + "/{id}/probes", Scope.ADMIN)
     async def run_probes(self, request: web.Request) -> RunProbes:
@@ -129,7 +122,6 @@ class ChaosApi(Resource):
         if not runs.find(snap.state, run.id) and (refusal := _start_refusal(run, snap)):
             raise HttpError(409, "not started", refusal)
         return await self._write(
-            request,
             command,
             run.id,
             lambda kept: (
@@ -142,16 +134,14 @@ class ChaosApi(Resource):
         """Record the runner's progress. A run without an update for 15 s is interrupted."""
         update, run = await json_body(request, RunUpdate), await self.get_run(request)
         command = proposals.update(run.id, update, self._snapshot())
-        return await self._write(
-            request, command, run.id, lambda kept: kept.rev >= update.rev or not kept.is_active
-        )
+        return await self._write(command, run.id, lambda kept: kept.rev >= update.rev or not kept.is_active)
 
     @route("POST", RUNS + "/{id}/abort", Scope.WRITE, body=AbortBody, errors=(409,))
     async def abort_run(self, request: web.Request) -> Run:
         """Ask the runner to restore and stop."""
         body, run = await json_body(request, AbortBody), await self.get_run(request)
         command = AbortRun(id=run.id, by=author(request, body.author))
-        return await self._write(request, command, run.id, lambda kept: bool(kept.abort))
+        return await self._write(command, run.id, lambda kept: bool(kept.abort))
 
     @route("POST", RUNS + "/{id}/restored", Scope.ADMIN, body=RestoredBody, errors=(409,))
     async def set_run_restored(self, request: web.Request) -> Run:
@@ -161,7 +151,7 @@ class ChaosApi(Resource):
         snap = self._snapshot()
         restored = Restored.YES if body.checked or restores.was_seen_to_end(run, snap) else Restored.UNCHECKED
         command = proposals.set_restored(run.id, restored, detail)
-        return await self._write(request, command, run.id, lambda kept: not kept.is_active)
+        return await self._write(command, run.id, lambda kept: not kept.is_active)
 
     @route("POST", RUNS + "/{id}/compare", Scope.ADMIN, body=StepHashes)
     async def compare_run(self, request: web.Request) -> restores.Comparison:
@@ -169,9 +159,7 @@ class ChaosApi(Resource):
         hashes, run = await json_body(request, StepHashes), self._run(request.match_info["id"])
         return restores.Comparison(restores.compare(run, hashes, self._snapshot().settings))
 
-    async def _write(
-        self, request: web.Request, command: Command, run_id: str, is_done: Callable[[Run], bool]
-    ) -> Run:
+    async def _write(self, command: Command, run_id: str, is_done: Callable[[Run], bool]) -> Run:
         """Apply the command and return the run. A refusal is ignored if an earlier request did the work."""
         try:
             await self._propose(command, "not recorded")
@@ -179,7 +167,7 @@ class ChaosApi(Resource):
             kept = runs.find(self._snapshot().state, run_id)
             if error.status != 409 or kept is None or not is_done(kept):
                 raise
-        return _for_client(self._run(run_id), request)
+        return _for_client(self._run(run_id))
 
     def _run(self, run_id: str) -> Run:
         run = runs.find(self._snapshot().state, run_id)

@@ -12,7 +12,7 @@ from datetime import datetime
 from functools import partial
 from itertools import islice
 from operator import attrgetter
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -65,7 +65,6 @@ from watchtower.web.routes import (
     HttpError,
     LongText,
     NotFound,
-    Param,
     Resource,
     ShortText,
     json_body,
@@ -255,7 +254,6 @@ INCIDENTS: Final = Listing[Summary](
     period=lambda one: (one.since_wall, one.closed_wall or math.inf),
     fields={"severity": Field(lambda one: one.severity, lambda _: Severity)},
     own=(CURSOR, LIMIT),
-    described=(Param("state", "Only incidents in this state.", Literal["open", "closed", "resolved"]),),
     strict=("state", "severity", "since", "until"),
 )
 

@@ -287,7 +287,6 @@ NOTIFICATIONS: Final = Listing[Notification](
         "severity": Field(lambda one: one.notice.severity, lambda _: Severity),
     },
     own=(Param("incident", "Only notifications of this incident.", int), CURSOR, LIMIT),
-    described=(Param("stage", "Only notifications in this stage.", Stage),),
     strict=("stage",),
 )
 _CHANNELS: Final = Listing[ChannelDoc](

@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import islice, product, takewhile
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 
 import msgspec
 from aiohttp import web
@@ -54,7 +54,6 @@ from watchtower.web.routes import (
     BadBody,
     LongText,
     NotFound,
-    Param,
     Resource,
     ShortText,
     json_body,
@@ -228,7 +227,6 @@ def _is_named_in(row: tuple[Matcher, ...], wanted: Matcher) -> bool:
 _ENTRIES: Final = Listing[SilenceDoc | WindowDoc](
     statuses=one_of(_PHASES, lambda _, one: _phase(one)),
     is_about=lambda query, one: one.text in query.once(_texts_about),
-    described=(Param("state", "Only entries in this state.", Literal[(*_STATES, *_PHASES[1:])]),),
     strict=("state",),
 )
 

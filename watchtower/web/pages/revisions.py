@@ -177,8 +177,7 @@ class ConfigPages:
                     what = clean("; ".join(plan.changes), _LOGGED_MAX) or "unchanged"
                     log.info("%s %s tried by %s: %s", form.noun, name, author(request), what)
                     return await page(plan=plan, results=await form.tried(editor, name, text))
-            has_page = isinstance(form, ServiceForm) and "kind" in sent
-            if act in _APPLYING and not plan.refusal and (plan.is_needed or has_page):
+            if act in _APPLYING and not plan.refusal and (plan.is_needed or isinstance(form, ServiceForm)):
                 return await self._save(request, change if plan.is_needed else None, form, name, sent)
         except HttpError as error:
             key, _, what = str(error).partition(": ")
@@ -195,9 +194,6 @@ class ConfigPages:
     ) -> web.Response:
         if change is None:
             return self._templates.redirect(f"/services/{name}")
-        # A script that posts the fields of an earlier release is redirected as it was then.
-        if "kind" not in sent:
-            return await self._apply(request, change)
         is_kept = sent["act"] != "remove"
         query = f"?{urlencode({form.noun.replace(' ', '-'): name})}" if is_kept else ""
         if isinstance(form, StatusPageForm):

@@ -18,11 +18,9 @@ from msgspec import Struct
 from watchtower.core.formatting import clean, duration_text
 from watchtower.core.history.uptime import WINDOW_MAX_S
 from watchtower.core.keys import InvalidValue
-from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.values import duration
-from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
 from watchtower.web.auth import Scope
 from watchtower.web.routes import JSON, BadQuery, NotFound, Param, route
 from watchtower.web.statuspage import badges, render
@@ -183,11 +181,7 @@ def _is_being_recorded(snap: Snapshot, name: str) -> bool:
     state = snap.state
     if name in (state.page_records or ()) or name not in snap.settings.status_pages:
         return False
-    return (
-        snap.cluster.has_quorum
-        and bool(state.lease.holder)
-        and version_of_all(state) >= STATUSPAGE_ROWS_SINCE
-    )
+    return snap.cluster.has_quorum and bool(state.lease.holder)
 
 
 class ServiceBadges:

@@ -25,7 +25,7 @@ from watchtower.core.formatting import coarse_duration, listed, plural, rfc3339,
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.records.statuspage_rows import AnnouncementKind, feed_id
 from watchtower.core.schema.statuspage import colour_on
-from watchtower.core.statuspage.maintenance import WITHDRAWN_S, planned_name
+from watchtower.core.statuspage.maintenance import WITHDRAWN_S
 from watchtower.core.statuspage.post_text import split_links
 from watchtower.web import charts
 from watchtower.web.statuspage import badges
@@ -252,7 +252,7 @@ def _feed(page: PublicPage) -> bytes:
 
 
 def _urn(page: PublicPage, name: str) -> str:
-    return feed_id(page.feed_base or f"{page.url or page.title}/{page.name}", name)
+    return feed_id(page.feed_base, name)
 
 
 def _entries(page: PublicPage) -> Iterator[_Entry]:
@@ -269,7 +269,7 @@ def _entries(page: PublicPage) -> Iterator[_Entry]:
             title = f"{one.status.capitalize()}: {incident.title}"
             yield _Entry(_urn(page, one.id), f"i{incident.id}", one.at, title, text, one.edited_at)
     yield from (_of_outage(page, outage) for outage in page.outages if not outage.incident)
-    yield from map(_of_maintenance, page.announcements if page.feed_base else _announced_before(page))
+    yield from map(_of_maintenance, page.announcements)
     yield from _of_past_maintenance(page)
 
 
@@ -308,20 +308,6 @@ def _of_past_maintenance(page: PublicPage) -> Iterator[_Entry]:
             title = f"Maintenance completed: {listed(one.components, 6)}"
             text = f"From {_utc(one.starts_at)} to {_utc(one.ends_at)}.\n{one.text}".strip()
             yield _Entry(_urn(page, f"maintenance/{one.id}"), f"m{one.id}", one.ends_at, title, text)
-
-
-def _announced_before(page: PublicPage) -> Iterator[PublicAnnouncement]:
-    """Derive announcements for an export from a peer of an earlier release, whose document has none."""
-    for work in page.maintenance:
-        name = planned_name(work.components, work.starts_at.timestamp(), work.ends_at.timestamp())
-        yield PublicAnnouncement(
-            id=_urn(page, name),
-            kind=AnnouncementKind.PLANNED,
-            components=work.components,
-            at=work.announced_at,
-            starts_at=work.starts_at,
-            ends_at=work.ends_at,
-        )
 
 
 # Templates

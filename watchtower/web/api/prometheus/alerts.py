@@ -29,7 +29,7 @@ from watchtower.web.routes import (
     route,
 )
 
-log = logging.getLogger("watchtower.web.api.alertmanager")
+log = logging.getLogger(__name__)
 
 REQUEST_BYTES_MAX: Final = 4 * 2**20
 REQUEST_ALERTS_MAX: Final = 2 * ledger.ALERTS_MAX
