@@ -25,7 +25,11 @@ class ClusterError(WatchtowerError):
 
 
 class DeliveryError(WatchtowerError):
-    """A channel cannot be used as configured."""
+    """A channel cannot be used as configured. `why` is the message without the channel's name."""
+
+    def __init__(self, why: str, channel: str = "") -> None:
+        super().__init__(f"channel {channel}: {why}" if channel else why)
+        self.why = why
 
 
 class HistoryError(WatchtowerError):

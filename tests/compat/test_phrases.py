@@ -1,7 +1,7 @@
 """The phrases that releases have stored or sent, and what they mean (watchtower/core/phrases.py).
 
-Each text here is spelled out, as a release wrote it. If a test fails, change the code: the journals,
-histories and peers of those releases still have these words.
+Each text here is spelled out, as a release wrote it. If a test fails, change the code: the journals
+and histories of those releases still have these words.
 """
 
 from __future__ import annotations
@@ -11,9 +11,7 @@ import pytest
 from msgspec.structs import asdict
 from support.core.builders import Book
 
-from watchtower.breaker import Position
 from watchtower.core import phrases
-from watchtower.core.formatting import with_more
 from watchtower.core.meanings import (
     CloseCause,
     Meaning,
@@ -23,18 +21,12 @@ from watchtower.core.meanings import (
     SummaryCause,
     VoteMeaning,
 )
-from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
-from watchtower.core.phrases import SocketTrouble
-from watchtower.core.verdicts import quorum
-from watchtower.outbound import failures, names
-from watchtower.probes import lookups
+from watchtower.core.model import NoticeKind, Outcome, Stage, State
+from watchtower.core.schema import chaos_masking
+from watchtower.notify.message import has_delivery_id
 
 BEHIND_LOGIN = "no longer configured to answer probes: they end at another host's login"
 EXPIRED = "neither sent again nor resolved in time: Prometheus may be down, or the rule is gone"
-NO_LEDGER = (
-    "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
-    "another peer, or run `watchtower cluster token` on its host"
-)
 WRITTEN = {
     "REFUSED": "this message was refused: ",
     "DEFERRED": "this message was deferred: ",
@@ -78,11 +70,9 @@ WRITTEN = {
     "CANNOT_JUDGE": "cannot judge ",
     "NOBODY_PROBES": "nobody probes ",
     "WITHOUT": " without ",
-    "MORE": " more",
     "PART_SEPARATOR": "; ",
     "NEVER_PINGED": "no ping was ever received",
     "IS_UNHEALTHY": " is unhealthy",
-    "DELIVERY": "delivery ",
     "SPLIT": "grouped, and sent in parts because the channel refused a message",
     "DID_NOT_WORK": "the channel did not work at that time",
     "WAS_BUSY": "they ended before their alerts could be sent",
@@ -93,7 +83,6 @@ WRITTEN = {
     "CHECKLIST": "Checklist: ",
     "NOT_CHECKED": ". Not checked:\n",
     "INFERRED": "(inferred) ",
-    "NO_LEDGER": NO_LEDGER,
 }
 MEANINGS = {
     "peer_trouble": {
@@ -196,6 +185,11 @@ MEANINGS = {
     "why_unproven": {"Passed. No mitigation is proven: db was up.": "db was up.", "Passed.": ""},
     "is_inferred_failure": {"not up after the deadline: db": True, "exit code 1": False},
     "is_scheduled": {"the schedule": True, "jane": False},
+    "checklist_and_gaps": {"Checklist: 3 pass. Not checked:\nbackups\nDNS": ("3 pass", "backups\nDNS")},
+    "inference": {"(inferred) web needs db": "web needs db", "db is a single point of failure": None},
+    "omitted_count": {"and 12 more": 12, "web, api and 3 more": 0},
+}
+MASKING = {
     "step_of_event": {
         "fault: systemctl stop db": ("fault", "systemctl stop db"),
         "restored: systemctl start db": ("restored", "systemctl start db"),
@@ -214,29 +208,11 @@ MEANINGS = {
         "mysql -psecret": False,
     },
     "without_output": {"the fault failed: exit code 1: wrong password x": "the fault failed: exit code 1"},
-    "checklist_and_gaps": {"Checklist: 3 pass. Not checked:\nbackups\nDNS": ("3 pass", "backups\nDNS")},
-    "inference": {"(inferred) web needs db": "web needs db", "db is a single point of failure": None},
-    "omitted_count": {"and 12 more": 12, "web, api and 3 more": 0},
-    "is_without_ledger": {NO_LEDGER: True, "unknown token": False},
-    "is_plainly_up": {"3 of 3 peers see it up": True, "reports and answers": True, "pinged 3 s ago": False},
-    "is_disk_full": {"no space left on device": True, "disk quota exceeded": True, "read-only": False},
-    "blames_own_resolver": {"its resolver is failing for every name": True, "its clock is off": False},
-    "is_resolver_failure": {"the resolver fails or does not answer": True, "timeout": False},
-    "is_certificate_failure": {"the certificate is not trusted": True, "TLS failed": False},
-    "is_tls_failure": {"the certificate is not trusted": True, "TLS failed": True, "timeout": False},
-    "is_about_token": {"neither the cluster secret nor a token was given": True, "timeout": False},
-    "socket_trouble": {
-        "Slack says link_disabled": SocketTrouble.DISABLED,
-        "Slack says too_many_websockets": SocketTrouble.SHARED_APP,
-        "Slack says ratelimited": SocketTrouble.SHARED_APP,
-        "Slack says invalid_auth": SocketTrouble.REFUSED,
-        "connection refused": SocketTrouble.NETWORK,
-    },
 }
 
 
 def test_no_phrase_has_changed():
-    """Older peers read what this release writes. Add none: a new cause is a field (core/meanings.py)."""
+    """Stored records have these words. Add none: a new cause is a field (core/meanings.py)."""
     public = {name: value for name, value in vars(phrases).items() if name.isupper() and name[0] != "_"}
     assert public == WRITTEN
 
@@ -246,12 +222,17 @@ def test_a_stored_text_keeps_its_meaning(reader):
     assert {text: getattr(phrases, reader)(text) for text in MEANINGS[reader]} == MEANINGS[reader]
 
 
+@pytest.mark.parametrize("reader", MASKING)
+def test_a_stored_run_is_masked_as_ever(reader):
+    assert {text: getattr(chaos_masking, reader)(text) for text in MASKING[reader]} == MASKING[reader]
+
+
 def test_every_reader_is_pinned():
     own = (
         name for name, value in vars(phrases).items() if getattr(value, "__module__", "") == phrases.__name__
     )
     readers = {name for name in own if name.islower() and name[0] != "_"}
-    assert readers == {*MEANINGS, "attempt_cause", "has_delivery_id", "is_within_phrase", "unknown_services"}
+    assert readers == {*MEANINGS, "attempt_cause", "unknown_services"}
 
 
 @pytest.mark.parametrize(
@@ -292,9 +273,9 @@ def test_an_alert_that_an_unconfirmed_one_stood_for_stays_delivered_and_gets_its
 
 def test_an_earlier_message_is_found_by_its_footer():
     footer = "incident 42 | delivery 0123abcd | sent by peer a"
-    assert phrases.has_delivery_id(footer, "0123abcd")
-    assert phrases.has_delivery_id("incident 42 | delivery 0123abcd", "0123abcd")
-    assert not phrases.has_delivery_id(footer, "0123")
+    assert has_delivery_id(footer, "0123abcd")
+    assert has_delivery_id("incident 42 | delivery 0123abcd", "0123abcd")
+    assert not has_delivery_id(footer, "0123")
 
 
 def test_the_list_of_unknown_services():
@@ -309,15 +290,3 @@ def test_the_list_of_unknown_services():
     jobs = "cannot judge 3 services: backup (no ping was ever received); and 2 more"
     assert phrases.unknown_services(jobs).have_never_pinged
     assert phrases.unknown_services("2 of 3 peers are unhealthy: cannot judge 3") is None
-
-
-def test_texts_that_are_worded_elsewhere_are_still_understood():
-    """These writers do not use a constant of phrases.py."""
-    counts = dict.fromkeys(Opinion, 0) | {Opinion.UP: 3}
-    assert phrases.status_cause(quorum.reason_for(Level.UP, counts, 3)) is StatusCause.VOTES
-    assert phrases.is_plainly_up(quorum.reason_for(Level.UP, counts, 3))
-    assert phrases.omitted_count(with_more(["web"], 3)[-1]) == 2
-    assert phrases.allows_trial(Position.HALF_OPEN.value)
-    assert phrases.attempt_cause(failures.NO_ANSWER).is_unanswered
-    assert all(map(phrases.is_resolver_failure, (names.SLOW, names.FAILS)))
-    assert all(map(phrases.blames_own_resolver, (lookups.SILENT, lookups.SLOW, lookups.UNRELIABLE)))

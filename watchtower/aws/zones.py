@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from watchtower.aws import route53
 from watchtower.aws.client import AwsClient, AwsError
 from watchtower.aws.inventory import ADDRESS_TYPES, Record, Zone, served_by
-from watchtower.core import phrases
 from watchtower.core.formatting import listed
 from watchtower.errors import WatchtowerError
 
@@ -23,7 +22,7 @@ class UnusableError(WatchtowerError):
 class MissingRecordError(UnusableError):
     """AWS does not have the name."""
 
-    PREFIX = f"{phrases.NOT_FOUND}: "
+    PREFIX = "not found in Route53: "
 
     def __init__(self, why: str) -> None:
         super().__init__(self.PREFIX + why)

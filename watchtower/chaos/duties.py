@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from watchtower.clock import next_tick
-from watchtower.core import phrases
 from watchtower.core.chaos import builtin, proposals, restores
 from watchtower.core.commands import AbortRun, InterruptRun
 from watchtower.core.formatting import clean, listed
@@ -261,7 +260,9 @@ def _guardian_result(run: Run, watch: _Watch, snap: Snapshot) -> _RestoreResult 
         experiment.recover_s if experiment else RECOVER_S
     ):
         return None
-    return _RestoreResult(Restored.FAILED, phrases.NOT_UP + listed(unwell, 5), is_inferred_failure=True)
+    return _RestoreResult(
+        Restored.FAILED, "not up after the deadline: " + listed(unwell, 5), is_inferred_failure=True
+    )
 
 
 def _restored_result(detail: str, *, is_checked: bool) -> _RestoreResult:

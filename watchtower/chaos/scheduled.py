@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from watchtower.chaos.fault import FaultError
 from watchtower.chaos.runner import LedgerError, Runner, RunRefusedError, check_refusals
 from watchtower.clock import SystemClock
-from watchtower.core import phrases
 from watchtower.core.chaos import builtin, proposals
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
 from watchtower.core.commands import Answer, Command
 from watchtower.core.history.run_probes import RunProbes
 from watchtower.core.ledger import chaos
-from watchtower.core.records.chaos import Run, RunUpdate
+from watchtower.core.records.chaos import BY_SCHEDULE, Run, RunUpdate
 from watchtower.core.schema.chaos import BuiltIn, Experiment
+from watchtower.core.schema.chaos_masking import without_output
 from watchtower.core.status import Snapshot, Submit
 
 log = logging.getLogger(__name__)
@@ -36,12 +36,12 @@ async def run_scheduled(experiment: Experiment, snapshot: Callable[[], Snapshot]
             check_refusals(experiment, snap.settings, snapshot_of(snap), "")
             plan = builtin.plan(experiment.action.name, snap, experiment.action.target)
             if not plan.refusal:
-                await ledger.start(replace(plan.run, id=secrets.token_hex(4), by=phrases.BY_SCHEDULE))
+                await ledger.start(replace(plan.run, id=secrets.token_hex(4), by=BY_SCHEDULE))
             return plan.refusal
-        run = await Runner(ledger, SystemClock()).run(experiment, snap.settings, by=phrases.BY_SCHEDULE)
+        run = await Runner(ledger, SystemClock()).run(experiment, snap.settings, by=BY_SCHEDULE)
     except (LedgerError, FaultError) as error:
         return str(error)
-    log.info("experiment %s %s: %s", run.experiment, run.outcome, phrases.without_output(run.summary))
+    log.info("experiment %s %s: %s", run.experiment, run.outcome, without_output(run.summary))
     return ""
 
 

@@ -52,7 +52,7 @@ from watchtower.cli.options import (
 )
 from watchtower.cli.output import fail
 from watchtower.core.formatting import clean
-from watchtower.core.rules.access import PEER_HEADER
+from watchtower.core.rules.access import PEER_HEADER, SEND_TOKEN
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.outbound import sockets
@@ -65,8 +65,6 @@ BACKUP_TIMEOUT_S: Final = 120.0
 RESPONSE_BYTES_MAX: Final = 128 * 2**20
 BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
-_BY_HEADER: Final = "send 'Authorization: Bearer <token>'"
-"""The advice that a peer gives to a caller without a token."""
 _IDENTIFYING_PATHS: Final = ("/livez", "/api/v1/cluster")
 """The second is for a proxy that passes on only the API."""
 
@@ -490,7 +488,7 @@ def _refusal(response: http.client.HTTPResponse) -> RefusedError:
         doc = dict(json.loads(response.read(65_536)))
     except (OSError, ValueError, TypeError):
         doc = {}
-    detail = str(doc.get("detail", "")).replace(_BY_HEADER, "give it in --token or WATCHTOWER_TOKEN")
+    detail = str(doc.get("detail", "")).replace(SEND_TOKEN, "give it in --token or WATCHTOWER_TOKEN")
     return RefusedError(response.status, clean(detail) or f"HTTP {response.status}", doc)
 
 

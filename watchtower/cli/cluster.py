@@ -23,9 +23,7 @@ from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, Duration, confirm, yes_option
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text
 from watchtower.cli.status import exclusion_text
-from watchtower.core import phrases
 from watchtower.core.formatting import clean
-from watchtower.core.meanings import PeerTrouble
 from watchtower.core.model import trouble_text
 from watchtower.core.records.revisions import in_force
 from watchtower.core.settings import Settings
@@ -76,7 +74,7 @@ def _member_row(peer: dict[str, Any], facts: dict[str, Any], *, has_quorum: bool
     offset = peer["clock_offset_s"]
     why = exclusion_text(peer["reason"], peer) if has_quorum else "no majority"
     eligible = Cell("counted", "good") if peer["eligible"] else Cell(f"not counted: {why}", "bad")
-    distrusts_probes = phrases.peer_trouble(peer["doubt"]) is not PeerTrouble.STORAGE
+    distrusts_probes = peer.get("distrusts_probes", True)  # 0.20.0 does not send it
     trouble = trouble_text(peer["doubt"], distrusts_probes=distrusts_probes)
     unhealthy = f" ({trouble})" if peer["doubt"] else ""
     witness = " (witness)" if facts.get("witness") else ""

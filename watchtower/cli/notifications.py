@@ -38,7 +38,7 @@ from watchtower.cli.output import (
     service_text,
     time_text,
 )
-from watchtower.core import phrases
+from watchtower.cli.previous_release import attempt_cause
 from watchtower.core.formatting import clean, delivery_text, kind_text, stage_word
 from watchtower.core.model import Stage
 
@@ -121,14 +121,20 @@ def _row(item: dict[str, Any]) -> Row:
     ]
 
 
+def _is_partial(item: dict[str, Any]) -> bool:
+    """Whether it is a mail that has reached only some of its recipients."""
+    is_delivered = item["stage"] == "delivered" and item["attempts"]
+    return bool(is_delivered and attempt_cause(item["attempts"][-1]).get("is_partial"))
+
+
 def _response(item: dict[str, Any]) -> str:
     """The provider's response to a notification, or why there is none."""
     last = item["attempts"][-1] if item["attempts"] else {"detail": "", "outcome": ""}
-    cause = phrases.attempt_cause(last["detail"])
+    cause = attempt_cause(last)
     if item["stage"] == "delivered":
-        return delivery_text(item["receipt"], last["detail"], is_partial=cause.is_partial)
+        return delivery_text(item["receipt"], last["detail"], is_partial=_is_partial(item))
     reason = item["dropped"] or item["waits"] or ("part of a digest" if item["digest"] else "")
-    is_said = last["outcome"] == item["stage"] or cause.is_refused or cause.is_deferred
+    is_said = last["outcome"] == item["stage"] or cause.get("is_refused") or cause.get("is_deferred")
     outcome = "" if is_said else str(last["outcome"]).replace("_", " ")
     attempt = f"{outcome} {last['detail']}".strip()
     until = f"next attempt at {time_text(item['waits_until'])}" if item["waits_until"] else ""
@@ -288,7 +294,7 @@ def _test_result(test: dict[str, Any], item: dict[str, Any] | None) -> dict[str,
     if item is None:
         return {**test, "outcome": "no answer", "seconds": None, "answer": "not known"}
     outcome = _OUTCOMES.get(item["stage"], "no answer yet")
-    if phrases.attempt_cause(_response(item)).is_partial:
+    if _is_partial(item):
         outcome = "partial"
     seconds = _elapsed_s(item["created_at"], item["settled_at"])
     return {**test, "outcome": outcome, "seconds": seconds, "answer": _response(item)}

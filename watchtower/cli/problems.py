@@ -12,7 +12,6 @@ import msgspec
 from msgspec import Struct
 
 from watchtower.cli.output import DETAIL_MAX, STYLES, Cell, period_text, service_text, time_text
-from watchtower.core import phrases
 from watchtower.core.formatting import clean, duration, listed, plural, vote_text
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import is_posted
@@ -68,6 +67,7 @@ class _Service(Struct, frozen=True, gc=False):
     votes: list[_Vote]
     status_since: str | None = None
     muted_if_down: _Muted | None = None
+    is_plainly_up: bool = False
 
 
 class _Outage(Struct, frozen=True):
@@ -292,7 +292,7 @@ class Layout:
             is_placed = 0 < len(one.votes) < peer_count and not one.name.startswith(PEER_PREFIX)
             parts = (
                 one.muted_if_down.text if one.muted_if_down else "",
-                "" if phrases.is_plainly_up(one.reason) else one.reason,
+                "" if one.is_plainly_up else one.reason,
                 f"from {', '.join(vote.peer for vote in one.votes)}" if is_placed else "",
                 one.instance,
             )

@@ -15,7 +15,7 @@ import click
 
 from watchtower.cli.client import POLL_S, Client, NoAnswerError, Peers, RefusedError, failure_text
 from watchtower.cli.output import fail
-from watchtower.core import phrases
+from watchtower.cli.previous_release import is_undecided
 from watchtower.core.formatting import clean
 from watchtower.errors import ConfigError
 
@@ -55,9 +55,7 @@ def admin_peers(client: Client, own: Peers | None = None) -> Iterator[Peers]:
 
 def is_unknown_token(error: NoAnswerError) -> bool:
     """Whether a peer that knows the tokens in force has refused this one."""
-    return (
-        isinstance(error, RefusedError) and error.status == 401 and not phrases.is_without_ledger(str(error))
-    )
+    return isinstance(error, RefusedError) and error.status == 401 and not is_undecided(error.doc)
 
 
 def print_changes(lines: list[str], marks: dict[str, str] | None = None, *, err: bool = False) -> None:
@@ -82,11 +80,7 @@ def await_outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
         try:
             revision = peers.get(f"{REVISIONS}/{revision['number']}")
         except NoAnswerError as error:
-            if (
-                isinstance(error, RefusedError)
-                and error.status in (401, 403)
-                and not phrases.is_without_ledger(str(error))
-            ):
+            if isinstance(error, RefusedError) and error.status in (401, 403) and not is_undecided(error.doc):
                 click.echo("The token that you used is not valid in the new configuration.", err=True)
                 return revision | {"stage": "applied", "running_on": [], "waiting_for": []}
     if revision["stage"] not in ("applied", "refused"):

@@ -261,7 +261,7 @@ def _unconfirmed_text(doc: dict[str, Any]) -> str:
 def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) -> str:
     """`shop down, incident 4, caused by redis`."""
     parts = [f"{service['name']} {service['verdict']}"]
-    if ONLY_LOGIN in service["reason"]:
+    if service.get("saw_only_login"):
         parts.append(f"but {ONLY_LOGIN}")
     for incident in (incident for incident in incidents if incident["service"] == service["name"]):
         parts.append(f"incident {incident['number']}")

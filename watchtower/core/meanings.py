@@ -69,6 +69,17 @@ class CloseCause(StrEnum):
     """An alert from Prometheus has left the ledger unseen. This is never stored."""
 
 
+CLOSE_REASONS: Final = {
+    CloseCause.PAUSED: "paused",
+    CloseCause.REMOVED: "no longer configured",
+    CloseCause.BEHIND_LOGIN: "no longer configured to answer probes: they end at another host's login",
+    CloseCause.EXPIRED: (
+        "neither sent again nor resolved in time: Prometheus may be down, or the rule is gone"
+    ),
+}
+"""The texts of the causes that need no details."""
+
+
 class SummaryCause(StrEnum):
     """Why a digest or a summary of missed alerts was made, where that changes how it is treated."""
 

@@ -26,6 +26,7 @@ from watchtower.core.meanings import (
     CloseCause,
     Meaning,
     PeerTrouble,
+    StatusCause,
     StepKind,
     VoteMeaning,
 )
@@ -218,6 +219,7 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     `since_wall` is the first failure of any kind. `down_wall` is since when the votes see it down, if any do.
     `keeps_failing`: a vote says so, and its peer's network does not explain that.
     `is_internal`: only warnings fail that customers cannot notice (rules/internal_warnings.py).
+    `saw_only_login`: it is up, but most probes have ended at a login. `is_reporting`: it is a healthy peer.
     """
 
     level: Level | None
@@ -228,15 +230,24 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     down_wall: float = 0.0
     keeps_failing: bool = False
     is_internal: bool = False
+    saw_only_login: bool = False
+    is_reporting: bool = False
     meaning: Meaning = PLAIN
+
+    @property
+    def is_plainly_up(self) -> bool:
+        """True if the reason says no more than that the service or the peer is up."""
+        return self.level is Level.UP and (self.is_reporting or self.meaning.status is StatusCause.VOTES)
 
     def because(self, level: Level | None, reason: str) -> Verdict:
         """The same votes with another status, for a reason on which nothing depends."""
-        return replace(self, level=level, reason=reason, meaning=PLAIN)
+        return replace(
+            self, level=level, reason=reason, meaning=PLAIN, saw_only_login=False, is_reporting=False
+        )
 
     def adding(self, text: str) -> Verdict:
         """The same status with `text` at the end of its reason."""
-        return replace(self, reason=self.reason + text, meaning=self.meaning.extended())
+        return replace(self, reason=self.reason + text, meaning=self.meaning.extended(), is_reporting=False)
 
 
 # Heartbeats

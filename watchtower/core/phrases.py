@@ -2,10 +2,7 @@
 
 Before command version 23, some causes were stored only as words: in the journal, in snapshots and in the
 history. Since then a record stores them as values (core/meanings.py), and its properties come here only if
-it has none. Writers still use these phrases, because older peers read them during an upgrade.
-
-Two more readers serve programs of any release: the masking of what the runner of an experiment sends, and
-the command line, which gets the answers of a peer.
+it has none. The ledger writes its own texts with these phrases, because they are a part of the state's hash.
 
 Nothing is added here: a new cause is a field. tests/compat/test_phrases.py pins every phrase and reader.
 """
@@ -13,7 +10,6 @@ Nothing is added here: a new cause is a field. tests/compat/test_phrases.py pins
 from __future__ import annotations
 
 import re
-from enum import Enum, auto
 from functools import lru_cache
 from typing import Final
 
@@ -39,7 +35,6 @@ UNSEEN: Final = "; no other copy is seen"
 OWN_FAULT: Final = "watchtower itself failed"
 NOT_DELIVERED_TO: Final = "not delivered to "
 _BAD_GATEWAY: Final = "HTTP 502"
-_ATTEMPT_PHRASES: Final = re.compile(f"{NOT_DELIVERED_TO}|{TOO_LATE}|{UNANSWERED}|{OWN_FAULT}|{_BAD_GATEWAY}")
 
 
 @lru_cache(maxsize=1_024)  # every pass over the outbox asks about the same few details
@@ -58,17 +53,9 @@ def attempt_cause(detail: str) -> AttemptCause:
     )
 
 
-def is_within_phrase(detail: str, start: int, end: int) -> bool:
-    """True if that part of an attempt's detail belongs to a phrase, and so must not be changed."""
-    return any(
-        phrase.start() <= start and end <= phrase.end() for phrase in _ATTEMPT_PHRASES.finditer(detail)
-    )
-
-
 # What a peer reports about itself
 
 FOREIGN_DATA: Final = "its volume holds another peer's data: "
-"""A peer reports it as the reason for being unhealthy, so that older peers alert on it too."""
 SLOW_DISK: Final = "the disk is slow: "
 NETWORK_DOWN: Final = "its own network may be down"
 HALF_OPEN: Final = "half-open"
@@ -167,7 +154,6 @@ def mute_reason(text: str) -> str:
 
 GONE: Final = "no longer configured"
 BEHIND_LOGIN: Final = f"{GONE} to answer probes: they end at another host's login"
-"""It begins with GONE, so that older peers do not read it as a recovery."""
 PAUSED: Final = "paused"
 EXPIRED: Final = "neither sent again nor resolved in time: Prometheus may be down, or the rule is gone"
 
@@ -209,7 +195,7 @@ def status_cause(reason: str) -> StatusCause | None:
     return StatusCause.VOTES if _VOTE_COUNT.fullmatch(reason) else None
 
 
-# The incident of the cluster about unknown services, as verdicts/unknown.py writes it:
+# The incident of the cluster about unknown services, as releases have stored it:
 #
 #     cannot judge 4 services: api, shop (HTTP 401); disk (exit code 3); nobody probes lab without c
 
@@ -218,7 +204,6 @@ WITHOUT_SECRETS: Final = "disabled for lack of a secret: "
 CANNOT_JUDGE: Final = "cannot judge "
 NOBODY_PROBES: Final = "nobody probes "
 WITHOUT: Final = " without "
-MORE: Final = " more"
 PART_SEPARATOR: Final = "; "
 NEVER_PINGED: Final = "no ping was ever received"
 IS_UNHEALTHY: Final = " is unhealthy"
@@ -265,7 +250,6 @@ def lists_unused_revision(reason: str) -> bool:
 
 # Notifications
 
-DELIVERY: Final = "delivery "
 SPLIT: Final = "grouped, and sent in parts because the channel refused a message"
 DID_NOT_WORK: Final = "the channel did not work at that time"
 WAS_BUSY: Final = "they ended before their alerts could be sent"
@@ -302,11 +286,6 @@ def meaning_of(reason: str) -> Meaning:
     )
 
 
-def has_delivery_id(text: str, delivery_id: str) -> bool:
-    """True if a message that a channel has stored names this delivery in its footer."""
-    return f"{DELIVERY}{delivery_id} " in f"{text} "
-
-
 def post_reason(post_id: str) -> str:
     """The reason in the notice of a status page's post, by which the post is found."""
     return f"post {post_id}"
@@ -322,15 +301,6 @@ CHECKLIST: Final = "Checklist: "
 NOT_CHECKED: Final = ". Not checked:\n"
 INFERRED: Final = "(inferred) "
 _OMITTED: Final = re.compile(r"and (\d+) more")
-
-# The ledger applies these patterns, so they are ASCII: what else is a digit depends on the Python version.
-_NO_COMMAND: Final = re.compile(
-    r"(GET|POST|PUT|PATCH|DELETE) https?://[^ /@]+/\.\.\.|(un)?block port \d+|stop +process .+"
-    r"|(rds reboot with failover|elasticache test failover|route53 invert) .+"
-    r"|continue the process|undo the inversion|AWS ends the failover itself",
-    re.ASCII,
-)
-_OUTPUT: Final = re.compile(r"(exit code \d+): .*", re.ASCII | re.DOTALL)
 
 
 def why_missing(error: str) -> str:
@@ -353,22 +323,6 @@ def is_scheduled(by: str) -> bool:
     return by == BY_SCHEDULE
 
 
-def step_of_event(event_text: str) -> tuple[str, str]:
-    """The label and the action of a run's event that names a fault or its restore; otherwise no action."""
-    label, _, action = event_text.partition(": ")
-    return label, action if label in ("fault", "restored") else ""
-
-
-def is_action_without_command(action: str) -> bool:
-    """True for an action that watchtower has worded itself, and which therefore holds no password."""
-    return _NO_COMMAND.fullmatch(action) is not None
-
-
-def without_output(text: str) -> str:
-    """The text up to a command's exit code. Its output may hold an argument in any encoding."""
-    return _OUTPUT.sub(r"\1", text)
-
-
 def checklist_and_gaps(checklist: str) -> tuple[str, str]:
     """The result of an audit's checklist, and the lines that say what it could not check."""
     result, _, gaps = checklist.partition(NOT_CHECKED)
@@ -384,70 +338,3 @@ def omitted_count(last_line: str) -> int:
     """The number of entries that the last line of a stored list only counts; 0 if it is an entry itself."""
     match = _OMITTED.fullmatch(last_line)
     return int(match[1]) if match else 0
-
-
-# What a peer of any release answers to the command line and to `watchtower doctor`
-
-NO_LEDGER: Final = (
-    "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
-    "another peer, or run `watchtower cluster token` on its host"
-)
-_PLAINLY_UP: Final = re.compile(r"\d+ of \d+ peers? sees? it up|reports and answers")
-
-
-class SocketTrouble(Enum):
-    """Why a peer has no Socket Mode connection to Slack."""
-
-    DISABLED = auto()
-    SHARED_APP = auto()
-    REFUSED = auto()
-    NETWORK = auto()
-
-
-def is_without_ledger(detail: str) -> bool:
-    """True if a peer has refused a token only because it cannot check any yet."""
-    return detail == NO_LEDGER
-
-
-def is_plainly_up(reason: str) -> bool:
-    """True if the reason of a status says no more than that the service or the peer is up."""
-    return _PLAINLY_UP.fullmatch(reason) is not None
-
-
-def is_disk_full(disk_error: str) -> bool:
-    """True if a write has failed for lack of space."""
-    return "no space" in disk_error or "quota" in disk_error
-
-
-def blames_own_resolver(unhealthy_reason: str) -> bool:
-    """True if a peer is unhealthy because its resolver is slow or fails."""
-    return unhealthy_reason.startswith(("its resolver is", "its resolver answers"))
-
-
-def is_resolver_failure(trouble: str) -> bool:
-    """True if a connection test has failed at the resolver."""
-    return trouble.startswith("the resolver")
-
-
-def is_certificate_failure(trouble: str) -> bool:
-    """True if a connection test has failed at the certificate."""
-    return "certificate" in trouble
-
-
-def is_tls_failure(trouble: str) -> bool:
-    """True if a connection test has failed at the certificate, or elsewhere in the handshake."""
-    return is_certificate_failure(trouble) or "TLS" in trouble
-
-
-def is_about_token(trouble: str) -> bool:
-    """True if a peer was not examined for want of a token that it accepts."""
-    return "token" in trouble
-
-
-def socket_trouble(trouble: str) -> SocketTrouble:
-    """The cause in the trouble of a Socket Mode connection. The words with an underscore are Slack's."""
-    if "link_disabled" in trouble:
-        return SocketTrouble.DISABLED
-    if "too_many_websockets" in trouble or "ratelimited" in trouble:
-        return SocketTrouble.SHARED_APP
-    return SocketTrouble.REFUSED if "Slack says" in trouble else SocketTrouble.NETWORK

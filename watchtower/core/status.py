@@ -12,7 +12,6 @@ from typing import Annotated, Final, Protocol
 
 from msgspec import Meta, Struct, field
 
-from watchtower.core import phrases
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
 from watchtower.core.history.archive import Archive
@@ -657,7 +656,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     @property
     def disk_warning(self) -> str:
         """The warning of a slow disk, or ""."""
-        return f"{phrases.SLOW_DISK}a sync takes {self.sync_s:.1f} s" if self.sync_s >= SLOW_SYNC_S else ""
+        return f"the disk is slow: a sync takes {self.sync_s:.1f} s" if self.sync_s >= SLOW_SYNC_S else ""
 
 
 class RunningRevision(Struct, frozen=True, kw_only=True):
@@ -739,6 +738,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     expiries: Callable[[], Awaitable[Expiries]] = no_expiries
     """Collects the certificates and domains from every peer."""
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
+    unhealthy_cause: str = ""
+    """The kind of `unhealthy_reason`: a Cause of probing/local_problems.py."""
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False
     """This field and the following come from quorum_loss/. The strings are sealed."""

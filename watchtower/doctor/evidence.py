@@ -48,16 +48,7 @@ class Evidence:
         self.direct = {visit.peer: visit for visit in visits[HERE] if visit.peer}
         self.full_folders = full_folders or {}
         reports = [visit.report for _, visit in self.visits if visit.report]
-        # A peer of an earlier release drops the newer fields of the reports that it passes on.
-        reports.sort(
-            key=lambda one: (
-                one.peer,
-                one.is_examined,
-                bool(one.listens),
-                bool(one.links),
-                one.running_s or 0.0,
-            )
-        )
+        reports.sort(key=lambda one: (one.peer, one.is_examined, bool(one.links), one.running_s or 0.0))
         self.reports = {one.peer: one for one in reports}
         self.examined = {name: one for name, one in self.reports.items() if one.is_examined}
         # The peers' own lists take precedence over the local file, which may be outdated.
@@ -66,7 +57,7 @@ class Evidence:
         self.running = sorted(
             {*self.reports}
             | {name for one in self.reports.values() for name, is_up in one.links.items() if is_up}
-            | {test.subject for _, test in self.tests(Kind.RAFT) if test.trouble in ("", Why.SECRET)}
+            | {test.subject for _, test in self.tests(Kind.RAFT) if test.why in ("", Why.SECRET)}
         )
         self.has_quorum = any(one.has_quorum for one in self.reports.values())
 
@@ -75,12 +66,6 @@ class Evidence:
         return (
             (name, test) for name, one in self.reports.items() for test in one.tests if test.kind in kinds
         )
-
-    def troubles(self, peer: str) -> dict[str, str]:
-        """The reason why each caller's visit to `peer` failed or was incomplete."""
-        return {
-            caller: visit.trouble for caller, visit in self.visits if visit.peer == peer and visit.trouble
-        }
 
     def is_younger(self, peer: str, age_s: float) -> bool:
         """Whether the peer is known to have started less than `age_s` ago."""

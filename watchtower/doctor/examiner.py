@@ -164,6 +164,7 @@ class PeerExaminer:
             has_quorum=cluster.has_quorum,
             unready=snap.ready_reason or cluster.stall_reason,
             unhealthy=snap.unhealthy_reason if is_lasting else "",
+            unhealthy_cause=snap.unhealthy_cause if is_lasting else "",
             is_drained=bool(snap.drained_until_wall),
             listens_on_loopback=is_loopback(settings.http.listen_host),
             namesakes=cluster.namesakes,

@@ -11,10 +11,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, Why
 from watchtower.core.formatting import clean, joined, listed, plural, rounded_duration, span
-from watchtower.core.phrases import SocketTrouble
+from watchtower.core.probing.local_problems import Cause
 from watchtower.core.status import SLOW_SYNC_S
 from watchtower.core.view import CLOCK_OFFSET_MAX_S
 from watchtower.doctor import network_rules
@@ -30,14 +29,16 @@ _BLOCKING_CHECKS: Final = ("peers", "cluster", "secret", "port", "packets", "nam
 """The checks whose failure can cost a link or the majority."""
 _ALLOW_WEBSOCKETS: Final = "If this lasts, allow HTTPS and WebSockets to slack.com and its subdomains."
 _OWN_APP: Final = "Give each cluster an app of its own. Connections that a crash has left behind expire."
+_OTHER_TOKEN: Final = "If this lasts, set `app_token` to an app-level token with the scope connections:write."  # noqa: S105 - advice
 _SLACK_STEPS: Final = {
-    SocketTrouble.DISABLED: "Turn on Socket Mode in the app's settings.",
-    SocketTrouble.SHARED_APP: _OWN_APP,
-    SocketTrouble.REFUSED: (
-        "If this lasts, set `app_token` to an app-level token with the scope connections:write."
-    ),
-    SocketTrouble.NETWORK: _ALLOW_WEBSOCKETS,
+    "": _ALLOW_WEBSOCKETS,
+    "link_disabled": "Turn on Socket Mode in the app's settings.",
+    "too_many_websockets": _OWN_APP,
+    "ratelimited": _OWN_APP,
 }
+"""By Slack's error code."""
+_FULL_DISK: Final = ("no space", "quota")
+"""Words of the operating system's messages for ENOSPC and EDQUOT."""
 
 
 class _Offset(NamedTuple):
@@ -126,7 +127,7 @@ def _disks(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
             NEARLY_FULL_BYTES if report.free_bytes is None else report.free_bytes,
         )
         status, step = Status.FAIL, f"Free up space for {folder}."
-        if free < FULL_BYTES or phrases.is_disk_full(report.disk_error):
+        if free < FULL_BYTES or any(words in report.disk_error for words in _FULL_DISK):
             text = "is full"
         elif report.disk_error:
             text, step = (
@@ -168,7 +169,7 @@ def _resolvers(seen: Evidence) -> Iterator[Finding]:
     faults = ((_resolver_fault(seen, one), name) for name, one in seen.reports.items())
     for fault, names in grouped(pair for pair in faults if pair[0]).items():
         tests = [test for name in names for test in seen.reports[name].tests]
-        is_cut = any(test.kind != Kind.NAME and phrases.is_resolver_failure(test.trouble) for test in tests)
+        is_cut = any(test.kind != Kind.NAME and test.why == Why.RESOLVER for test in tests)
         took_s = max((test.took_s for test in tests), default=0.0)
         text = f"the resolver of {joined(names)} {fault}" + (
             f": a lookup takes {took_s:.1f} s" if took_s else ""
@@ -183,11 +184,11 @@ def _resolver_fault(seen: Evidence, report: PeerReport) -> str:
     If one name is slow on every peer while others are fast, its zone is at fault, not the resolver.
     """
     names = [one for one in report.tests if one.kind == Kind.NAME]
-    bad = [one for one in names if one.trouble in (Why.SLOW, Why.RESOLVER)]
+    bad = [one for one in names if one.why in (Why.SLOW, Why.RESOLVER)]
     quick = {one.subject for peer, one in seen.tests(Kind.NAME) if peer != report.peer and not one.trouble}
     if len(bad) * 2 > len(names) or (len(bad) > 1 and all(one.subject in quick for one in bad)):
-        return "is slow" if any(one.trouble == Why.SLOW for one in bad) else "is very slow or fails"
-    return "is slow or fails" if phrases.blames_own_resolver(report.unhealthy) else ""
+        return "is slow" if any(one.why == Why.SLOW for one in bad) else "is very slow or fails"
+    return "is slow or fails" if report.unhealthy_cause == Cause.RESOLVER else ""
 
 
 def _offsets(seen: Evidence) -> dict[str, _Offset]:
@@ -230,23 +231,11 @@ def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
 
 
 def _versions(seen: Evidence) -> Iterator[Finding]:
-    """Report mixed versions. Many releases report 0.2.0.dev0; their routes and commands tell them apart."""
-
-    def version(one: PeerReport) -> str:
-        same = [other for other in seen.reports.values() if other.version == one.version]
-        lacks_route = _is_old(seen, one.peer) and not all(_is_old(seen, other.peer) for other in same)
-        is_older = lacks_route or 0 < one.command_version < max(other.command_version for other in same)
-        return f"an older build of {one.version}" if is_older else one.version
-
-    versions = grouped((version(one), name) for name, one in seen.reports.items())
+    versions = grouped((one.version, name) for name, one in seen.reports.items())
     if len(versions) > 1:
         text = "; ".join(f"{with_verb(names, 'runs', 'run')} {one}" for one, names in versions.items())
         step = "Upgrade the older peers, one at a time."
         yield Finding(Status.WARN, "version", tuple(seen.reports), f"mixed versions: {text}", step)
-
-
-def _is_old(seen: Evidence, peer: str) -> bool:
-    return peer not in seen.examined and Why.OLD in seen.troubles(peer).values()
 
 
 # Symptoms that those causes may explain
@@ -259,21 +248,23 @@ def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         _peers_with_finding(found, "clock"),
     )
     troubles = {
-        (one.subject, name): one.trouble
+        (one.subject, name): one
         for name, one in tests
         if one.trouble
-        and not (name in resolvers and phrases.is_resolver_failure(one.trouble))
-        and not (name in clocks and phrases.is_certificate_failure(one.trouble))
+        and not (name in resolvers and one.why == Why.RESOLVER)
+        and not (name in clocks and one.why == Why.CERTIFICATE)
     }
     able, unable = grouped((one.subject, name) for name, one in tests if one.ok), grouped(troubles.keys())
     for (names, others), channels in grouped(
         ((names, able.get(one, ())), one) for one, names in unable.items()
     ).items():
-        why = "; ".join(dict.fromkeys(troubles[one, name] for one in channels for name in names))
+        failed = [troubles[one, name] for one in channels for name in names]
+        why = "; ".join(dict.fromkeys(one.trouble for one in failed))
         noun = "channels" if channels[1:] else "channel"
         text = f"{joined(names)} cannot connect to the {noun} {listed(channels, 5)}"
         text += f"; {joined(others)} can" if others else ""
-        what = "certificate authorities" if phrases.is_certificate_failure(why) else "firewall, proxy and DNS"
+        is_untrusted = any(one.why == Why.CERTIFICATE for one in failed)
+        what = "certificate authorities" if is_untrusted else "firewall, proxy and DNS"
         step = (
             f"Check {'' if others else 'the URL under `notify:`, and '}the {what} of {joined(names)} ({why})."
         )
@@ -303,15 +294,17 @@ def _slack_buttons(seen: Evidence) -> Iterator[Finding]:
     """These are only warnings, because alerts and their links work without the buttons."""
     sockets = [(name, one) for name, report in seen.reports.items() for one in report.slack_sockets]
     able = grouped((one.channel, name) for name, one in sockets if not one.trouble)
-    unable = grouped(((one.channel, one.trouble), name) for name, one in sockets if one.trouble)
-    for (channel, why), names in unable.items():
+    unable = grouped(
+        ((one.channel, one.trouble, one.slack_error), name) for name, one in sockets if one.trouble
+    )
+    for (channel, why, code), names in unable.items():
         text = (
             f"{with_verb(names, 'has', 'have')} no Socket Mode connection for the channel {channel} ({why})"
         )
         text += (
             f"; clicks go to {joined(able[channel])}" if channel in able else ", so its buttons do not work"
         )
-        step = _SLACK_STEPS[phrases.socket_trouble(why)]
+        step = _SLACK_STEPS.get(code, _OTHER_TOKEN)
         yield Finding(Status.WARN, "slack", names, text, step)
     for channel, names in grouped((one.channel, name) for name, one in sockets if one.surplus).items():
         text = f"the Slack app of the channel {channel} has more connections than this cluster makes"
@@ -324,7 +317,7 @@ def _names(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     shown = {(name, one.address.rpartition(":")[0]) for name, one in failed}
     resolvers, channels = _peers_with_finding(found, "resolver"), _peers_with_finding(found, "channel")
     by_host = grouped(
-        ((one.subject, one.trouble == Why.SLOW), name)
+        ((one.subject, one.why == Why.SLOW), name)
         for name, one in seen.tests(Kind.NAME)
         if one.trouble and name not in resolvers and (name, one.subject) not in shown
         if not (one.subject == HIDDEN_NAME and name in channels)
@@ -403,19 +396,22 @@ def _health(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         step = "After the maintenance, run `watchtower drain --undo --peer NAME`."
         yield Finding(Status.WARN, "health", drained, f"{with_verb(drained, 'is', 'are')} drained", step)
     # Unless `cluster.reference` is set, a peer that reaches no other suspects its own network.
-    explained = {
-        "resolver": _peers_with_finding(found, "resolver"),
-        "clock": _peers_with_finding(found, "clock"),
-        "cluster.reference": _peers_with_finding(found, "port")
-        if seen.running[1:]
-        else set(seen.running if seen.peers[1:] else ()),
-        " late": seen.reports.keys() - seen.examined.keys(),  # these also show a momentary lag
+    alone = set(seen.running if seen.peers[1:] else ())
+    cut_off = _peers_with_finding(found, "port") if seen.running[1:] else alone
+    resolvers = _peers_with_finding(found, "resolver")
+    unexamined = seen.reports.keys() - seen.examined.keys()  # these also show a momentary lag
+    explained: dict[str, set[str]] = {
+        Cause.RESOLVER: resolvers,
+        Cause.CLOCK: _peers_with_finding(found, "clock"),
+        Cause.NETWORK: cut_off,
+        Cause.REFERENCE_NAMES: cut_off | resolvers,
+        Cause.LAG: unexamined,
+        Cause.PAUSE: unexamined,
     }
     reasons = (
         (one.unhealthy, name)
         for name, one in seen.reports.items()
-        if one.unhealthy
-        and not any(word in one.unhealthy and name in peers for word, peers in explained.items())
+        if one.unhealthy and name not in explained.get(one.unhealthy_cause, ())
     )
     for why, names in grouped(reasons).items():
         text = f"{with_verb(names, 'is', 'are')} unhealthy: {why}"
@@ -429,17 +425,15 @@ def _unexamined(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         {*seen.running} - seen.examined.keys() - _peers_with_finding(found, "secret", "access", "port")
     ):
         # A peer that only others know of was left out for the same reason as they were.
-        troubles = [*seen.troubles(name).values()] or [one.trouble for one in seen.direct.values()]
-        why = Why.OLD if _is_old(seen, name) else troubles[-1]
-        if not _peers_with_finding(
-            found, {Why.OLD.value: "version", Why.SECRET.value: "secret"}.get(why, "")
-        ):
-            reasons.append((why, name))
-    for why, names in grouped(reasons).items():
-        if why == Why.OLD:
-            step = "Upgrade, or run `watchtower check --connect` there."
-        elif phrases.is_about_token(why):
+        by_caller = {by: one for by, one in seen.visits if one.peer == name and one.trouble}
+        last = [*(by_caller or seen.direct).values()][-1]
+        if last.why != Why.SECRET or not _peers_with_finding(found, "secret"):
+            reasons.append(((last.why, last.trouble), name))
+    for (why, trouble), names in grouped(reasons).items():
+        if why == Why.TOKEN:
             step = "Use the file with the secret (on a host: sudo), or a write token in WATCHTOWER_TOKEN."
         else:
             step = "Run `sudo watchtower doctor` there."
-        yield Finding(Status.WARN, "access", names, f"nothing was tested from {joined(names)} ({why})", step)
+        yield Finding(
+            Status.WARN, "access", names, f"nothing was tested from {joined(names)} ({trouble})", step
+        )

@@ -6,11 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
-from watchtower.core import phrases
 from watchtower.core.addresses import is_address
-from watchtower.core.diagnostics.doctor import Kind, PeerReport, Tried, Why
+from watchtower.core.diagnostics.doctor import STRANGER, Kind, PeerReport, Tried, Trouble, Why
 from watchtower.core.formatting import joined
 from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, with_verb
 
@@ -22,6 +19,7 @@ _LISTEN_KEYS: Final = {
 }
 _LOOPBACK: Final = ("127.", "[::1]", "localhost")
 _DNS_TROUBLES: Final = (Why.NO_NAME, Why.RESOLVER)
+_MISDIRECTED: Final = (Why.STRANGER, Why.CERTIFICATE, Why.TLS)
 
 
 def absent_peers(seen: Evidence) -> Iterator[Finding]:
@@ -36,9 +34,9 @@ def absent_peers(seen: Evidence) -> Iterator[Finding]:
         yield Finding(
             Status.FAIL, "disk", (name,), text, f"Free up space for {seen.full_folders[name]}, and start it."
         )
-    for why, names in grouped((why, name) for name, (why, _) in absent.items()).items():
+    for (why, trouble), names in grouped((one, name) for name, (one, _) in absent.items()).items():
         where = joined(address for name in names for address in absent[name][1])
-        text = f"{with_verb(names, 'does', 'do')} not answer{where and f' at {where}'} ({why})"
+        text = f"{with_verb(names, 'does', 'do')} not answer{where and f' at {where}'} ({trouble})"
         hint = "" if seen.reports or why == Why.REFUSED else " Or run `sudo watchtower doctor` on a host."
         yield Finding(Status.FAIL, "peers", names, text, _absence_advice(why) + hint)
     for _, visit in seen.visits:
@@ -48,13 +46,19 @@ def absent_peers(seen: Evidence) -> Iterator[Finding]:
             yield Finding(status, "peers", (), text, "Start it, or name the peers with --config or --url.")
 
 
-def _absence(seen: Evidence, name: str) -> tuple[str, list[str]]:
+def _absence(seen: Evidence, name: str) -> tuple[Trouble, list[str]]:
     """Why the peer cannot be reached, and at which addresses. A host that answered any caller is up."""
-    tried = [(one.trouble, one.address) for _, one in seen.tests(Kind.RAFT) if one.subject == name]
-    tried = tried or [(one.trouble, one.url) for _, one in seen.visits if one.peer == name]
-    by_trouble = grouped(tried) or {"no link": ()}
-    why = min(by_trouble, key=lambda one: (one not in (Why.REFUSED, Why.SILENT), one in _DNS_TROUBLES))
-    return why, [*by_trouble[why]]
+    tried = [
+        (Trouble(one.why, one.trouble), one.address)
+        for _, one in seen.tests(Kind.RAFT)
+        if one.subject == name
+    ]
+    tried = tried or [(Trouble(one.why, one.trouble), one.url) for _, one in seen.visits if one.peer == name]
+    by_trouble = grouped(tried) or {Trouble(Why.OTHER, "no link"): ()}
+    best = min(
+        by_trouble, key=lambda one: (one.why not in (Why.REFUSED, Why.SILENT), one.why in _DNS_TROUBLES)
+    )
+    return best, [*by_trouble[best]]
 
 
 def _absence_advice(why: str) -> str:
@@ -65,18 +69,18 @@ def _absence_advice(why: str) -> str:
         )
     if why == Why.SILENT:
         return f"Check the load and {LOG} there, and restart watchtower."
-    if why in _DNS_TROUBLES or why.startswith(Why.STRANGER):
+    if why in (*_DNS_TROUBLES, Why.STRANGER):
         return "Check that address in cluster.peers, and in DNS."
     return "Check that the host is up and runs watchtower, and allow its ports in cluster.peers."
 
 
 def secrets(seen: Evidence) -> Iterator[Finding]:
     """Report the peer whose secret differs from that of most others. The local file breaks a tie."""
-    pairs = [(name, one.subject) for name, one in seen.tests(Kind.RAFT) if one.trouble == Why.SECRET]
+    pairs = [(name, one.subject) for name, one in seen.tests(Kind.RAFT) if one.why == Why.SECRET]
     # Both have the same secret if one has examined the other. The certificate is then another program's.
     pairs = [pair for pair in pairs if not _has_examined(seen, *pair)]
-    pairs += [(by, one.peer) for by, one in seen.visits if one.trouble == Why.SECRET and by != HERE]
-    unlike_here = tuple(name for name, one in seen.direct.items() if one.trouble == Why.SECRET)
+    pairs += [(by, one.peer) for by, one in seen.visits if one.why == Why.SECRET and by != HERE]
+    unlike_here = tuple(name for name, one in seen.direct.items() if one.why == Why.SECRET)
     for name, others in _hubs(pairs, unlike_here):
         text = f"{name} has a different cluster secret or cluster name from {joined(others)}"
         step = "Give all peers the same cluster.secret and cluster.name, and restart those that you change."
@@ -96,10 +100,10 @@ def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
     """Report the ports of running peers that another peer cannot reach."""
     closed: dict[tuple[str, str], list[Tried]] = {}
     for name, test in _failed_ports(seen):
-        if not (test.trouble == Why.RESOLVER and name in bad_resolvers):
+        if not (test.why == Why.RESOLVER and name in bad_resolvers):
             closed.setdefault((name, test.subject), []).append(test)
     # Where all packets of one direction are lost, so are the answers for the other.
-    lost = {pair for pair, tests in closed.items() if sum(_is_blocked(one.trouble) for one in tests) > 1}
+    lost = {pair for pair, tests in closed.items() if sum(_is_blocked(one.why) for one in tests) > 1}
     mutual = {pair for pair in lost if pair[::-1] in lost}
     for name, others in _hubs(mutual):
         tests = [
@@ -128,25 +132,23 @@ def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
 
 def _failed_ports(seen: Evidence) -> Iterator[tuple[str, Tried]]:
     for name, test in seen.tests(Kind.RAFT, Kind.HTTP):
-        target, trouble = test.subject, test.trouble
-        if trouble == Why.SECRET:
-            trouble = Why.STRANGER if _has_examined(seen, name, target) else ""
-        elif trouble == Why.SILENT and seen.reports[name].links.get(target):
-            trouble = ""  # it is only busy
-        elif not trouble and test.kind == Kind.HTTP:
+        target, trouble = test.subject, Trouble(test.why, test.trouble)
+        if trouble.why == Why.SECRET:
+            trouble = STRANGER if _has_examined(seen, name, target) else Trouble()
+        elif trouble.why == Why.SILENT and seen.reports[name].links.get(target):
+            trouble = Trouble()  # it is only busy
+        elif not trouble.why and test.kind == Kind.HTTP:
             visits = (one for by, one in seen.visits if (by, one.peer) == (name, target) and not one.report)
-            trouble = next((one.trouble for one in visits if _is_misdirected(one.trouble)), "")
-        is_early = trouble == Why.REFUSED and seen.is_younger(target, LISTENING_AFTER_S)
-        if trouble and target in seen.running and not is_early:
-            yield name, replace(test, trouble=trouble)
+            trouble = next(
+                (Trouble(one.why, one.trouble) for one in visits if one.why in _MISDIRECTED), trouble
+            )
+        is_early = trouble.why == Why.REFUSED and seen.is_younger(target, LISTENING_AFTER_S)
+        if trouble.why and target in seen.running and not is_early:
+            yield name, test.with_trouble(trouble)
 
 
-def _is_misdirected(trouble: str) -> bool:
-    return trouble.startswith(Why.STRANGER) or phrases.is_tls_failure(trouble)
-
-
-def _is_blocked(trouble: str) -> bool:
-    return trouble not in (*_DNS_TROUBLES, Why.SILENT) and not _is_misdirected(trouble)
+def _is_blocked(why: str) -> bool:
+    return why not in (*_DNS_TROUBLES, Why.SILENT, *_MISDIRECTED)
 
 
 def _port_advice(seen: Evidence, tests: Sequence[Tried], sources: str) -> str:
@@ -155,10 +157,10 @@ def _port_advice(seen: Evidence, tests: Sequence[Tried], sources: str) -> str:
     wrong = [_listen_advice(one, own) for one, own in listens if _listens_elsewhere(seen, one, own)]
     if wrong:
         return " ".join(wrong)
-    if not _is_blocked(first.trouble):
+    if not _is_blocked(first.why):
         return "Check that address in cluster.peers, and in DNS."
     allow = f"Allow {'those ports' if tests[1:] else 'that port'} from {sources}."
-    if first.trouble != Why.REFUSED or listens[0][1]:
+    if first.why != Why.REFUSED or listens[0][1]:
         return allow
     if first.kind == Kind.HTTP and report and report.listens_on_loopback:
         return f"Set http.listen of {first.subject} to that address, and restart it."
@@ -171,7 +173,7 @@ def _listens_elsewhere(seen: Evidence, test: Tried, listens: str) -> bool:
     works = any(
         one.address == test.address and name not in failed for name, one in seen.tests(Kind.RAFT, Kind.HTTP)
     )
-    if not listens or test.trouble in _DNS_TROUBLES or works:
+    if not listens or test.why in _DNS_TROUBLES or works:
         return False
     (host, _, port), (own_host, _, own_port) = test.address.rpartition(":"), listens.rpartition(":")
     is_one_address = own_host.strip("[]") not in ("", "0.0.0.0", "::")  # noqa: S104 - nothing is bound
@@ -214,7 +216,7 @@ def split_clusters(seen: Evidence, starting_s: float) -> Iterator[Finding]:
 def _are_apart(one: PeerReport, other: PeerReport) -> bool:
     if one.founded_wall and other.founded_wall:
         return one.founded_wall != other.founded_wall
-    # An earlier release shows only its members. A resize changes them by one at a time.
+    # A peer that was not examined shows only its members. A resize changes them by one at a time.
     is_left_out = one.peer not in other.members or other.peer not in one.members
     return one.has_quorum and other.has_quorum and is_left_out and len({*one.members} ^ {*other.members}) > 1
 

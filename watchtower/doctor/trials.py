@@ -25,13 +25,13 @@ from watchtower.clock import SystemClock
 from watchtower.cluster.net.trust import Trust
 from watchtower.cluster.storage.disk import WAIT_S, reason
 from watchtower.core.addresses import is_address
-from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, Tried, Why
+from watchtower.core.diagnostics.doctor import HIDDEN_NAME, STRANGER, Kind, Tried, Trouble, Why
 from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings
 from watchtower.core.verdicts.route53 import error_text
 from watchtower.notify import destinations
 from watchtower.outbound import sockets
-from watchtower.outbound.failures import network_phrase
+from watchtower.outbound.failures import network_phrase, why_failed
 from watchtower.outbound.missing_names import NO_SUCH_NAME
 from watchtower.outbound.names import NAMES, ResolverError
 from watchtower.outbound.proxies import is_loopback
@@ -45,6 +45,12 @@ TEST_S: Final = 6.0
 """The time limit for a lookup and a connection together."""
 CONCURRENCY: Final = 20
 PACKET_ROUNDS: Final = 2
+OTHER_SECRET: Final = Trouble(Why.SECRET, "another cluster secret or cluster name")
+_TIMEOUT: Final = Trouble(Why.TIMEOUT, "timeout")
+_SILENT: Final = Trouble(Why.SILENT, "it accepts the connection and does not answer")
+_NO_NAME: Final = Trouble(Why.NO_NAME, "the name does not resolve")
+_RESOLVER: Final = Trouble(Why.RESOLVER, "the resolver fails or does not answer")
+_SLOW: Final = Trouble(Why.SLOW, "slow")
 
 _T = TypeVar("_T")
 _threads: Final = Threads("trial")
@@ -81,7 +87,7 @@ class Trials:
         peer, http = self._settings.cluster.peer(self._me), self._settings.http
         ports = (Kind.RAFT, peer.raft_host, peer.raft_port), (Kind.HTTP, http.listen_host, http.listen_port)
         for kind, host, port in ports:
-            late = Tried(f"peer {self._me} {kind} (this machine)", False, Why.RESOLVER, kind)
+            late = Tried(f"peer {self._me} {kind} (this machine)", False, _RESOLVER.text, kind)
             self._done.append(await in_thread(partial(_bind, late, host, port), late))
 
     async def _each(self, tests: Iterator[Callable[[], Awaitable[Tried]]]) -> None:
@@ -113,7 +119,8 @@ class Trials:
                 only_small &= unanswered.intersection(answers)
         text = "small packets pass and large ones do not"
         self._done += [
-            Tried(f"peer {name} packets", None, text, Kind.PACKETS, name, text) for name in only_small
+            Tried(f"peer {name} packets", None, text, Kind.PACKETS, name, text, code=Why.OTHER)
+            for name in only_small
         ]
 
     def _names(self, services: Iterable[Service]) -> Iterator[Callable[[], Awaitable[Tried]]]:
@@ -135,13 +142,14 @@ class Trials:
         await self._each(partial(hidden, host) for host in sorted(hosts) if needs_resolver(host))
 
     async def _channel(self, channel: Channel) -> Tried:
-        trouble: str | None = await in_thread(
-            partial(destinations.try_connection, self._settings, channel, TIMEOUT_S), Why.TIMEOUT
+        trouble: Trouble | None = await in_thread(
+            partial(destinations.try_connection, self._settings, channel, TIMEOUT_S), _TIMEOUT
         )
         untried = f"{channel.schema}:// cannot be tested without sending a message"
-        text = untried if trouble is None else trouble or "connected, and sent nothing"
+        text = untried if trouble is None else trouble.text or "connected, and sent nothing"
         what = f"connection to {channel.name}"
-        return Tried(what, trouble == "" or None, text, Kind.CHANNEL, channel.name, trouble or "")
+        test = Tried(what, trouble == Trouble() or None, text, Kind.CHANNEL, channel.name)
+        return test.with_trouble(trouble or Trouble())
 
     async def _aws(self) -> None:
         """Make the calls that this host makes when it is the alerter."""
@@ -169,11 +177,13 @@ def needs_resolver(host: str) -> bool:
     return bool(host) and not (is_address(host.strip("[]")) or is_loopback(host))
 
 
-def trouble_of(error: BaseException) -> str:
+def trouble_of(error: BaseException) -> Trouble:
     """Why a connection failed."""
     if isinstance(error, ResolverError):
-        return Why.RESOLVER
-    return Why.TIMEOUT if isinstance(error, TimeoutError) else network_phrase(error) or "no valid answer"
+        return _RESOLVER
+    if isinstance(error, TimeoutError):
+        return _TIMEOUT
+    return Trouble(why_failed(error), network_phrase(error) or "no valid answer")
 
 
 async def free_bytes(folder: str) -> int | None:
@@ -216,43 +226,44 @@ async def _test_port(peer: PeerSettings, kind: Kind, host: str, port: int, trust
             NAMES.resolve_async(host.strip("[]"), is_verified=bool(trust)), TIMEOUT_S
         )
     except OSError as error:
-        trouble = Why.RESOLVER if isinstance(error, TimeoutError) else trouble_of(error)
+        trouble = _RESOLVER if isinstance(error, TimeoutError) else trouble_of(error)
     else:
         source = _source_address(found.addresses, port)
         connect = partial(_connect, found.addresses, port, peer.name, trust)
-        trouble = await in_thread(connect, Why.TIMEOUT, until_s - time.monotonic())
+        trouble = await in_thread(connect, _TIMEOUT, until_s - time.monotonic())
     # A refused connection is not a failure, because it shows that the host is reachable.
     ok, text = {
         "": (True, " accepts connections"),
         Why.SILENT: (True, " accepts connections, but no peer answers"),
-        Why.STRANGER: (None, f": {trouble}"),
-        Why.SECRET: (None, f" has {trouble}"),
+        Why.STRANGER: (None, f": {trouble.text}"),
+        Why.SECRET: (None, f" has {trouble.text}"),
         Why.REFUSED: (None, " refused the connection: reachable, but the peer is not running"),
         Why.TIMEOUT: (False, f": no answer within {TIMEOUT_S:.0f} s"),
-    }.get(trouble, (False, f": {trouble}"))
-    return Tried(f"peer {peer.name} {kind}", ok, address + text, kind, peer.name, trouble, address, source)
+    }.get(trouble.why, (False, f": {trouble.text}"))
+    test = Tried(f"peer {peer.name} {kind}", ok, address + text, kind, peer.name, "", address, source)
+    return test.with_trouble(trouble)
 
 
-def _connect(addresses: tuple[str, ...], port: int, peer: str, trust: Trust | None) -> str:
+def _connect(addresses: tuple[str, ...], port: int, peer: str, trust: Trust | None) -> Trouble:
     """Connect with small packets, so that the loss of large ones is not mistaken for a closed port."""
     try:
         with sockets.connect(addresses, port, TIMEOUT_S, sockets.SMALL_SEGMENT_BYTES) as sock:
-            return _shake_hands(sock, peer, trust) if trust else ""
+            return _shake_hands(sock, peer, trust) if trust else Trouble()
     except OSError as error:
         return trouble_of(error)
 
 
-def _shake_hands(sock: socket.socket, peer: str, trust: Trust) -> str:
+def _shake_hands(sock: socket.socket, peer: str, trust: Trust) -> Trouble:
     """Complete the TLS handshake, or the peer would count and log a refused caller. No link is opened."""
     try:
         with trust.client.wrap_socket(sock) as tls:
-            return "" if trust.peer_name(tls) == peer else Why.STRANGER
+            return Trouble() if trust.peer_name(tls) == peer else STRANGER
     except ssl.SSLCertVerificationError:
-        return Why.SECRET
+        return OTHER_SECRET
     except ssl.SSLError as error:
-        return Why.SILENT if isinstance(error, ssl.SSLEOFError) else Why.STRANGER
+        return _SILENT if isinstance(error, ssl.SSLEOFError) else STRANGER
     except OSError:
-        return Why.SILENT
+        return _SILENT
 
 
 def _source_address(addresses: Iterable[str], port: int) -> str:
@@ -273,9 +284,10 @@ def _address(host: str, port: int) -> str:
 
 
 async def _test_name(host: str, users: str) -> Tried:
-    late = Tried(f"name {host}", False, f"no answer within {TIMEOUT_S:.0f} s", Kind.NAME, host, Why.RESOLVER)
+    late = Tried(f"name {host}", False, f"no answer within {TIMEOUT_S:.0f} s", Kind.NAME, host)
+    late = late.with_trouble(_RESOLVER)
     test = await in_thread(partial(_look_up, late), late, TIMEOUT_S)
-    if test.trouble == Why.SLOW:  # one slow lookup can be an empty cache, or a busy machine
+    if test.why == Why.SLOW:  # one slow lookup can be an empty cache, or a busy machine
         again = await in_thread(partial(_look_up, late), test, 2 * SLOW_LOOKUP_S)
         test = test if again.trouble else again
     return replace(test, text=f"{test.text} (for {users})")
@@ -286,11 +298,10 @@ def _look_up(test: Tried) -> Tried:
     try:
         text = ", ".join(sorted(sockets.addresses_of(test.subject))[:4])
     except UnicodeError:
-        return replace(test, text=Why.NO_NAME, trouble=Why.NO_NAME)
+        return replace(test, text=_NO_NAME.text).with_trouble(_NO_NAME)
     except OSError as error:
-        return replace(
-            test, text=reason(error), trouble=Why.NO_NAME if error.errno in NO_SUCH_NAME else Why.RESOLVER
-        )
+        trouble = _NO_NAME if error.errno in NO_SUCH_NAME else _RESOLVER
+        return replace(test, text=reason(error)).with_trouble(trouble)
     if (took_s := time.monotonic() - began_s) < SLOW_LOOKUP_S:
-        return replace(test, ok=True, text=text, trouble="")
-    return replace(test, ok=True, text=f"{text} after {span(took_s)}", trouble=Why.SLOW, took_s=took_s)
+        return replace(test, ok=True, text=text).with_trouble(Trouble())
+    return replace(test, ok=True, text=f"{text} after {span(took_s)}", took_s=took_s).with_trouble(_SLOW)

@@ -1,8 +1,8 @@
 """Fetches one peer's report over HTTP. The command does this, and so does each peer for the others.
 
-The request is sealed with the cluster secret, or else carries a token. If neither is accepted, or the peer
-runs an older release, the report is built from what the peer shows to any reader. Everything is sent in small
-packets, so that a link that drops large ones can be diagnosed.
+The request is sealed with the cluster secret, or else carries a token. If neither is accepted, the report is
+built from what the peer shows to any reader. Everything is sent in small packets, so that a link that drops
+large ones can be diagnosed.
 """
 
 from __future__ import annotations
@@ -26,15 +26,17 @@ from watchtower.core.diagnostics.doctor import (
     API_PATH,
     SEALED,
     SEALED_PATH,
+    STRANGER,
     Examination,
     PeerReport,
     Seconds,
+    Trouble,
     Visit,
     Why,
 )
 from watchtower.core.rules.access import PEER_HEADER
 from watchtower.core.settings import ClusterSettings
-from watchtower.doctor.trials import trouble_of
+from watchtower.doctor.trials import OTHER_SECRET, trouble_of
 from watchtower.outbound.sessions import Resolver
 from watchtower.peer.other_peers import read_body, small_packet_socket
 from watchtower.peer.seal import Seal
@@ -43,6 +45,7 @@ FIRST_ANSWER_S: Final = 5.0
 CLOCK_READINGS: Final = 5
 CLOCK_READINGS_S: Final = 0.5
 _FAILURES: Final = (aiohttp.ClientError, OSError, ValueError, RecursionError)
+_NO_ACCESS: Final = Trouble(Why.TOKEN, "neither the cluster secret nor a token was given")
 
 
 class Wanted(StrEnum):
@@ -71,6 +74,7 @@ class Reply(Struct, frozen=True):
 class _Check(Struct, frozen=True):
     status: str = ""
     output: str = ""
+    cause: str = ""
     value: Seconds | str = field(default="", name="observedValue")
 
 
@@ -131,10 +135,14 @@ class Visitor:
             async with self._session, asyncio.timeout(timeout_s):
                 await self._ask(wanted)
         except _FAILURES as error:
-            self._note(trouble=self.visit.trouble or trouble_of(error))
+            if not self.visit.trouble:
+                self._note_trouble(*trouble_of(error))
 
     def _note(self, **found: object) -> None:
         self.visit = replace(self.visit, **found)
+
+    def _note_trouble(self, why: str, text: str) -> None:
+        self._note(code=why, trouble=text)
 
     async def _ask(self, wanted: Wanted) -> None:
         if (shown := await asyncio.wait_for(self._readiness(), FIRST_ANSWER_S)) is None:
@@ -142,7 +150,7 @@ class Visitor:
         found = None
         if await self._read_clock() and (reply := await self._sealed(wanted)):
             found = reply.examination
-        elif self._token and self.visit.trouble != Why.OLD:
+        elif self._token:
             found = await self._by_token()
         if found:
             # Behind a load balancer, each request may reach another peer.
@@ -150,10 +158,9 @@ class Visitor:
             self._note(peer=found.report.peer, report=found.report, offset_s=offset_s)
             self.others = found.visits
         report = self.visit.report or shown
-        # The report of an earlier release has neither addresses nor members.
-        if not report.listens and (response := await self._api("/api/v1/cluster")).status == 200:
+        if not report.is_examined and (response := await self._api("/api/v1/cluster")).status == 200:
             doc = msgspec.json.decode(response.body, type=_Members)
-            links = report.links or {one.name: one.linked for one in doc.peers if one.linked is not None}
+            links = {one.name: one.linked for one in doc.peers if one.linked is not None}
             members = doc.members if doc.peer == report.peer else ()
             self._note(report=replace(report, links=links, members=members))
 
@@ -164,10 +171,10 @@ class Visitor:
         with suppress(ValueError):
             doc = msgspec.json.decode(response.body, type=_Readiness)
         if doc is None or PEER_HEADER not in response.headers:  # other services use this format too
-            self._note(trouble=f"{Why.STRANGER}, with HTTP {response.status}")
+            self._note_trouble(Why.STRANGER, f"{STRANGER.text}, with HTTP {response.status}")
             return None
         if self.visit.peer not in ("", doc.peer):
-            self._note(trouble=f"{Why.STRANGER}, which is {doc.peer}")
+            self._note_trouble(Why.STRANGER, f"{STRANGER.text}, which is {doc.peer}")
             return None
         sync_s = doc.check("disk:sync_time").value
         report = PeerReport(
@@ -176,6 +183,7 @@ class Visitor:
             has_quorum=doc.check("cluster:quorum").status == "pass",
             unready=doc.output if doc.status == "fail" else "",
             unhealthy=doc.check("vantage:doubt").output,
+            unhealthy_cause=doc.check("vantage:doubt").cause,
             disk_error=doc.check("disk:trouble").output,
             sync_s=0.0 if isinstance(sync_s, str) else sync_s,
         )
@@ -205,7 +213,7 @@ class Visitor:
             self._note(offset_s=their_wall - began_wall - half_s, error_s=half_s + rounding_s)
 
     async def _sealed(self, wanted: Wanted) -> Reply | None:
-        """Send a sealed request. Without a secret it is empty, and only shows whether the route exists."""
+        """Send a sealed request. Without a secret it is empty, and only shows whether a peer answers."""
         question, seal = Question(secrets.token_hex(8), wanted), self._seal
         body = seal.seal(msgspec.json.encode(question)) if seal else b""
         response = await self._request(self.visit.url + SEALED_PATH, body, {"Content-Type": SEALED})
@@ -214,17 +222,18 @@ class Visitor:
             if reply.nonce != question.nonce:
                 raise ValueError("the reply is to another question")
             return reply
-        refused = Why.SECRET if seal else Why.NO_ACCESS
-        meanings = {200: refused, 403: refused, 404: Why.OLD} if PEER_HEADER in response.headers else {}
-        self._note(trouble=meanings.get(response.status, f"HTTP {response.status}"))
+        if response.status in (200, 403) and PEER_HEADER in response.headers:
+            self._note_trouble(*(OTHER_SECRET if seal else _NO_ACCESS))
+        else:
+            self._note_trouble(Why.OTHER, f"HTTP {response.status}")
         return None
 
     async def _by_token(self) -> Examination | None:
         response = await self._api(API_PATH, b"")
         if response.status == 200:
             return msgspec.json.decode(response.body, type=Examination)
-        if self.visit.trouble != Why.SECRET:
-            self._note(trouble=f"the request with the token returned HTTP {response.status}")
+        if self.visit.why != Why.SECRET:
+            self._note_trouble(Why.TOKEN, f"the request with the token returned HTTP {response.status}")
         return None
 
     async def _api(self, path: str, body: bytes | None = None) -> _Response:

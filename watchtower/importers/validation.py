@@ -67,7 +67,7 @@ def channel_error(name: str, channel: Any) -> str:
     except InvalidConfig as error:
         return error.summary.removeprefix(f"notify.{name}: ")
     except DeliveryError as error:
-        return str(error).removeprefix(f"channel {name}: ")
+        return error.why
     return ""
 
 

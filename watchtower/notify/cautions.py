@@ -26,8 +26,7 @@ def warnings(settings: Settings) -> list[str]:
                 channels.validate(channel)
                 found += [*_channel_warnings(channel, settings)]
             except DeliveryError as error:
-                why = str(error).removeprefix(f"channel {name}: ")
-                found.append(f"notify.{name}: this channel cannot be used: {why}")
+                found.append(f"notify.{name}: this channel cannot be used: {error.why}")
     return [*found, *_unused_mentions(settings), *_people_without_id(settings), *_watchdog_warnings(settings)]
 
 

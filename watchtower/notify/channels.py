@@ -13,7 +13,7 @@ import logging
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache, partial
@@ -25,7 +25,6 @@ from apprise.exception import AppriseException
 from apprise.manager_plugins import NotificationManager
 from apprise.plugins.base import NotifyBase
 
-from watchtower.core import phrases
 from watchtower.core.secret import secrets_in
 from watchtower.core.settings import PLACEHOLDER_SCHEMA, Channel, Settings
 from watchtower.errors import DeliveryError
@@ -161,28 +160,27 @@ def validate(channel: Channel) -> None:
     _check_options(name, plugin, arguments)
     if len(plugin) > 1:
         raise DeliveryError(
-            f"channel {name}: the URL has {len(plugin)} recipients; make one channel per recipient "
-            "and list the channels in `alert:`"
+            f"the URL has {len(plugin)} recipients; make one channel per recipient "
+            "and list the channels in `alert:`",
+            name,
         )
     if isinstance(plugin, Plugin):
         try:
             plugin.check()
         except DeliveryError as error:
-            raise DeliveryError(f"channel {name}: {error}") from None
+            raise DeliveryError(str(error), name) from None
     if channel.is_alertmanager and (channel.template or not isinstance(plugin, Webhook | Placeholder)):
-        raise DeliveryError(
-            f"channel {name}: `format: alertmanager` is for json:// and jsons:// without a `template`"
-        )
+        raise DeliveryError("`format: alertmanager` is for json:// and jsons:// without a `template`", name)
     if channel.acknowledge and not pagers.can_acknowledge(plugin):
         able = ", ".join(providers.ACKNOWLEDGING)
         raise DeliveryError(
-            f"channel {name}: `acknowledge` needs one of these services, and a URL that sets no "
-            f"deduplication key: {able}"
+            f"`acknowledge` needs one of these services, and a URL that sets no deduplication key: {able}",
+            name,
         )
     if channel.search and not isinstance(plugin, Webhook):
         raise DeliveryError(
-            f"channel {name}: `search` is for json:// and jsons:// webhooks; remove it "
-            "(Slack bots are searched without it)"
+            "`search` is for json:// and jsons:// webhooks; remove it (Slack bots are searched without it)",
+            name,
         )
 
 
@@ -282,19 +280,20 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     try:
         found = parsed(channel.url.reveal())
     except Exception as error:  # noqa: BLE001 - a parser of any of 170 plugins may raise anything
-        raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
+        raise DeliveryError(f"the URL is unusable ({type(error).__name__})", channel.name) from None
     if found is None:
         raise DeliveryError(
-            f"channel {channel.name}: no notification service understands this {channel.written_schema}:// "
+            f"no notification service understands this {channel.written_schema}:// "
             f"URL; {_url_hint(channel)}see Providers in the manual, or https://appriseit.com/services/, for "
-            "the URL of each service"
+            "the URL of each service",
+            channel.name,
         )
     plugin, arguments = found
     if not plugin.enabled:
         # Checked first: without its library, a plugin's constructor may blame the URL.
         package = plugin.requirements.get("packages_required")
         lack = f"needs a library: pip install '{package}'" if package else "cannot be used on this machine"
-        raise DeliveryError(f"channel {channel.name}: {plugin.service_name} {lack}")
+        raise DeliveryError(f"{plugin.service_name} {lack}", channel.name)
     if channel.schema == "pagerduty" and not arguments["integrationkey"]:
         # apprise requires two keys; PagerDuty reads only this one.
         arguments["integrationkey"] = arguments["apikey"]
@@ -304,9 +303,9 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     except (AppriseException, DeliveryError) as error:
         reason = _without_values(str(error), channel.url.reveal())
         reason = Redactor([channel]).redact(reason).strip()
-        raise DeliveryError(f"channel {channel.name}: {reason}") from None
+        raise DeliveryError(reason, channel.name) from None
     except Exception as error:  # noqa: BLE001 - a constructor of any of 170 plugins may raise anything
-        raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
+        raise DeliveryError(f"the URL is unusable ({type(error).__name__})", channel.name) from None
     try:
         restrict(instance, answer_s(channel))
         as_utf8(instance)
@@ -315,7 +314,7 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
             recipients.restore(instance, arguments)
     except Exception as error:  # noqa: BLE001 - a setter of any of 170 plugins may raise anything
         raise DeliveryError(
-            f"channel {channel.name}: {own_fault(error)} with {plugin.service_name} in this apprise"
+            f"{own_fault(error)} with {plugin.service_name} in this apprise", channel.name
         ) from None
     return instance, arguments
 
@@ -428,7 +427,7 @@ def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> 
     for option, value in arguments["qsd"].items():
         why = _REFUSED.get(option) or _REFUSED_VALUES.get((option, str(value).lower()))
         if why and option in {*known, *_REFUSED}:
-            raise DeliveryError(f"channel {name}: option {option}= cannot be used: {why}")
+            raise DeliveryError(f"option {option}= cannot be used: {why}", name)
         if option in known or (prefixes and option.startswith(prefixes)):
             continue
         near = difflib.get_close_matches(option, known, n=1)
@@ -437,7 +436,7 @@ def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> 
             hint = "; & and ; end an option: use commas between recipients, and %26 and %3B within them"
         # The option's name is shown unless it may be a secret that was written in the wrong place.
         shown = option if near or (value and _PLAIN_VALUE.fullmatch(option)) else "<unreadable>"
-        raise DeliveryError(f"channel {name}: {plugin.service_name} has no option {shown}={hint}")
+        raise DeliveryError(f"{plugin.service_name} has no option {shown}={hint}", name)
 
 
 # Redaction
@@ -493,23 +492,11 @@ class Redactor(logging.Filter):
         longest_first = sorted(parts, key=len, reverse=True)
         self._pattern = re.compile("|".join(map(re.escape, longest_first)), re.IGNORECASE) if parts else None
 
-    def redact(self, text: str, mask: str | Callable[[re.Match[str]], str] = MASK) -> str:
+    def redact(self, text: str) -> str:
         """`text` without known secrets, `user:password@` in URLs, and the codes of action links."""
         text = _CREDENTIALS.sub(rf"\g<scheme>{MASK}@", text) if "@" in text else text
         text = _ACTION_LINK.sub(rf"\g<path>{MASK}", text)
-        return self._pattern.sub(mask, text) if self._pattern else text
-
-    def redact_detail(self, detail: str) -> str:
-        """Like `redact`, for the detail of an attempt.
-
-        A secret such as the user `watchtower` may be a word of one of our phrases. Masking it there would
-        hide the cause from the next attempt.
-        """
-
-        def mask(secret: re.Match[str]) -> str:
-            return secret[0] if phrases.is_within_phrase(secret.string, *secret.span()) else MASK
-
-        return self.redact(detail, mask)
+        return self._pattern.sub(MASK, text) if self._pattern else text
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Mask the record in place; never drops it."""

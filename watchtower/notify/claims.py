@@ -31,7 +31,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import digest_waits, muting, queue
 from watchtower.core.alerting.delivery import (
     LATE_MAX,
@@ -63,6 +62,7 @@ from watchtower.core.settings import Channel, Settings
 from watchtower.core.view import STILL_S
 from watchtower.notify.recorder import DETAIL_MAX, TOO_LATE, Ending
 
+_UNSEEN: Final = "; no other copy is seen"
 CONNECT_TIMEOUT_S: Final = 4.0
 BEGIN_S: Final = 5.0
 """Time to commit a claim and connect. The first byte of the message is sent within it."""
@@ -558,23 +558,23 @@ def _start_settling(held: Held, ending: Ending, now: Instant) -> Settle:
 
 
 def _settlement(order: Sending, ending: Ending) -> Ending:
-    """The result as the ledger is to store it. Later decisions read its cause, older peers its detail."""
+    """The result as the ledger is to store it. Later decisions read its cause."""
     is_only_copy = order.item.arrival is Arrival.MAYBE and not order.may_repeat
     # Nobody reads the copies at a dead man's switch, and a long pause after them would set it off.
     if (is_only_copy or order.channel.traits.shows_nothing) and ending.outcome is Outcome.AMBIGUOUS:
-        kept = ending.detail[: DETAIL_MAX - len(phrases.UNSEEN)]
+        kept = ending.detail[: DETAIL_MAX - len(_UNSEEN)]
         cause = replace(ending.cause, is_only_copy=True)
-        ending = replace(ending, detail=f"{kept}{phrases.UNSEEN}", cause=cause)
+        ending = replace(ending, detail=f"{kept}{_UNSEEN}", cause=cause)
 
     will_be_split = order.can_split and ending.is_about_content
     outcome = outcome_of(order.item, ending, is_last=order.is_last and not will_be_split)
 
     if ending.is_about_content and ending.outcome is Outcome.REJECTED:
         if ending.is_permanent:
-            mark = phrases.REFUSED
+            mark = "this message was refused: "
             cause = AttemptCause(is_refused=True, refusal=ending.detail[: DETAIL_MAX - len(mark)])
         else:
-            mark = phrases.DEFERRED
+            mark = "this message was deferred: "
             cause = AttemptCause(is_deferred=True)
         # The ledger holds a permanent error and a Retry-After against the whole channel.
         ending = replace(

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from watchtower.core.diagnostics.doctor import Trouble, Why
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.targets import url_endpoint
 from watchtower.errors import DeliveryError
@@ -21,7 +22,7 @@ from watchtower.notify.recorder import Proof, Rehearsal
 from watchtower.notify.slack.channel import Slack
 from watchtower.outbound import files, patches
 from watchtower.outbound.blocking import Dialler
-from watchtower.outbound.failures import CaFileError
+from watchtower.outbound.failures import CaFileError, why_failed
 from watchtower.outbound.proxies import proxy_for, resolved_here
 
 _FIXED_URL: Final = re.compile(r"https?://[a-z0-9.-]+(?=/|$)")
@@ -73,10 +74,10 @@ class _Connecting(Rehearsal):
             super().admit_request(url)
 
 
-def try_connection(settings: Settings, channel: Channel, timeout_s: float) -> str | None:
+def try_connection(settings: Settings, channel: Channel, timeout_s: float) -> Trouble | None:
     """Try to connect to the channel, blocking the thread.
 
-    Returns the error, "" on success, or None if only sending a message could test the channel.
+    Returns None if only sending a message could test the channel.
     """
     patches.install()
     trial = _Connecting()
@@ -91,14 +92,16 @@ def try_connection(settings: Settings, channel: Channel, timeout_s: float) -> st
             trial.dialler.connect(
                 plugin.smtp_host, int(plugin.port or 0), timeout_s, is_verified=not plugin.is_plaintext
             ).close()
-            return ""
+            return Trouble()
     except DeliveryError:
-        return "its URL is not usable"
+        return Trouble(Why.OTHER, "its URL is not usable")
     except OSError as error:
-        return phrase(error)
+        return Trouble(why_failed(error), phrase(error))
     if channels.proof_of(plugin) is not Proof.NONE:
         transport.rehearse(channel, _sample(settings), trial)
-    return "" if trial.last.is_fenced else trial.last.error or None
+    if trial.last.is_fenced:
+        return Trouble()
+    return Trouble(trial.last.why, trial.last.error) if trial.last.error else None
 
 
 def _sample(settings: Settings) -> Message:

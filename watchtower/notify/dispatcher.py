@@ -25,7 +25,6 @@ from msgspec.structs import replace
 
 from watchtower.breaker import Breaker, Breakers, Call, Event, Position, Purpose
 from watchtower.clock import wait_event
-from watchtower.core import phrases
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.decide import is_as_before
 from watchtower.core.formatting import plural
@@ -42,6 +41,7 @@ from watchtower.core.status import (
     Submit,
     UnconfirmedAlert,
 )
+from watchtower.core.verdicts.selfcheck import NO_SECRET
 from watchtower.notify import amendments, pagers, plain_form, quorum_loss
 from watchtower.notify.amendment_queue import AmendmentQueue, Job, amended_channels
 from watchtower.notify.channels import Redactor, build, is_unconfirmed, redacting, restrict_library_logs
@@ -285,7 +285,7 @@ class Dispatcher:
             return _message(order, state, settings, now_wall, notified)
         with self._rendering:
             if not self._may_send(order):  # rendering it would make the next one late too
-                raise Fenced(phrases.TOO_LATE)
+                raise Fenced(TOO_LATE.detail)
             return _message(order, state, settings, now_wall, notified)
 
     def _log(self, order: Sending, outcome: Outcome, ending: Ending) -> None:
@@ -309,7 +309,7 @@ class Dispatcher:
     ) -> Ending:
         """Send once. Never raises, because the claim must be settled with a reason in every case."""
         if channel.lacks_secret:  # a permanent error or an open breaker would outlast the repair
-            return Ending(outcome=Outcome.REJECTED, detail=phrases.NO_SECRET)
+            return Ending(outcome=Outcome.REJECTED, detail=NO_SECRET)
         more_s = max(0.0, hold_s(channel) - HOLD_S)
         trip = self.paths.begin(channel.name, self._clock.now(), more_s)
         ending = None  # after an exception it stays None, which the breaker does not count
@@ -354,7 +354,7 @@ class Dispatcher:
         return ending
 
     def _redacted(self, result: _Result) -> _Result:
-        detail = self.redactor.redact_detail(result.detail)
+        detail = self.redactor.redact(result.detail)
         # The id of a Slack channel may be a part of the URL, but is no secret, and the thread is found by it.
         receipt = result.receipt if is_receipt(result.receipt) else self.redactor.redact(result.receipt)
         return replace(result, detail=detail[:DETAIL_MAX], receipt=receipt[:DETAIL_MAX])
@@ -595,7 +595,7 @@ class Paths:
         self.breakers.get(Purpose.CHANNEL, channel, now.boot).fell_back(now.boot)
 
     def report(self, now: Instant) -> dict[str, str]:
-        """Channels whose breaker is not closed, as `position: reason`. Older peers read the position.
+        """Channels whose breaker is not closed, as `position: reason`.
 
         The text does not change with time, so it is replicated only once.
         """

@@ -11,7 +11,6 @@ from typing import Final
 import requests
 import urllib3.exceptions
 
-from watchtower.core import phrases
 from watchtower.core.meanings import AttemptCause
 from watchtower.errors import DeliveryError
 from watchtower.outbound.failures import NO_ANSWER, causes, is_timeout, network_phrase, proxy_phrase
@@ -75,7 +74,7 @@ def phrase_through_proxy(proxy: str, error: BaseException) -> str:
 def own_fault(error: BaseException) -> str:
     """Like `phrase`, but reports anything other than a network error as an internal error."""
     if is_internal(error):
-        return f"{phrases.OWN_FAULT} ({type(error).__name__})"
+        return f"watchtower itself failed ({type(error).__name__})"
     return str(error) if isinstance(error, DeliveryError) else phrase(error)
 
 

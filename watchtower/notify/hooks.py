@@ -42,7 +42,7 @@ from watchtower.notify.recorder import DETAIL_MAX, Exchange, Recorder, Rehearsal
 from watchtower.notify.responses import RETRY_AFTER_MAX_S, Refusal, delay_s, refusal_of
 from watchtower.outbound import files, patches
 from watchtower.outbound.blocking import dialling
-from watchtower.outbound.failures import CaFileError, retry_after_s
+from watchtower.outbound.failures import CaFileError, retry_after_s, why_failed
 from watchtower.outbound.patches import Patch
 from watchtower.outbound.proxies import SOCKS_PORT, choose_proxy, is_socks, proxy_name
 
@@ -108,6 +108,7 @@ def _send(
         has_connected = exchange.has_left or exchange.is_fenced
         if exchange.proxy and not has_connected and not isinstance(error, CaFileError):
             exchange.error = phrase_through_proxy(exchange.proxy, error)
+            exchange.why = why_failed(error)
             raise ProxyFailedError(exchange.error) from None
         exchange.note_error(error)
         raise

@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from watchtower.core.formatting import joined
+from watchtower.core.probing.reasons import REFUSED, REFUSED_BY
 from watchtower.core.rules.matching import labels_of
 from watchtower.core.settings import Service, Settings
 from watchtower.notify import wording
@@ -28,7 +29,7 @@ Otherwise any group of services would have it in common, like `env=prod`, and it
 """
 _HOST: Final = ""
 """Takes the place of a label's name in a trait."""
-_REFUSED_BY: Final = re.compile(r"^connection refused by (\[[0-9a-f:.]+\]|[\d.]+):\d+")
+_REFUSED_BY: Final = re.compile(rf"^{re.escape(REFUSED_BY)}(\[[0-9a-f:.]+\]|[\d.]+):\d+")
 """The only error that has the address to which the probe connected. Any other may quote the service."""
 _VARIABLE: Final = re.compile(
     r"(\[[0-9a-f:.]+\](?::\d+)?"  # an IPv6 address
@@ -177,7 +178,7 @@ def _errors(members: Sequence[Failure], settings: Settings) -> list[tuple[str, i
 
 
 def _without_own_address(member: Failure, settings: Settings) -> str:
-    error = _REFUSED_BY.sub("connection refused", member.error)
+    error = _REFUSED_BY.sub(REFUSED, member.error)
     service = settings.services.get(member.subject)
     host = _host_of(service) if service else ""
     # A name without a dot may be an ordinary word of the error.

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import formatting, phrases
+from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
 from watchtower.core.records.prometheus import Alert
 from watchtower.core.schema.prometheus import shown_text
@@ -367,7 +367,7 @@ def direct(
 def direct_footer(delivery_id: str, settings: Settings) -> str:
     """The footer of a message that is not in the ledger."""
     return clean(
-        f"sent by peer {settings.me} | cluster {settings.cluster.name} | {phrases.DELIVERY}{delivery_id}",
+        f"sent by peer {settings.me} | cluster {settings.cluster.name} | {delivery_mark(delivery_id)}",
         LINE_MAX,
     )
 
@@ -415,3 +415,13 @@ def with_at_signs(text: str) -> str:
 def with_harmless_at_signs(text: str) -> str:
     """Restore `@daily` for formats that mention nobody. `@here` and `<@U1>` could be relayed to a chat."""
     return _HARMLESS.sub("@", text)
+
+
+def delivery_mark(delivery_id: str) -> str:
+    """What a footer names a delivery by. Any peer of any release searches Slack for it, so it is fixed."""
+    return f"delivery {delivery_id}"
+
+
+def has_delivery_id(text: str, delivery_id: str) -> bool:
+    """True if a message that a channel has stored names this delivery in its footer."""
+    return f"{delivery_mark(delivery_id)} " in f"{text} "

@@ -15,7 +15,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting.incidents import Ending, ending_of
 from watchtower.core.formatting import listed, plural, to_datetime
 from watchtower.core.ledger import outbox
@@ -39,6 +38,7 @@ from watchtower.notify.message import (
     Member,
     Message,
     Tone,
+    delivery_mark,
 )
 from watchtower.notify.quorum_loss_body import MEMBERS_MAX
 from watchtower.notify.wording import TONES
@@ -75,7 +75,7 @@ def of_message(message: Message) -> Message:
         links=tuple(link for link in message.links if _is_own(link)),
         alert=None,
         # A search of a Slack channel finds an earlier copy by this id.
-        footer=f"{phrases.DELIVERY}{message.delivery_id} | plain form",
+        footer=f"{delivery_mark(message.delivery_id)} | plain form",
         body="",
         page=None,
         service=_ascii(message.service),

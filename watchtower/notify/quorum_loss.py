@@ -12,10 +12,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import mentions
 from watchtower.core.formatting import listed, utc_and_local
-from watchtower.core.meanings import PLAIN, CloseCause, Meaning
+from watchtower.core.meanings import CLOSE_REASONS, PLAIN, CloseCause, Meaning
 from watchtower.core.model import Incident, Level, NoticeKind, Severity, Step
 from watchtower.core.quorum_loss.flapping import STABLE_S
 from watchtower.core.records.prometheus import is_posted
@@ -193,7 +192,11 @@ def _as_missed(incident: Incident, outgoing: Outgoing) -> Incident:
     has_expired = bool(incident.alert and not incident.alert.is_resolved) and not incident.is_open
     end = Step(at_wall=until_wall, level=Level.UP, reason="", stored_meaning=PLAIN)
     if has_expired:
-        end = replace(end, reason=phrases.EXPIRED, stored_meaning=Meaning(close_cause=CloseCause.EXPIRED))
+        end = replace(
+            end,
+            reason=CLOSE_REASONS[CloseCause.EXPIRED],
+            stored_meaning=Meaning(close_cause=CloseCause.EXPIRED),
+        )
     return replace(incident, since_wall=since_wall, closed_wall=until_wall, timeline=(end,))
 
 

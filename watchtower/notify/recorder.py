@@ -28,7 +28,7 @@ import requests
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
+from watchtower.core.diagnostics.doctor import Why
 from watchtower.core.formatting import clean
 from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Outcome
@@ -36,7 +36,7 @@ from watchtower.notify import providers
 from watchtower.notify.failures import Fenced, cause_of, is_raised_in, is_unanswered, own_fault, phrase
 from watchtower.notify.shortening import cut
 from watchtower.outbound.blocking import Dialler
-from watchtower.outbound.failures import at_last_known
+from watchtower.outbound.failures import at_last_known, why_failed
 from watchtower.outbound.names import SLOW as SLOW_RESOLVER
 
 BODY_MAX: Final = 65_536
@@ -76,7 +76,10 @@ class Ending(Struct, frozen=True, kw_only=True):
 
 
 TOO_LATE: Final = Ending(
-    outcome=Outcome.NOT_SENT, detail=phrases.TOO_LATE, cause=AttemptCause(is_too_late=True), is_fenced=True
+    outcome=Outcome.NOT_SENT,
+    detail="its time to send had run out",
+    cause=AttemptCause(is_too_late=True),
+    is_fenced=True,
 )
 
 
@@ -129,6 +132,8 @@ class Exchange(Struct):
     """Why it broke off, before or after the status."""
     cause: AttemptCause = AttemptCause()
     """The meaning of that `error`."""
+    why: Why = Why.OTHER
+    """Its kind, for `watchtower doctor`."""
 
     @property
     def is_good(self) -> bool:
@@ -151,7 +156,7 @@ class Exchange(Struct):
 
     def note_error(self, error: BaseException, text: str = "") -> None:
         """Record the network error with which it broke off. `text` replaces the usual phrase."""
-        self.error = text or phrase(error)
+        self.error, self.why = text or phrase(error), why_failed(error)
         self.cause = AttemptCause(is_unanswered=is_unanswered(error))
 
 
@@ -245,7 +250,7 @@ class Recorder:
         if not self.exchanges:
             self.begin()
         if not self.last.error:
-            self.last.error = own_fault(error)
+            self.last.error, self.last.why = own_fault(error), why_failed(error)
             self.last.cause = cause_of(error)
 
     def note_logged_error(self, error: BaseException) -> None:
@@ -360,7 +365,7 @@ class Recorder:
 
         self.dialler.note_no_response()
         if has_message_left:
-            detail = f"{phrases.UNANSWERED} within the time budget"
+            detail = "no answer within the time budget"
             return Ending(outcome=Outcome.AMBIGUOUS, detail=detail, cause=AttemptCause(is_unanswered=True))
         if last.has_left:
             detail = f"{_UNPREPARED}: no answer within the time budget"
@@ -421,7 +426,7 @@ def _not_sent(failed: Exchange) -> Ending:
     if failed.is_fenced:
         if not failed.has_connected_late:
             return TOO_LATE
-        detail = f"{phrases.TOO_LATE}: connecting{_through(failed)} took {failed.connect_s:.0f} s"
+        detail = f"{TOO_LATE.detail}: connecting{_through(failed)} took {failed.connect_s:.0f} s"
         return Ending(outcome=Outcome.NOT_SENT, detail=detail, is_fenced=True)
     if failed.is_lost:  # a login or lookup, since a lost message is ambiguous
         detail = f"{_UNPREPARED}: {_loss(failed)}"
@@ -433,7 +438,7 @@ def _not_sent(failed: Exchange) -> Ending:
 def _loss(lost: Exchange) -> str:
     if lost.error:
         return lost.error
-    return f"HTTP {lost.status}" if lost.status else phrases.UNANSWERED
+    return f"HTTP {lost.status}" if lost.status else "no answer"
 
 
 def _through(exchange: Exchange) -> str:

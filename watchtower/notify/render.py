@@ -22,7 +22,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import listed, utc_and_local
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Severity, State
 from watchtower.core.records.audit import AuditLists, SentAudit
@@ -39,7 +38,17 @@ from watchtower.notify.facts import (
     PostFacts,
     gather,
 )
-from watchtower.notify.message import LINE_MAX, WHY, Link, Message, Outline, Tone, clean, filled
+from watchtower.notify.message import (
+    LINE_MAX,
+    WHY,
+    Link,
+    Message,
+    Outline,
+    Tone,
+    clean,
+    delivery_mark,
+    filled,
+)
 from watchtower.notify.statuspage import public_message
 from watchtower.notify.wording import NAME_MAX, name_of, subject_line
 
@@ -205,7 +214,7 @@ def _already_sent_notes(item: Notification, delivery: DeliveryFacts) -> Iterator
 def _footer(item: Notification, settings: Settings) -> str:
     parts = (
         f"incident {item.incident}" if item.incident else "",
-        f"{phrases.DELIVERY}{item.id}",
+        delivery_mark(item.id),
         f"attempt {item.attempt}",
         f"sent by peer {settings.me}",
         f"cluster {settings.cluster.name}",

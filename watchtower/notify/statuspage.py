@@ -6,7 +6,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import utc
 from watchtower.core.model import Notification
 from watchtower.core.records.statuspage import TEXT_MAX, Post, PostStatus
@@ -14,7 +13,16 @@ from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import Settings
 from watchtower.core.statuspage.post_text import split_links
 from watchtower.notify.facts import PostFacts
-from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Link, LinkKind, Message, Tone, clean_post
+from watchtower.notify.message import (
+    LINE_MAX,
+    SUBJECT_MAX,
+    Link,
+    LinkKind,
+    Message,
+    Tone,
+    clean_post,
+    delivery_mark,
+)
 
 _TONES: Final = {PostStatus.RESOLVED: Tone.SUCCESS, PostStatus.NOTICE: Tone.INFO}
 
@@ -41,7 +49,7 @@ def public_message(facts: PostFacts, settings: Settings) -> Message:
         sender_name=page.title,
         notes=("You may have received this message already.",) if facts.is_repeat else (),
         # A search of a Slack channel finds an earlier copy by this id.
-        footer=f"{phrases.DELIVERY}{item.id} | posted {utc(post.at_wall, '%Y-%m-%d %H:%M')}",
+        footer=f"{delivery_mark(item.id)} | posted {utc(post.at_wall, '%Y-%m-%d %H:%M')}",
         delivery_id=item.id,
         attempt=item.attempt,
         is_repeat=facts.is_repeat,

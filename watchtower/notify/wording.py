@@ -14,7 +14,6 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import problems
 from watchtower.core.alerting.incidents import Ending
 from watchtower.core.dependencies.causes import AffectedServices
@@ -259,7 +258,7 @@ def last_report(subject: str, meaning: Meaning) -> str:
     """The clause of a reason in which a failing peer names its own problem, which no probe shows; or ""."""
     if meaning.status is not StatusCause.PEER_PROBLEM or not subject.startswith(PEER_PREFIX):
         return ""
-    return phrases.LAST_REPORTED + clean(meaning.detail, LINE_MAX)
+    return "; it last reported: " + clean(meaning.detail, LINE_MAX)
 
 
 def headline_cause(evidence: tuple[Evidence, ...], text: str) -> str:

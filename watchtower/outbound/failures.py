@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from email.utils import parsedate_to_datetime
 from typing import Final
 
-from watchtower.core import phrases
+from watchtower.core.diagnostics.doctor import Why
 from watchtower.outbound.names import ResolverError
 from watchtower.outbound.sockets import OUT_OF_DESCRIPTORS
 from watchtower.outbound.threads import NoThreadError
@@ -19,7 +19,7 @@ class CaFileError(OSError):
     """The CA file could never be read. The message, if there is one, gives the cause."""
 
 
-NO_ANSWER: Final = f"{phrases.UNANSWERED} in time"
+NO_ANSWER: Final = "no answer in time"
 _BY_NUMBER: Final = {
     **dict.fromkeys(OUT_OF_DESCRIPTORS, "this peer has run out of file descriptors"),
     **dict.fromkeys((errno.ENOMEM, errno.ENOBUFS), "this peer has run out of memory"),
@@ -29,15 +29,15 @@ _BY_NUMBER: Final = {
     **dict.fromkeys((errno.EACCES, errno.EPERM), "this host does not permit the connection"),
     errno.ETIMEDOUT: "no connection in time",
 }
-_BY_KIND: Final[tuple[tuple[type[BaseException], str], ...]] = (
-    (CaFileError, "the CA file cannot be read"),
-    (NoThreadError, "this peer cannot start a thread"),
-    (ssl.SSLCertVerificationError, "the certificate is not trusted"),
-    (ssl.SSLError, "the TLS handshake failed"),
-    (socket.gaierror, "the name does not resolve"),
-    (ConnectionRefusedError, "connection refused"),
-    (ConnectionResetError, "the connection was reset"),
-    (ConnectionError, "the connection was closed"),
+_BY_KIND: Final[tuple[tuple[type[BaseException], Why, str], ...]] = (
+    (CaFileError, Why.OTHER, "the CA file cannot be read"),
+    (NoThreadError, Why.OTHER, "this peer cannot start a thread"),
+    (ssl.SSLCertVerificationError, Why.CERTIFICATE, "the certificate is not trusted"),
+    (ssl.SSLError, Why.TLS, "the TLS handshake failed"),
+    (socket.gaierror, Why.NO_NAME, "the name does not resolve"),
+    (ConnectionRefusedError, Why.REFUSED, "connection refused"),
+    (ConnectionResetError, Why.OTHER, "the connection was reset"),
+    (ConnectionError, Why.OTHER, "the connection was closed"),
 )
 
 
@@ -52,11 +52,20 @@ def is_timeout(error: BaseException) -> bool:
     return has_timed_out and not _specific_phrase(error)
 
 
+def why_failed(error: BaseException) -> Why:
+    """The kind of failure that `network_phrase` describes."""
+    chain = list(causes(error))
+    if any(isinstance(cause, ResolverError) for cause in chain):
+        return Why.RESOLVER
+    kinds = (why for kind, why, _ in _BY_KIND if any(isinstance(cause, kind) for cause in chain))
+    return next(kinds, Why.OTHER)
+
+
 def _specific_phrase(error: BaseException) -> str:
     chain = list(causes(error))
     if resolver := next((cause for cause in chain if isinstance(cause, ResolverError)), None):
         return str(resolver.strerror)
-    for kind, text in _BY_KIND:
+    for kind, _, text in _BY_KIND:
         if any(isinstance(cause, kind) for cause in chain):
             return text
     for cause in chain:

@@ -73,6 +73,11 @@ def resolved_here(url: str) -> set[str]:
 
 def proxy_name(proxy: str) -> str:
     """A proxy as messages name it: "the proxy proxy.example.com:3128", without its login."""
+    return f"the proxy {proxy_address(proxy)}".rstrip()
+
+
+def proxy_address(proxy: str) -> str:
+    """Its host and port, or "" if they cannot be told from its login."""
     # urlsplit would mistake the start of a password with an unescaped "/" or "#" for the host.
     address = proxy.rpartition("@")[2].rpartition("://")[2].rstrip("/")
-    return f"the proxy {address}" if _HOST_AND_PORT.fullmatch(address) else "the proxy"
+    return address if _HOST_AND_PORT.fullmatch(address) else ""

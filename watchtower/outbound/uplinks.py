@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from watchtower.core.diagnostics.uplinks import Uplinks
-from watchtower.outbound.proxies import proxy_for, proxy_name
+from watchtower.outbound.proxies import proxy_address, proxy_for
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 _BEHIND_STUB: Final = {"127.0.0.53": Path("/run/systemd/resolve/resolv.conf")}
@@ -24,10 +24,7 @@ def read_uplinks(resolv_conf: Path = RESOLV_CONF) -> Uplinks:
         for server in nameservers_in(resolv_conf)
         for behind in (server in _BEHIND_STUB and nameservers_in(_BEHIND_STUB[server])) or [server]
     )
-    proxies = (
-        proxy_name(proxy).removeprefix("the proxy").strip()
-        for proxy in filter(None, map(proxy_for, _ANYWHERE))
-    )
+    proxies = (proxy_address(proxy) for proxy in filter(None, map(proxy_for, _ANYWHERE)))
     return Uplinks(
         nameservers=tuple(dict.fromkeys(nameservers)), proxies=tuple(filter(None, dict.fromkeys(proxies)))
     )

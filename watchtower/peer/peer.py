@@ -261,6 +261,7 @@ class Peer:
             drained_until_wall=self._shutdown.until_wall,
             history=parts.history.stats,
             probe_log=self._probe_log,
+            unhealthy_cause=parts.vantage.unhealthy_cause(now),
             is_only_resolver_at_fault=parts.vantage.is_only_resolver_at_fault(now),
             can_notify=self._notices.can_notify,
             is_reserve=self._notices.is_reserve,

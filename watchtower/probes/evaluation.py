@@ -115,9 +115,8 @@ def failure_at_login(
 
 def success_at_login(observed: Observation, host: str) -> Failure:
     """The outcome of a probe that has succeeded at the login of `host`, and has seen nothing behind it."""
-    status = observed.text.partition(" in ")[0]
     text = (
-        f"{status}, but only the login at {clean(host, _HOST_MAX)} was seen: "
+        f"HTTP {observed.kept['status']:.0f}, but only the login at {clean(host, _HOST_MAX)} was seen: "
         "probe a path without a login, or set `login_page: up`"
     )
     return Failure(Opinion.UP, ResultKind.OK, text)

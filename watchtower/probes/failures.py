@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import clean, endpoint_text, listed
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, ResultKind
+from watchtower.core.probing.reasons import REFUSED, REFUSED_BY
 from watchtower.probes.attempts import Attempts, tried, untried_note
 from watchtower.probes.net.certificates import peer_certificate
 from watchtower.probes.probe import PHASES, Failure, ProbeRun
@@ -258,7 +259,7 @@ def _from_errno(error: OSError, run: ProbeRun) -> Failure:
         run.local_error = LOCAL_ERRORS[number]
         return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, LOCAL_ERRORS[number])
     if isinstance(error, ConnectionRefusedError) or number == errno.ECONNREFUSED:
-        return _down(ResultKind.REFUSED, "connection refused" + (f" by {run.address}" if run.address else ""))
+        return _down(ResultKind.REFUSED, f"{REFUSED_BY}{run.address}" if run.address else REFUSED)
     if isinstance(error, ConnectionError) or number in (errno.ECONNRESET, errno.EPIPE):
         return _in_phase(ResultKind.RESET, "connection reset", run)
     if number in _UNREACHABLE:

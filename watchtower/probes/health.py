@@ -21,8 +21,8 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from watchtower.clock import wait_event
-from watchtower.core import phrases
 from watchtower.core.model import Basis, Instant, Opinion, Result, ResultKind
+from watchtower.core.probing.local_problems import Cause
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Trouble
 from watchtower.probes.failures import LocalError
@@ -32,6 +32,7 @@ from watchtower.probes.probe import SLOW_LOOKUP_S
 from watchtower.probes.uplink import Uplink
 from watchtower.supervision import TaskSupervisor
 
+_NETWORK_DOWN: Final = "its own network may be down"
 LATE_S: Final = 1.0
 LATE_REMEMBERED_S: Final = 10.0
 PAUSED_S: Final = 5.0
@@ -47,7 +48,7 @@ REPORT_AFTER_S: Final = 5.0
 """A problem affects votes at once, but is reported only if it lasts this long, which one lag spike does
 not."""
 _BEHIND: Final = f"its probe results come more than {BEHIND_S_MAX:.0f} s late"
-_NO_UPLINK: Final = f"{phrases.NETWORK_DOWN}: no channel's host and no service at a public address answers"
+_NO_UPLINK: Final = f"{_NETWORK_DOWN}: no channel's host and no service at a public address answers"
 CHECK_WAIT_S: Final = 3.0
 CHECK_WAIT_LATE_S: Final = 10.0
 """How long a failure waits for its reference check: normally, and while the event loop is lagging."""
@@ -75,26 +76,6 @@ class Reach(Enum):
 
 OnCheck = Callable[[Reach, float, str], None]
 """Called with the outcome of a check, its start time and its targets."""
-
-
-class Cause(Enum):
-    """The kinds of local problems that a peer can have."""
-
-    PROCESS = auto()
-    """A worker has exited, or a process is out of descriptors, ports, threads or memory."""
-    FILE = auto()
-    """Reading a PEM file hangs. The probes that need the file already return inconclusive results."""
-    LAG = auto()
-    PAUSE = auto()
-    """No result has come for seconds, so whatever the peer knows may be outdated."""
-    NETWORK = auto()
-    REFERENCE_NAMES = auto()
-    """The reference has no address, so the network may be gone."""
-    UPLINK = auto()
-    """The channels' hosts and the services at public addresses are silent."""
-    RESOLVER = auto()
-    CLOCK = auto()
-    DISSENT = auto()
 
 
 _ANY_FAILURE: Final = frozenset((Cause.PAUSE, Cause.DISSENT))
@@ -156,7 +137,7 @@ class Health:
             self.reached_boot = began_boot
         self._successes = self._successes + 1 if reach is Reach.REACHED else 0
         if reach in (Reach.UNREACHED, Reach.REFUSED):
-            reason = f"{phrases.NETWORK_DOWN}: it cannot reach any address of cluster.reference ({targets})"
+            reason = f"{_NETWORK_DOWN}: it cannot reach any address of cluster.reference ({targets})"
             self._reference_bad = {Cause.NETWORK: reason}
         elif reach is Reach.UNRESOLVED:
             reason = f"its resolver returns no address for cluster.reference ({targets})"

@@ -8,14 +8,14 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.meanings import VoteMeaning
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result, ResultKind, Vote
 from watchtower.core.probing.health import notified_finding
+from watchtower.core.probing.local_problems import Cause
 from watchtower.core.rules.reachability import may_be_unreachable
 from watchtower.core.settings import UNANSWERED_AFTER_S, Service
 from watchtower.probes.evaluation import LOGIN_FACT
-from watchtower.probes.health import Cause, explanations
+from watchtower.probes.health import explanations
 
 STALE_AFTER_INTERVALS: Final = 3
 STALE_AFTER_AT_LEAST_S: Final = 30.0
@@ -319,7 +319,7 @@ class Track:
         if not answer:
             return None
         meaning = VoteMeaning(dns_answer=str(answer))
-        return replace(self.latest_good(), text=f"{phrases.ANSWER_PREFIX}{answer}", stored_meaning=meaning)
+        return replace(self.latest_good(), text=f"DNS answer: {answer}", stored_meaning=meaning)
 
     def latest_good(self) -> Vote:
         """An explicit up vote with the latest result as evidence."""

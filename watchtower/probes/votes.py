@@ -41,13 +41,14 @@ from watchtower.core.model import (
     State,
     Vote,
 )
+from watchtower.core.probing.local_problems import Cause
 from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.evaluation import LOGIN_FACT
-from watchtower.probes.health import NO_NETWORK, Cause, Health, Reach
+from watchtower.probes.health import NO_NETWORK, Health, Reach
 from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
 from watchtower.probes.proof import CONTROL_PROBES, UNPROVABLE_PROBES, Proof
 from watchtower.probes.queues import PacedQueue, Priorities
@@ -320,6 +321,10 @@ class Vantage:
     def unhealthy_reason(self, now: Instant) -> str:
         """Why this peer is unhealthy, or ""."""
         return self._health.reason(now)
+
+    def unhealthy_cause(self, now: Instant) -> str:
+        """The Cause of `unhealthy_reason`, or ""."""
+        return next(iter(self._health.troubles(now)), "")
 
     def is_only_resolver_at_fault(self, now: Instant) -> bool:
         """Whether the resolver is the only reason why this peer is unhealthy."""

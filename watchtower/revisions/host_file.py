@@ -269,8 +269,7 @@ def _unusable_channels(settings: Settings) -> Iterator[Fault]:
         try:
             channels.validate(channel)
         except DeliveryError as error:
-            why = str(error).removeprefix(f"channel {name}: ")
-            yield Fault(("notify", name), InvalidValue(why, ""), at_key=True)
+            yield Fault(("notify", name), InvalidValue(error.why, ""), at_key=True)
 
 
 def in_one_line(error: ConfigError) -> str:

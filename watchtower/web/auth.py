@@ -21,14 +21,17 @@ from urllib.parse import urlsplit
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core import phrases
 from watchtower.core.formatting import clean
 from watchtower.core.model import AUTHOR_MAX
-from watchtower.core.rules.access import HOST_TOKEN_PREFIX, HostToken, Knowledge
+from watchtower.core.rules.access import HOST_TOKEN_PREFIX, SEND_TOKEN, HostToken, Knowledge
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings, Token
 from watchtower.web.local_reader import LocalReader
 
+NO_LEDGER: Final = (
+    "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
+    "another peer, or run `watchtower cluster token` on its host"
+)
 ALERTMANAGER_PATH: Final = "/api/v2/"
 COOKIE: Final = "watchtower_session"
 SESSION_S: Final = 7 * 24 * 3600
@@ -43,7 +46,7 @@ _COOKIE_MAX: Final = 512
 _READS: Final = ("GET", "HEAD")
 _PORTS: Final = {"http": 80, "https": 443}
 READING_NEEDS_TOKEN: Final = (
-    "reading needs a token: send 'Authorization: Bearer <token>' or log in at /login. "  # noqa: S105 - the text of a refusal
+    f"reading needs a token: {SEND_TOKEN} or log in at /login. "
     "An admin adds one of scope read under http.tokens"
 )
 FOREIGN_PAGE: Final = (
@@ -167,7 +170,7 @@ class Access:
             return caller.name if caller else ""
         if _bearer(request) is None and self._sent_groups(request) and self.is_same_origin(request):
             if not self.has_ledger:
-                raise Denied(503, phrases.NO_LEDGER, is_undecided=True)
+                raise Denied(503, NO_LEDGER, is_undecided=True)
             lacking = (
                 f"this needs the scope {scope.name.lower()}, which none of your groups has (http.groups)"
             )
@@ -178,8 +181,7 @@ class Access:
             raise Denied(403, f"this needs a token of scope {scope.name.lower()}; yours has a lower scope")
         raise Denied(
             401,
-            f"this needs a token of scope {scope.name.lower()} (http.tokens in the config): "
-            "send 'Authorization: Bearer <token>'",
+            f"this needs a token of scope {scope.name.lower()} (http.tokens in the config): {SEND_TOKEN}",
         )
 
     def allows_status_code(self, request: web.Request) -> bool:
@@ -289,9 +291,7 @@ class Access:
             if token := self._token_of(presented):
                 return _holder_of(token)
             unknown = "unknown token; check http.tokens in the configuration"
-            raise Denied(
-                401, unknown if self.has_ledger else phrases.NO_LEDGER, is_undecided=not self.has_ledger
-            )
+            raise Denied(401, unknown if self.has_ledger else NO_LEDGER, is_undecided=not self.has_ledger)
         basic = self._token_of(password) if (password := self._basic_token(request)) else None
         tokens = (self._token_of_cookie(request.cookies.get(COOKIE, "")), basic)
         callers = filter(None, (self.proxy_user(request), *(_holder_of(one) for one in tokens if one)))

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, TypeVar, get_type_hints
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from watchtower.core import upgrade
 from watchtower.core.commands import Answer, Command
@@ -224,10 +224,14 @@ class Counters(Struct):
 
 
 class ErrorDoc(Struct, frozen=True):
-    """A refusal. `error` is a short code, `detail` says what to do."""
+    """A refusal. `error` is a short code, `detail` says what to do.
+
+    A refusal of access has `is_undecided`: true if this peer does not know the tokens yet.
+    """
 
     error: str
     detail: str
+    is_undecided: bool | UnsetType = UNSET
 
 
 class HttpError(Exception):

@@ -85,6 +85,7 @@ from watchtower.web.routes import (
     BODY_S,
     Control,
     Counters,
+    ErrorDoc,
     HttpError,
     Route,
     error_response,
@@ -456,7 +457,11 @@ class WebServer:
         headers = {"WWW-Authenticate": 'Bearer realm="watchtower"'} if denied.status == 401 else {}
         code = {401: "token needed", 403: "not allowed", 503: "not ready"}[denied.status]
         form = None if self._is_public(request) else await self._login.denied(request, denied)
-        return form or error_response(denied.status, code, denied.detail, headers)
+        if form:
+            return form
+        response = json_response(ErrorDoc(code, denied.detail, denied.is_undecided), status=denied.status)
+        response.headers.update(headers)
+        return response
 
     def _is_public(self, request: web.Request) -> bool:
         return is_public(request.path.removeprefix(self._base_path))

@@ -274,7 +274,8 @@ def test_other_code_in_the_process_sees_the_real_resolver(dns):
 def tried(url):
     """Why no connection can be made."""
     made = settings({"chat": url})
-    return destinations.try_connection(made, made.channels["chat"], 4.0)
+    trouble = destinations.try_connection(made, made.channels["chat"], 4.0)
+    return None if trouble is None else trouble.text
 
 
 def test_a_channel_is_tried_without_a_message(ca, caplog):

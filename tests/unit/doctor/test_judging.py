@@ -6,33 +6,50 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, SlackSocket, Tried, Visit, Why
+from watchtower.core.probing.local_problems import Cause
 from watchtower.doctor.evidence import HERE, Evidence, Status
 from watchtower.doctor.judging import judge
 
 Changes = dict[str, Any]
 
 
-def port(peer: str, trouble: str, kind: Kind = Kind.RAFT) -> Tried:
+TEXTS = {
+    "": "",
+    Why.REFUSED: "connection refused",
+    Why.TIMEOUT: "timeout",
+    Why.SILENT: "it accepts the connection and does not answer",
+    Why.STRANGER: "another program or peer answers there",
+    Why.SECRET: "another cluster secret or cluster name",
+    Why.NO_NAME: "the name does not resolve",
+    Why.RESOLVER: "the resolver fails or does not answer",
+    Why.SLOW: "slow",
+    Why.CERTIFICATE: "the certificate is not trusted",
+}
+"""As a peer of 0.20.0 words them."""
+
+
+def port(peer: str, why: str, kind: Kind = Kind.RAFT) -> Tried:
     """A test of a port of `peer`."""
     address = f"host-{peer}:{7700 if kind is Kind.RAFT else 8080}"
-    return Tried("", not trouble, "", kind, peer, trouble, address, "10.0.2.10")
+    return Tried("", not why, "", kind, peer, TEXTS[why], address, "10.0.2.10", code=why)
 
 
-def ports(peer: str, trouble: str) -> tuple[Tried, ...]:
+def ports(peer: str, why: str) -> tuple[Tried, ...]:
     """Of both its ports."""
-    return port(peer, trouble), port(peer, trouble, Kind.HTTP)
+    return port(peer, why), port(peer, why, Kind.HTTP)
 
 
-def name(host: str, trouble: str = "") -> Tried:
+def name(host: str, why: str = "") -> Tried:
     """A lookup."""
-    return Tried("", not trouble, "", Kind.NAME, host, trouble, took_s=2.0 if trouble == Why.SLOW else 0.0)
+    return Tried("", not why, "", Kind.NAME, host, TEXTS[why], took_s=2.0 * (why == Why.SLOW), code=why)
 
 
-def chat(trouble: str = "") -> Tried:
+def chat(why: str = "") -> Tried:
     """A connection to the channel."""
-    return Tried("", not trouble or None, "", Kind.CHANNEL, "chat", trouble)
+    return Tried("", not why or None, "", Kind.CHANNEL, "chat", TEXTS[why], code=why)
 
 
 def socket(**state: Any) -> Changes:
@@ -43,12 +60,12 @@ def socket(**state: Any) -> Changes:
 def visit(peer: str, changes: Changes | str) -> Visit:
     """A healthy peer but for `changes` of its report and of the visit, or why it does not answer."""
     if isinstance(changes, str):
-        return Visit(peer=peer, url=f"http://host-{peer}:8080", trouble=changes)
+        return Visit(peer=peer, url=f"http://host-{peer}:8080", trouble=TEXTS[changes], code=changes)
     links = {other: True for other in "abc" if other != peer}
     fields = {"version": "1.0", "is_examined": True, "running_s": 600.0, "has_quorum": True, "links": links}
-    fields |= {"tests": (chat(),), "offset_s": 0.0, "error_s": 0.002, "trouble": "", **changes}
-    own = {key: fields.pop(key) for key in ("offset_s", "error_s", "trouble")}
-    return Visit(peer=peer, url="", report=PeerReport(peer=peer, **fields), **own)
+    fields |= {"tests": (chat(),), "offset_s": 0.0, "error_s": 0.002, "code": "", **changes}
+    own = {key: fields.pop(key) for key in ("offset_s", "error_s", "code")}
+    return Visit(peer=peer, url="", report=PeerReport(peer=peer, **fields), trouble=TEXTS[own["code"]], **own)
 
 
 def lines(changes: dict[str, Changes | str], full: dict[str, str] | None = None) -> list[str]:
@@ -61,7 +78,6 @@ def lines(changes: dict[str, Changes | str], full: dict[str, str] | None = None)
 
 ALONE = {"has_quorum": False, "unready": "no majority", "links": {}}
 SHOWN = {"is_examined": False, "running_s": None, "tests": ()}
-UNTRUSTED = "the certificate is not trusted"
 FOUNDED = {"founded_wall": 1.0, "members": ("a", "b", "c")}
 RESTORED = {"founded_wall": 2.0, "members": ("c",)}
 NO_HTTP = {"tests": (port("c", Why.REFUSED, Kind.HTTP),)}
@@ -70,7 +86,11 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
         {"ab": socket(), "c": socket(trouble="HTTP 403")},
         "warn c has no Socket Mode connection* (HTTP 403); clicks go to a and b. *WebSockets*",
     ),
-    ({"abc": socket(trouble="Slack says link_disabled")}, "warn *buttons do not work. Turn on Socket Mode*"),
+    (
+        {"abc": socket(trouble="Slack says link_disabled", slack_error="link_disabled")},
+        "warn *buttons do not work. Turn on Socket Mode*",
+    ),
+    ({"abc": socket(trouble="no", slack_error="invalid_auth")}, "warn *buttons do not work. *`app_token`*"),
     ({"a": {"unacknowledged": {"duty": "HTTP 403"}}}, "warn a cannot acknowledge a page*duty (HTTP 403)*"),
     ({"ab": socket(surplus=3)}, "warn *more connections than this cluster makes*an app of its own*"),
     ({"abc": Why.REFUSED}, "fail a, b and c do not answer at * (connection refused). Install or start*"),
@@ -82,6 +102,7 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
                 "links": {"b": False, "c": False},
                 "tests": ports("b", Why.TIMEOUT) + ports("c", Why.TIMEOUT),
                 "unhealthy": "it reaches no address of cluster.reference",
+                "unhealthy_cause": Cause.NETWORK,
             },
             "bc": Why.TIMEOUT,
         },
@@ -138,32 +159,23 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ({"a": {"tests": ports("c", Why.REFUSED)}, "c": {"running_s": 0.5}}, ""),
     (
         {
-            "ab": SHOWN | {"trouble": Why.SECRET},
+            "ab": SHOWN | {"code": Why.SECRET},
             "c": ALONE | {"tests": (port("a", Why.SECRET), port("b", Why.SECRET))},
         },
         "fail c has a different cluster secret or cluster name from a and b. *",
     ),
-    ({"abc": SHOWN | {"trouble": Why.SECRET}}, "warn the local file has a different cluster secret *"),
-    ({"abc": SHOWN | {"trouble": Why.OLD}}, "warn nothing was tested from a, b and c (an older release)*"),
+    ({"abc": SHOWN | {"code": Why.SECRET}}, "warn the local file has a different cluster secret *"),
     ({"c": Why.TIMEOUT}, "warn nothing was tested from c (timeout). *"),
-    ({"c": SHOWN | {"trouble": Why.OLD}}, "warn mixed versions: a and b run 1.0; c runs an older build *"),
-    ({"a": {"command_version": 10}, "bc": {"command_version": 11}}, "warn mixed versions: a runs an older*"),
-    (
-        {
-            "a": {"version": "0.2.0.dev0", "command_version": 4},
-            "b": {"version": "0.2.0.dev0", "command_version": 14},
-            "c": {"version": "0.2.0", "command_version": 14},
-        },
-        "warn mixed versions: a runs an older build of 0.2.0.dev0; b runs 0.2.0.dev0; c runs 0.2.0. *",
-    ),
+    ({"c": {"version": "0.9"}}, "warn mixed versions: a and b run 1.0; c runs 0.9. *"),
     ({"c": {"offset_s": 3.0}}, "warn the clock of c is 3 s ahead of a and b. *"),
     ({"c": {"offset_s": 3.0, "error_s": 3.0}}, ""),
     (
         {
             "c": {
                 "offset_s": -86_400.0,
-                "tests": (chat(UNTRUSTED),),
+                "tests": (chat(Why.CERTIFICATE),),
                 "unhealthy": "its wall clock was stepped",
+                "unhealthy_cause": Cause.CLOCK,
             }
         },
         "fail the clock of c is 1 d behind a and b. *",
@@ -192,7 +204,10 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
         {"c": {"tests": (chat(Why.NO_NAME), name(HIDDEN_NAME, Why.NO_NAME))}},
         "warn c cannot connect to the channel chat; a and b can. *",
     ),
-    ({"abc": {"tests": (chat(UNTRUSTED),)}}, "fail a, b and c cannot connect *certificate authorities*"),
+    (
+        {"abc": {"tests": (chat(Why.CERTIFICATE),)}},
+        "fail a, b and c cannot connect *certificate authorities*",
+    ),
     ({"abc": {"rejections": {"chat": "HTTP 404"}}}, "fail the channel chat rejects all messages (HTTP 404)*"),
     (
         {"a": {"config_hash": "x", "sections": {"notify": "1"}}},
@@ -210,6 +225,23 @@ def test_one_cause_has_one_line(changes: dict[str, Changes | str], wanted: str) 
     troubles = [line for line in lines(changes) if not line.startswith("ok ")]
     assert len(troubles) == bool(wanted), troubles
     assert fnmatchcase("".join(troubles), wanted), troubles
+
+
+@pytest.mark.parametrize("change", [{"trouble": "other words"}, {"code": ""}], ids=["reworded", "0.20.0"])
+@pytest.mark.parametrize("changes", [one for one, _ in CASES], ids=[wanted[:50] for _, wanted in CASES])
+def test_a_finding_needs_either_the_code_or_the_words_of_0_20(changes, change: dict[str, str]) -> None:
+    def changed(one: Any) -> Any:
+        if report := getattr(one, "report", None):
+            one = replace(one, report=replace(report, tests=tuple(map(changed, report.tests))))
+        return replace(one, **change) if one.code else one
+
+    def findings(visits: list[Visit]) -> list[object]:
+        found = judge(Evidence({HERE: visits}))
+        return [(one.status, one.check, one.peers, one.next_step.partition("(")[0]) for one in found]
+
+    by_peer = {peer: one for peers, one in changes.items() for peer in peers}
+    visits = [visit(peer, by_peer.get(peer, {})) for peer in "abc"]
+    assert findings([*map(changed, visits)]) == findings(visits)
 
 
 @pytest.mark.parametrize(
@@ -246,8 +278,3 @@ def test_a_rough_reading_from_here_does_not_widen_the_spread_of_the_clocks() -> 
     """With only a token, this machine has just the Date header."""
     visits = {HERE: [visit("a", {"error_s": 0.5})], "a": [visit("b", {"offset_s": 0.04}), visit("c", {})]}
     assert judge(Evidence(visits))[0].text.endswith("clocks within 40 ms")
-
-
-def test_a_report_that_an_older_peer_has_shortened_hides_nothing() -> None:
-    whole = visit("b", {"listens": {"http": "0.0.0.0:8080"}, "changed_secrets": ("notify.chat",)})
-    assert Evidence({HERE: [whole], "c": [visit("b", {})]}).reports["b"] == whole.report

@@ -10,9 +10,10 @@ from support.core.builders import service
 from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, Watch, result, watching
 
 from watchtower.core.model import Basis, Instant, Opinion, Result, ResultKind
+from watchtower.core.probing.local_problems import Cause
 from watchtower.core.secret import Secret
 from watchtower.core.status import Recheck, Trouble
-from watchtower.probes.health import Cause, Reach, explanations
+from watchtower.probes.health import Reach, explanations
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.lookups import CONTROL, SLOW, UNRELIABLE, Lookups
 

@@ -15,7 +15,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.chaos.judgement import Judgement
 from watchtower.core.chaos.safety import failing_over
 from watchtower.core.chaos.side_effects import SideEffects
@@ -29,6 +28,7 @@ from watchtower.core.records.chaos import RunCheck
 from watchtower.core.schema.chaos import AwsAction, Experiment, LevelExpectation
 from watchtower.core.settings import Settings
 
+_NOT_PROVEN: Final = " No mitigation is proven: "
 _NAMES_MAX: Final = 3
 _SUMMARY_MIN: Final = 80
 _SUCCESSES_MIN: Final = 2
@@ -117,8 +117,8 @@ class Observations:
         if not doubts:
             return replace(passed, proves=self._experiment.breaks if passed.is_conclusive else ())
         why = f"{'; '.join(doubts)}."
-        room = max(TEXT_MAX - len(phrases.NOT_PROVEN + why), _SUMMARY_MIN)
-        lead = clean(passed.summary, room) + phrases.NOT_PROVEN
+        room = max(TEXT_MAX - len(_NOT_PROVEN + why), _SUMMARY_MIN)
+        lead = clean(passed.summary, room) + _NOT_PROVEN
         # The reasons are cut where the ledger cuts the summary.
         return replace(passed, summary=lead + why, why_unproven=clean(why, TEXT_MAX - len(lead)))
 

@@ -5,13 +5,12 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.chaos.restores import keyed
 from watchtower.core.commands import SetRestored, StartRun, UpdateRun
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.chaos import TEXT_MAX, cleaned
 from watchtower.core.records.chaos import Restored, Run, RunUpdate
-from watchtower.core.schema.chaos_masking import masked_progress, masked_run
+from watchtower.core.schema.chaos_masking import masked_progress, masked_run, without_output
 from watchtower.core.status import Snapshot
 
 
@@ -37,7 +36,7 @@ def set_restored(
     return SetRestored(
         id=run_id,
         is_restored=restored.is_done,
-        detail=phrases.without_output(clean(detail, TEXT_MAX)),
+        detail=without_output(clean(detail, TEXT_MAX)),
         is_checked=False if restored is Restored.UNCHECKED else UNSET,
         is_inferred_failure=is_inferred_failure,
     )

@@ -6,9 +6,10 @@ Peers of different releases exchange these, so a new field needs a default, and 
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, Final, Protocol
+from typing import Annotated, Final, NamedTuple, Protocol
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 SEALED_PATH: Final = "/peer/doctor"
 API_PATH: Final = "/api/v1/cluster/doctor"
@@ -31,25 +32,56 @@ class Kind(StrEnum):
 
 
 class Why(StrEnum):
-    """The problems that the rules distinguish. Any other text is only displayed."""
+    """The problems that the rules distinguish."""
 
-    REFUSED = "connection refused"
+    REFUSED = "refused"
     TIMEOUT = "timeout"
-    SILENT = "it accepts the connection and does not answer"
-    STRANGER = "another program or peer answers there"
-    SECRET = "another cluster secret or cluster name"  # noqa: S105 - a phrase that holds no secret
-    NO_NAME = "the name does not resolve"
-    RESOLVER = "the resolver fails or does not answer"
+    SILENT = "silent"
+    STRANGER = "stranger"
+    SECRET = "secret"  # noqa: S105 - a code
+    NO_NAME = "no_name"
+    RESOLVER = "resolver"
     SLOW = "slow"
-    OLD = "an older release"
-    NO_ACCESS = "neither the cluster secret nor a token was given"
+    CERTIFICATE = "certificate"
+    TLS = "tls"
+    TOKEN = "token"  # noqa: S105 - a code
+    OTHER = "other"
+
+
+class Trouble(NamedTuple):
+    """What went wrong: `why` for the rules, and `text` for people. Both are "" after a success."""
+
+    why: str = ""
+    text: str = ""
+
+
+STRANGER: Final = Trouble(Why.STRANGER, "another program or peer answers there")
+
+_WHY_IN_0_20: Final = {
+    "connection refused": Why.REFUSED,
+    "timeout": Why.TIMEOUT,
+    "it accepts the connection and does not answer": Why.SILENT,
+    "another program or peer answers there": Why.STRANGER,
+    "another cluster secret or cluster name": Why.SECRET,
+    "the name does not resolve": Why.NO_NAME,
+    "the resolver fails or does not answer": Why.RESOLVER,
+    "the resolver does not answer in time": Why.RESOLVER,
+    "slow": Why.SLOW,
+    "the certificate is not trusted": Why.CERTIFICATE,
+    "the TLS handshake failed": Why.TLS,
+}
+"""A peer of 0.20.0 sends no `code`. Without this, a busy peer would be reported as a closed port."""
+
+
+def _why(code: str, trouble: str) -> str:
+    return code or (trouble and _WHY_IN_0_20.get(trouble.partition(",")[0], Why.OTHER))
 
 
 class Tried(Struct, frozen=True):
     """The result of one test. `ok` is None if it is too inconclusive to fail `watchtower check`.
 
-    `subject`: the peer, name or channel. `trouble`: what went wrong, or "". `source`: the local address that
-    a connection to `address` comes from. `listens`: where the peer says that it listens.
+    `subject`: the peer, name or channel. `trouble`: what went wrong, or "". `code`: its kind. `source`: the
+    local address that a connection to `address` comes from. `listens`: where the peer says that it listens.
     """
 
     what: str
@@ -62,17 +94,29 @@ class Tried(Struct, frozen=True):
     source: str = ""
     took_s: Seconds = 0.0
     listens: str = ""
+    code: str = ""
+
+    @property
+    def why(self) -> str:
+        """The Why of its trouble, or ""."""
+        return _why(self.code, self.trouble)
+
+    def with_trouble(self, trouble: Trouble) -> Tried:
+        """The same test with another trouble, or none."""
+        return replace(self, code=trouble.why, trouble=trouble.text)
 
 
 class SlackSocket(Struct, frozen=True, kw_only=True):
     """A peer's connection for the buttons of `channel`.
 
     `surplus`: how many more connections Slack has counted for the app than this cluster makes.
+    `slack_error`: the code with which Slack has refused or ended it.
     """
 
     channel: str
     trouble: str = ""
     surplus: int = 0
+    slack_error: str = ""
 
 
 class PeerReport(Struct, frozen=True, kw_only=True):
@@ -80,7 +124,8 @@ class PeerReport(Struct, frozen=True, kw_only=True):
 
     `warnings`: about its configuration and folders. `rejections`: by channel, why it rejects all messages.
     `listens`: its addresses, by Kind. `founded_wall` identifies its cluster; a restore or rescue renews it.
-    `unacknowledged`: by channel, why it has failed to acknowledge a page.
+    `unacknowledged`: by channel, why it has failed to acknowledge a page. `unhealthy_cause`: the kind of
+    problem that `unhealthy` describes.
     """
 
     peer: str
@@ -92,6 +137,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     has_quorum: bool = False
     unready: str = ""
     unhealthy: str = ""
+    unhealthy_cause: str = ""
     is_drained: bool = False
     listens_on_loopback: bool = False
     namesakes: dict[str, str] = {}
@@ -116,7 +162,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
 class Visit(Struct, frozen=True, kw_only=True):
     """The result of querying a peer over HTTP. `trouble` is why the report is missing or incomplete.
 
-    `offset_s`: its wall clock minus that of the caller, give or take `error_s`.
+    `code`: the kind of `trouble`. `offset_s`: its wall clock minus the caller's, give or take `error_s`.
     """
 
     peer: str
@@ -125,6 +171,12 @@ class Visit(Struct, frozen=True, kw_only=True):
     trouble: str = ""
     offset_s: Seconds | None = None
     error_s: Seconds = 0.0
+    code: str = ""
+
+    @property
+    def why(self) -> str:
+        """The Why of its trouble, or ""."""
+        return _why(self.code, self.trouble)
 
 
 class Examination(Struct, frozen=True, kw_only=True):

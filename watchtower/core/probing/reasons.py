@@ -30,6 +30,9 @@ from watchtower.core.probing.excerpts import (
 from watchtower.core.probing.json_paths import Location, Nothing
 from watchtower.core.probing.scalars import as_number, plain
 
+REFUSED: Final = "connection refused"
+REFUSED_BY: Final = f"{REFUSED} by "
+"""It is followed by the address. A digest compares the addresses of its members."""
 _REDUNDANCY: Final = ("replicas", "lag", "failover")
 _DOCUMENTS: Final = ("body", "message")
 """The texts that `json` is read from."""

@@ -12,7 +12,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import clean, listed, rounded_duration
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.health import abridged
@@ -389,7 +388,7 @@ def _fine(seen: Seen, memory: Memory) -> FailoverJudgement:
 def _with_failback(found: FailoverJudgement, seen: Seen, memory: Memory) -> FailoverJudgement:
     if seen.now_boot - memory.back_boot > seen.within_s:
         return found
-    return replace(found, text=phrases.FAILED_BACK + found.text, has_failed_back=True)
+    return replace(found, text="failed back: " + found.text, has_failed_back=True)
 
 
 def _has_failed(side: SideResult, seen: Seen, memory: Memory, within_s: float) -> bool:

@@ -6,9 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.ledger import outbox
-from watchtower.core.meanings import CloseCause, Meaning
+from watchtower.core.meanings import CLOSE_REASONS, CloseCause, Meaning
 from watchtower.core.model import Incident, Level, Step
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.outages import with_own_vote
@@ -123,11 +122,15 @@ def _end_reason(step: StepContext, incident: Incident) -> tuple[str, CloseCause]
     subject = incident.service
     if is_posted(subject):
         is_resolved = incident.alert and incident.alert.is_resolved
-        return (RESOLVED, CloseCause.RECOVERED) if is_resolved else (phrases.EXPIRED, CloseCause.EXPIRED)
+        return (
+            (RESOLVED, CloseCause.RECOVERED)
+            if is_resolved
+            else (CLOSE_REASONS[CloseCause.EXPIRED], CloseCause.EXPIRED)
+        )
     if subject in step.settings.services:
         if step.is_behind_login(subject):
-            return phrases.BEHIND_LOGIN, CloseCause.BEHIND_LOGIN
+            return CLOSE_REASONS[CloseCause.BEHIND_LOGIN], CloseCause.BEHIND_LOGIN
         return "", CloseCause.RECOVERED
     if subject in step.settings.paused:
-        return phrases.PAUSED, CloseCause.PAUSED
-    return phrases.GONE, CloseCause.REMOVED
+        return CLOSE_REASONS[CloseCause.PAUSED], CloseCause.PAUSED
+    return CLOSE_REASONS[CloseCause.REMOVED], CloseCause.REMOVED

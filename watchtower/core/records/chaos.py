@@ -17,6 +17,8 @@ from msgspec.structs import replace
 from watchtower.core import phrases
 from watchtower.core.versions import CHAOS_HASHES_SINCE, FOLLOWED_SINCE, MEANINGS_SINCE
 
+BY_SCHEDULE: Final = "the schedule"
+"""The author of a scheduled run."""
 RENEW_EVERY_S: Final = 3.0
 SILENT_MAX_S: Final = 15.0
 """A run whose runner has written nothing for this long is interrupted."""

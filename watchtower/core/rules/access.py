@@ -19,6 +19,8 @@ from watchtower.core.schema.proxy_groups import ProxyGroups
 from watchtower.core.secret import Secret
 from watchtower.core.settings import HttpSettings, Settings, Token
 
+SEND_TOKEN: Final = "send 'Authorization: Bearer <token>'"  # noqa: S105 - advice
+"""The advice to a caller without a token. The command line replaces it by its own."""
 PEER_HEADER: Final = "X-Watchtower-Peer"
 """Marks the responses of a peer, in every release. A client sends a token only after it has seen this."""
 HOST_TOKEN_PREFIX: Final = "host-"  # noqa: S105 - only tells the peer when to look for one

@@ -8,10 +8,17 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import HIDDEN
 from watchtower.core.records.chaos import Run, RunEvent, RunUpdate
 
+# The ledger applies these patterns, so they are ASCII: what else is a digit depends on the Python version.
+_NO_COMMAND: Final = re.compile(
+    r"(GET|POST|PUT|PATCH|DELETE) https?://[^ /@]+/\.\.\.|(un)?block port \d+|stop +process .+"
+    r"|(rds reboot with failover|elasticache test failover|route53 invert) .+"
+    r"|continue the process|undo the inversion|AWS ends the failover itself",
+    re.ASCII,
+)
+_OUTPUT: Final = re.compile(r"(exit code \d+): .*", re.ASCII | re.DOTALL)
 # The ledger applies this pattern, so it is ASCII: what else is a letter depends on the Python version.
 _PROGRAM: Final = re.compile(r"[\w./+-]+", re.ASCII)
 _WORD: Final = re.compile(r"[^\W_]+")
@@ -55,20 +62,36 @@ def masked_run(run: Run) -> Run:
 def masked_progress(record: _Record) -> _Record:
     """The record without arguments and output in its result and timeline."""
     if record.summary:
-        record = replace(record, summary=phrases.without_output(record.summary))
+        record = replace(record, summary=without_output(record.summary))
     if record.stored_why_unproven:
-        record = replace(record, stored_why_unproven=phrases.without_output(record.stored_why_unproven))
+        record = replace(record, stored_why_unproven=without_output(record.stored_why_unproven))
     if record.restore_detail:
-        record = replace(record, restore_detail=phrases.without_output(record.restore_detail))
+        record = replace(record, restore_detail=without_output(record.restore_detail))
     return replace(record, events=tuple(map(_masked_event, record.events))) if record.events else record
 
 
 def _masked_event(event: RunEvent) -> RunEvent:
-    label, step = phrases.step_of_event(event.text)
+    label, step = step_of_event(event.text)
     if step:
         return replace(event, text=f"{label}: {_masked_step(step)}")
-    return replace(event, text=phrases.without_output(event.text))
+    return replace(event, text=without_output(event.text))
 
 
 def _masked_step(text: str) -> str:
-    return text if not text or phrases.is_action_without_command(text) else without_arguments(text)
+    return text if not text or is_action_without_command(text) else without_arguments(text)
+
+
+def step_of_event(event_text: str) -> tuple[str, str]:
+    """The label and the action of a run's event that names a fault or its restore; otherwise no action."""
+    label, _, action = event_text.partition(": ")
+    return label, action if label in ("fault", "restored") else ""
+
+
+def is_action_without_command(action: str) -> bool:
+    """True for an action that watchtower has worded itself, and which therefore holds no password."""
+    return _NO_COMMAND.fullmatch(action) is not None
+
+
+def without_output(text: str) -> str:
+    """The text up to a command's exit code. Its output may hold an argument in any encoding."""
+    return _OUTPUT.sub(r"\1", text)

@@ -9,7 +9,6 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from watchtower.core import phrases
 from watchtower.core.formatting import utc
 from watchtower.core.meanings import Meaning, StatusCause
 from watchtower.core.model import Instant, Level, State, Verdict, zero_if_future
@@ -113,7 +112,7 @@ def _overdue(experiment: Experiment, result: Run | None, state: State, now_wall:
     late_wall = at_wall + DAY_S + (WEEK_S if experiment.window else START_WITHIN_S)
     if now_wall < late_wall:
         return None
-    reason = f"{phrases.OVERDUE}: no result since it was due at {utc(at_wall, '%Y-%m-%d %H:%M')}"
+    reason = f"experiment overdue: no result since it was due at {utc(at_wall, '%Y-%m-%d %H:%M')}"
     meaning = Meaning(status=StatusCause.OVERDUE)
     return Verdict(level=Level.DEGRADED, reason=reason, meaning=meaning, since_wall=late_wall)
 

@@ -16,7 +16,6 @@ from typing import Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import peers
 from watchtower.core.meanings import Meaning, StatusCause, meaning_to_store
@@ -611,7 +610,7 @@ def _by_failing_votes(peer: str, votes: Verdict, state: State, view: View, now: 
         return votes.because(None, quorum.RESUMING)
     if problem:  # the others see only that it does not answer
         meaning = Meaning(status=StatusCause.PEER_PROBLEM, detail=problem)
-        return replace(votes, reason=f"{votes.reason}{phrases.LAST_REPORTED}{problem}", meaning=meaning)
+        return replace(votes, reason=f"{votes.reason}; it last reported: {problem}", meaning=meaning)
     if failing_s < BUSY_S and _is_only_slow(peer, state, view):
         return votes.because(None, "reports, but is slow to answer")
     return votes
@@ -647,7 +646,7 @@ def _by_its_reports(peer: str, state: State, votes: Verdict, view: View, now: In
         return Verdict(level=None, reason="no report yet", counts=votes.counts)
     if votes.level is not Level.UP and not _has_reported_since_failing(peer, state, view):
         return Verdict(level=None, reason="no report since it was seen failing", counts=votes.counts)
-    return _with_level(votes, Level.UP, "reports and answers", 0.0)
+    return replace(_with_level(votes, Level.UP, "reports and answers", 0.0), is_reporting=True)
 
 
 def _has_reported_since_failing(peer: str, state: State, view: View) -> bool:
@@ -771,11 +770,13 @@ def _with_unused_revision(
     if verdict.level is None or len(behind) <= len(voters) // 2:
         return verdict
     who = f"{len(behind)} of {len(voters)} peers do" if len(voters) > 1 else f"peer {behind[0]} does"
-    reason = f"{who} not run revision {base_of(state.revisions)}{phrases.NOT_MONITORED}"
+    reason = (
+        f"{who} not run revision {base_of(state.revisions)}, so the services that it adds are not monitored"
+    )
     meaning = replace(verdict.meaning, has_unused_revision=True)
     if verdict.level is Level.UP:
         return Verdict(level=Level.DEGRADED, reason=reason, meaning=meaning, since_wall=now.wall)
-    return replace(verdict, reason=f"{verdict.reason}{phrases.PART_SEPARATOR}{reason}", meaning=meaning)
+    return replace(verdict, reason=f"{verdict.reason}; {reason}", meaning=meaning)
 
 
 def are_most_unhealthy(state: State, settings: Settings) -> bool:
@@ -808,7 +809,7 @@ def judge_checkpoints(state: State) -> Verdict | None:
         if mine.entries == theirs.entries and mine.hash != theirs.hash:
             return Verdict(
                 level=Level.DOWN,
-                reason=f"{phrases.DIVERGED}{one} and {other} differs at entry {mine.entries}: "
+                reason=f"the state of peers {one} and {other} differs at entry {mine.entries}: "
                 f"{one} has {mine.hash[:12]}, {other} has {theirs.hash[:12]}",
                 meaning=Meaning(status=StatusCause.DIVERGED),
             )

@@ -12,7 +12,6 @@ import math
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from watchtower.core import phrases
 from watchtower.core.formatting import coarse_duration
 from watchtower.core.ledger.peers import BLIND_GAP_S
 from watchtower.core.model import Awaited, Heartbeat, Incident, Level, Verdict, Watch, service_of
@@ -20,7 +19,7 @@ from watchtower.core.rules.schedules import first_due, first_due_since
 from watchtower.core.targets import HeartbeatTarget
 
 FUTURE_MAX_S: Final = 10.0
-NEVER_PINGED: Final = Verdict(level=None, reason=phrases.NEVER_PINGED, awaits=Awaited.PING)
+NEVER_PINGED: Final = Verdict(level=None, reason="no ping was ever received", awaits=Awaited.PING)
 _RESUMED: Final = Verdict(level=None, reason="resumed, waiting for the next ping", awaits=Awaited.PING)
 _FIRST_RUN: Final = Verdict(level=None, reason="no run has ended yet", awaits=Awaited.PING)
 

@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import joined
 from watchtower.core.meanings import Meaning, StatusCause
 from watchtower.core.model import (
@@ -119,7 +118,7 @@ def by_the_rest(
     if (level := _agreed_level(cast, state, state.open_incident(service.name))) is None:
         return verdict
     reason = quorum.reason_for(level, verdict.counts, len(voters))
-    reason += phrases.UNCONFIRMED + joined(missing)
+    reason += "; unconfirmed without " + joined(missing)
     return replace(verdict, level=level, reason=reason, meaning=Meaning(status=StatusCause.UNCONFIRMED))
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from watchtower.core import phrases
 from watchtower.core.ledger.peers import BLIND_GAP_S
-from watchtower.core.meanings import CloseCause, Meaning
+from watchtower.core.meanings import CLOSE_REASONS, CloseCause, Meaning
 from watchtower.core.model import Level, State, Verdict, Watch
 from watchtower.core.records.prometheus import AHEAD_S, Alert
 from watchtower.core.schema.prometheus import alert_level, alert_summary
@@ -18,7 +17,7 @@ KEPT_WRITTEN_S: Final = 10.0
 RESOLVED: Final = "resolved by Prometheus"
 _RESOLVED: Final = Verdict(level=Level.UP, reason=RESOLVED)
 _EXPIRED: Final = Verdict(
-    level=Level.UP, reason=phrases.EXPIRED, meaning=Meaning(close_cause=CloseCause.EXPIRED)
+    level=Level.UP, reason=CLOSE_REASONS[CloseCause.EXPIRED], meaning=Meaning(close_cause=CloseCause.EXPIRED)
 )
 
 

@@ -28,7 +28,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import coarse_duration
 from watchtower.core.meanings import PLAIN, VOTE_COUNT, VoteMeaning
 from watchtower.core.model import (
@@ -46,6 +45,7 @@ from watchtower.core.model import (
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.view import STILL_S, View, is_clock_off
 
+_LAST_VOTE: Final = " (its last vote; the peer is not responding)"
 _NONE: Final = dict.fromkeys(Opinion, 0)
 FRESH_S: Final = 15.0
 ONLY_LOGIN: Final = "only a login was seen"
@@ -94,9 +94,10 @@ def judge(
     down_walls = sorted(vote.since_wall for vote in failing if vote.opinion is Opinion.DOWN)[: n // 2 + 1]
     counted = failed_probes(votes) if level is Level.PARTIAL else None
     reason, meaning = reason_for(level, counts, n), PLAIN
+    is_only_login = level is Level.UP and 2 * sum(map(saw_only_login, votes)) > counts[Opinion.UP]
     if counted:
         reason = f"some requests fail: {failed_probes_text(counted)}"
-    elif level is Level.UP and 2 * sum(map(saw_only_login, votes)) > counts[Opinion.UP]:
+    elif is_only_login:
         reason += f", but {ONLY_LOGIN}"
     elif level not in (None, Level.UNKNOWN):
         meaning = VOTE_COUNT
@@ -109,6 +110,7 @@ def judge(
         awaits=Awaited.OPEN_PATH if level is None and sum(map(is_at_login, votes)) > n // 2 else None,
         down_wall=down_walls[-1] if down_walls else 0.0,
         keeps_failing=any(vote.keeps_failing for vote in _intermittent(votes)),
+        saw_only_login=is_only_login,
     )
 
 
@@ -280,13 +282,13 @@ def is_unresponsive(peer: str, view: View) -> bool:
 def as_last_vote(vote: Vote) -> Vote:
     """The vote of an unresponsive peer, for display. A failure that it saw remains evidence."""
     if vote.opinion in (Opinion.DOWN, Opinion.DEGRADED):
-        failure = vote.text[: EVIDENCE_TEXT_MAX - len(phrases.LAST_VOTE)]
+        failure = vote.text[: EVIDENCE_TEXT_MAX - len(_LAST_VOTE)]
         meaning = replace(vote.meaning, is_last=True, last_failure=failure)
-        return replace(vote, text=failure + phrases.LAST_VOTE, stored_meaning=meaning)
+        return replace(vote, text=failure + _LAST_VOTE, stored_meaning=meaning)
     return Vote(
         opinion=Opinion.UNKNOWN,
         kind=ResultKind.INCONCLUSIVE,
-        text=phrases.NOT_RESPONDING + vote.opinion,
+        text="not responding; its last vote was " + vote.opinion,
         stored_meaning=VoteMeaning(is_last=True),
     )
 

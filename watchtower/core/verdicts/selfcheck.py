@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import dropwhile
 from typing import Final
 
-from watchtower.core import indexes, phrases
+from watchtower.core import indexes
 from watchtower.core.commands import StartDrill
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import outsider
@@ -32,6 +32,7 @@ from watchtower.core.model import (
     Verdict,
     last_accepted_wall,
 )
+from watchtower.core.records.chaos import BY_SCHEDULE
 from watchtower.core.rules import oncall, schedules
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
@@ -39,6 +40,7 @@ from watchtower.core.status import ClusterStatus, Snapshot
 from watchtower.core.upgrade import JOINING
 from watchtower.core.verdicts.quorum import NO_QUORUM
 
+NO_SECRET: Final = "its secret is missing since a restore"  # noqa: S105 - not a secret
 WITHIN_S: Final = 900.0
 """The time to confirm a manual drill, unless one is configured."""
 STUCK_S: Final = 300.0
@@ -61,7 +63,7 @@ WAITED_MAX_S: Final = 300.0
 def channel_error(name: str, state: State, settings: Settings) -> str:
     """Why a configured channel cannot work until its configuration is fixed, or ""."""
     if settings.channels[name].lacks_secret:
-        return phrases.NO_SECRET
+        return NO_SECRET
     row = state.channels.get(name)
     return row.trouble if row else ""
 
@@ -108,7 +110,7 @@ def _trouble(
     name: str, state: State, settings: Settings, stuck: dict[str, Notification], now: Instant
 ) -> Verdict | None:
     if settings.channels[name].lacks_secret:
-        reason = f"{phrases.NO_SECRET}; enter it"
+        reason = f"{NO_SECRET}; enter it"
         return Verdict(level=Level.DOWN, reason=reason, since_wall=state.founded_wall)
     row = state.channels.get(name)
     if row is not None and row.trouble:
@@ -206,7 +208,7 @@ def due_drill(state: State, settings: Settings, now: Instant) -> StartDrill | No
         return None
     return StartDrill(
         channel=oncall.channel_of(wanted.channel, settings, state.swaps, now.wall),
-        by=phrases.BY_SCHEDULE,
+        by=BY_SCHEDULE,
         at_wall=now.wall,
         seen_wall=drill.started_wall,
         is_planned=True,

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterable
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from watchtower.core import phrases
 from watchtower.core.formatting import clean, joined, listed, plural
 from watchtower.core.ledger.incidents import worst_of
 from watchtower.core.meanings import Meaning, StatusCause, UnknownServices
@@ -117,7 +116,7 @@ def unhealthy_alone(peer: str, problem: str, view: View, now: Instant) -> Verdic
     """The status of the cluster while no probe of its only peer works."""
     old = view.held_verdicts.get(CLUSTER_SUBJECT)
     since_wall = old.verdict.since_wall if old and old.verdict.meaning.is_only_peer_unhealthy else now.wall
-    reason = f"peer {peer}{phrases.IS_UNHEALTHY}: {problem}"
+    reason = f"peer {peer} is unhealthy: {problem}"
     meaning = Meaning(status=StatusCause.ONLY_PEER_UNHEALTHY)
     return Verdict(level=Level.DEGRADED, reason=reason, meaning=meaning, since_wall=min(since_wall, now.wall))
 
@@ -215,13 +214,13 @@ def _reason(
     parts = [f"{', '.join(some)} ({cause})" for cause, some in by_cause.items()]
     names = [name for some in by_cause.values() for name in some]
     if more := len(due) - len(names):
-        parts.append(f"and {more}{phrases.MORE}")
+        parts.append(f"and {more} more")
     lost_peers = sorted({peer for service in unprobed for peer in service.voters})
     if unprobed:
         worst_first = sorted(unprobed, key=lambda service: (service.severity.rank, service.name))
         shown = [service.name for service in worst_first[:UNPROBED_NAMED_MAX]]
         some = listed(shown, UNPROBED_NAMED_MAX, len(unprobed))
-        parts.append(f"{phrases.NOBODY_PROBES}{some}{phrases.WITHOUT}{joined(lost_peers)}")
+        parts.append(f"nobody probes {some} without {joined(lost_peers)}")
         names += shown
     if missing := missing_secrets_text(settings):
         parts.append(missing)
@@ -231,9 +230,7 @@ def _reason(
         lost_peers=tuple(lost_peers),
         have_never_pinged=not unprobed and all(due[name] == heartbeats.NEVER_PINGED for name in names),
     )
-    reason = (
-        f"{phrases.CANNOT_JUDGE}{plural(services.count, 'service')}: {phrases.PART_SEPARATOR.join(parts)}"
-    )
+    reason = f"cannot judge {plural(services.count, 'service')}: {'; '.join(parts)}"
     return reason, Meaning(unknown_services=services, lacks_secrets=bool(missing))
 
 
@@ -241,7 +238,7 @@ def missing_secrets_text(settings: Settings) -> str:
     """What a restore has disabled, or "". A disabled channel has an incident of its own."""
     if not settings.missing_secrets:
         return ""
-    return phrases.WITHOUT_SECRETS + listed(settings.missing_secrets, SECRETS_NAMED_MAX)
+    return "disabled for lack of a secret: " + listed(settings.missing_secrets, SECRETS_NAMED_MAX)
 
 
 # What is new since the previous message

@@ -24,7 +24,6 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.formatting import listed
 from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Outcome
@@ -265,7 +264,7 @@ class Session(smtplib.SMTP):
         if not self._left_out:
             return Ending(outcome=Outcome.ACCEPTED, detail="accepted", receipt=receipt)
         why = next(iter(self._left_out.values()))
-        detail = cut(f"{phrases.NOT_DELIVERED_TO}{listed([*self._left_out], _NAMED_MAX)}: {why}", DETAIL_MAX)
+        detail = cut(f"not delivered to {listed([*self._left_out], _NAMED_MAX)}: {why}", DETAIL_MAX)
         cause = AttemptCause(is_partial=True)
         return Ending(outcome=Outcome.ACCEPTED, detail=detail, cause=cause, receipt=receipt)
 

@@ -42,6 +42,14 @@ _threads: Final = Threads("socket mode")
 WebSocket = aiohttp.ClientWebSocketResponse
 
 
+class RefusalError(RequestError):
+    """Slack has refused or ended a connection with an error `code`."""
+
+    def __init__(self, code: str) -> None:
+        super().__init__(f"Slack says {code}")
+        self.code = code
+
+
 class AppApi:
     """One Slack app, reached as `channel` is. `retry_after_s` is from the latest attempt to connect."""
 
@@ -96,7 +104,7 @@ class AppApi:
         answer = read(body)
         if response.status == 200 and answer.get("ok") is True:
             return answer.get("url")
-        raise RequestError(said(answer.get("error")) or f"HTTP {response.status}")
+        raise refusal(answer.get("error"), f"HTTP {response.status}")
 
     async def _endpoint(self) -> tuple[URL, ssl.SSLContext]:
         """The URL that opens connections, and the authorities. Both may be read from a slow disk."""
@@ -113,9 +121,9 @@ class AppApi:
             raise RequestError(network_phrase(error) or "the channel's URL is unusable") from None
 
 
-def said(code: Any) -> str:
-    """Slack's code as a reason, or "" if it does not look like one."""
-    return f"Slack says {code}" if isinstance(code, str) and CODE.fullmatch(code) else ""
+def refusal(code: Any, otherwise: str) -> RequestError:
+    """The error for Slack's code, or with the text `otherwise` if it does not look like a code."""
+    return RefusalError(code) if isinstance(code, str) and CODE.fullmatch(code) else RequestError(otherwise)
 
 
 def _checked(given: Any, api: URL) -> URL:

@@ -18,7 +18,6 @@ from apprise.plugins.slack import NotifySlack, SlackMode
 from apprise.utils.parse import parse_list
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
@@ -26,7 +25,7 @@ from watchtower.errors import DeliveryError
 from watchtower.notify.claims import Found, Trace
 from watchtower.notify.failures import phrase
 from watchtower.notify.hooks import current
-from watchtower.notify.message import ACKNOWLEDGED, Message
+from watchtower.notify.message import ACKNOWLEDGED, Message, has_delivery_id
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Ending, Proof, Recorder
 from watchtower.notify.responses import read
@@ -459,7 +458,7 @@ def _has_delivery_id(posted: Json, delivery_id: str) -> bool:
     if metadata := _metadata(posted):
         return metadata.get("delivery_id") == delivery_id
     # A server that refuses metadata was sent the id in the footer of the text alone.
-    return phrases.has_delivery_id(str(posted.get("text", "")), delivery_id)
+    return has_delivery_id(str(posted.get("text", "")), delivery_id)
 
 
 def _metadata(posted: Json) -> Json:

@@ -116,12 +116,17 @@ class _App:
         self._recount_s = math.inf
         self._away_until_s = 0.0
         self._is_away = False
-        self._trouble = ""
+        self._trouble = self._slack_error = ""
         self._surplus = 0
 
     def report(self) -> SlackSocket:
         trouble = "" if self._open or self._is_away else self._trouble or "it is still connecting"
-        return SlackSocket(channel=self.channel.name, trouble=trouble, surplus=self._surplus)
+        return SlackSocket(
+            channel=self.channel.name,
+            trouble=trouble,
+            surplus=self._surplus,
+            slack_error=trouble and self._slack_error,
+        )
 
     async def close(self) -> None:
         self._not_before_s = math.inf
@@ -172,7 +177,7 @@ class _App:
         except RequestError as error:
             if task is self._current:
                 self._not_before_s = max(self._not_before_s, self._loop.time() + self._api.retry_after_s)
-                self._note(str(error))
+                self._note(str(error), error.code if isinstance(error, app_api.RefusalError) else "")
         finally:
             self._open.discard(task)
 
@@ -188,7 +193,7 @@ class _App:
                         if task is self._current:
                             self._renew()
                     case {"type": "disconnect", **why}:
-                        raise RequestError(app_api.said(why.get("reason")) or "Slack has disconnected")
+                        raise app_api.refusal(why.get("reason"), "Slack has disconnected")
                     # Slack shows a warning for a click that is not accepted, which is right under overload.
                     case {"envelope_id": str(envelope), **rest} if not self._is_overloaded():
                         if click := click_of(payload := rest.get("payload", {})):
@@ -217,12 +222,12 @@ class _App:
             for one in self._open:
                 one.cancel()
 
-    def _note(self, trouble: str) -> None:
+    def _note(self, trouble: str, slack_error: str = "") -> None:
         if trouble and trouble != self._trouble:
             log.warning("channel %s: no connection for Slack's buttons: %s", self.channel.name, trouble)
         elif self._trouble and not trouble:
             log.info("channel %s: connected for Slack's buttons again", self.channel.name)
-        self._trouble = trouble
+        self._trouble, self._slack_error = trouble, slack_error
 
     async def _on_click(self, click: Click, payload: Any) -> None:
         text = f"Not confirmed: peer {self._snapshot().settings.me} was interrupted. Click again."

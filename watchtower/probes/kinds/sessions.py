@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion
+from watchtower.core.probing.reasons import REFUSED, REFUSED_BY
 from watchtower.probes.failures import FAILURES, LocalError, ProtocolError, RefusalError, failure
 from watchtower.probes.kinds.login import DialogueResult, Endpoint, LoginTarget, observation, without_password
 from watchtower.probes.net import tls
@@ -180,7 +181,9 @@ def share_of_time(hosts: int) -> float:
 def failure_at(endpoint: Endpoint, error: BaseException, target: LoginTarget, run: ProbeRun) -> Failure:
     """The failure of one of several servers, with its address."""
     reason = failure(error, run)
-    text = reason.text if len(run.attempts) > 1 else reason.text.removesuffix(f" by {run.address}")
+    text = (
+        reason.text if len(run.attempts) > 1 else reason.text.replace(f"{REFUSED_BY}{run.address}", REFUSED)
+    )
     if isinstance(error, ProtocolError):
         text = without_password(str(error), target)
     elif isinstance(error, ssl.SSLCertVerificationError):

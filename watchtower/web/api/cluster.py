@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from datetime import datetime
-from typing import ClassVar, Final
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -42,7 +42,7 @@ class PeerDoc(Struct, frozen=True, kw_only=True):
     """A peer as this one sees it. `reason` says why it is ineligible, and `doubt` why it is unhealthy.
 
     `link` is null for this peer. `paths` lists the channels whose circuit breaker is not closed on that peer,
-    with the reasons.
+    with the reasons. `distrusts_probes`: it is unhealthy in a way that leaves its failed probes uncounted.
     """
 
     name: str
@@ -61,13 +61,7 @@ class PeerDoc(Struct, frozen=True, kw_only=True):
     session: int
     doubt: str
     paths: dict[str, str]
-    distrusts_probes: ClassVar[bool] = False
-
-
-class _DistrustingPeerDoc(PeerDoc, frozen=True, kw_only=True):
-    """A peer that leaves failed probes uncounted. The pages show that; the API has no field for it."""
-
-    distrusts_probes: ClassVar[bool] = True
+    distrusts_probes: bool
 
 
 class LeaseDoc(Struct, frozen=True, kw_only=True):
@@ -372,8 +366,7 @@ def _peer_doc(snap: Snapshot, name: str, reason: str) -> PeerDoc:
     peer = snap.settings.cluster.peer(name)
     row = snap.state.row(name)
     is_me = name == snap.settings.me
-    kind = _DistrustingPeerDoc if row.distrusts_probes else PeerDoc
-    return kind(
+    return PeerDoc(
         name=name,
         is_me=is_me,
         zone=peer.zone,
@@ -390,6 +383,7 @@ def _peer_doc(snap: Snapshot, name: str, reason: str) -> PeerDoc:
         session=row.session,
         doubt=row.unhealthy_reason,
         paths=row.paths,
+        distrusts_probes=row.distrusts_probes,
     )
 
 

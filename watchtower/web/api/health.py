@@ -66,6 +66,7 @@ class Health:
             or folders
         )
         status = "fail" if snap.ready_reason else "warn" if warning else "pass"
+        cause = {"cause": snap.unhealthy_cause} if snap.unhealthy_cause else {}
         checks: dict[str, object] = {
             "cluster:quorum": [quorum],
             "cluster:members": [_check_reason("warn", snap.mismatch)],
@@ -73,7 +74,7 @@ class Health:
             "disk:trouble": [_check_reason("fail", snap.cluster.trouble)],
             "disk:sync_time": [_check("warn" if cluster.disk_warning else "pass", "s", cluster.sync_s)],
             "disk:folders": [_check_reason("warn", folders)],
-            "vantage:doubt": [_check_reason("warn", snap.unhealthy_reason)],
+            "vantage:doubt": [_check_reason("warn", snap.unhealthy_reason) | cause],
             "alerting:reach": [_check_reason("warn", undeliverable)],
         }
         # A duplicate peer name must become an incident even if the alerter does not see it itself.

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from functools import partial
-from typing import Annotated, Any, ClassVar, Final
+from typing import Annotated, Any, Final
 
 from aiohttp import web
 from msgspec import Meta, Struct
@@ -26,6 +26,7 @@ from watchtower.core.formatting import plural, stage_word, suggestion, to_dateti
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.outbox import TESTS_MAX
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -86,13 +87,7 @@ class AttemptDoc(Struct, frozen=True, kw_only=True):
     outcome: Outcome
     detail: str
     at: datetime | None
-    is_partial: ClassVar[bool] = False
-
-
-class _PartialAttemptDoc(AttemptDoc, frozen=True, kw_only=True):
-    """A mail that has not reached all of its recipients. The pages show that; the API has no field for it."""
-
-    is_partial: ClassVar[bool] = True
+    cause: AttemptCause
 
 
 class NotificationDoc(Struct, frozen=True, kw_only=True):
@@ -543,13 +538,13 @@ def _wait_reason(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str
 
 
 def _attempt_doc(attempt: Attempt) -> AttemptDoc:
-    kind = _PartialAttemptDoc if attempt.cause.is_partial else AttemptDoc
-    return kind(
+    return AttemptDoc(
         number=attempt.number,
         peer=attempt.peer,
         outcome=attempt.outcome,
         detail=attempt.detail,
         at=to_datetime(attempt.at_wall),
+        cause=attempt.cause,
     )
 
 

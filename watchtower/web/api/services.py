@@ -119,7 +119,8 @@ class ServiceDoc(Struct, frozen=True, kw_only=True):
     """A service as the majority sees it. While it is `undecided`, `verdict` is the last known status.
 
     `since` is the start of its open incident, if it has one, and `status_since` that of its present status.
-    `muted_if_down` is the maintenance or silence that would mute an outage now.
+    `muted_if_down` is the maintenance or silence that would mute an outage now. `is_plainly_up`: the
+    reason says no more than that it is up. `saw_only_login`: most probes have ended at another host's login.
     """
 
     name: str
@@ -136,6 +137,8 @@ class ServiceDoc(Struct, frozen=True, kw_only=True):
     incident: int | None
     status_since: datetime | None
     muted_if_down: MutedDoc | None
+    is_plainly_up: bool
+    saw_only_login: bool
 
 
 class HealthComponentDoc(Struct, frozen=True):
@@ -535,6 +538,7 @@ def _service_doc(
     # The last votes count for some seconds more, but their peers may be dead.
     is_lost = snap.cluster.is_quorum_lost
     unknown = with_unknown_config(snap.state, snap.settings, snap.view)
+    is_judged = not (is_lost or snap.cluster.founding)
     return ServiceDoc(
         name=service.name,
         title=service.shown_as,
@@ -552,6 +556,8 @@ def _service_doc(
         muted_if_down=muted_doc(
             muted(matching.facts(service.name, Level.DOWN, service.severity, snap.settings))
         ),
+        is_plainly_up=is_judged and held.verdict.is_plainly_up,
+        saw_only_login=is_judged and held.verdict.saw_only_login,
     )
 
 

@@ -18,7 +18,6 @@ import jinja2
 from aiohttp import web
 from markupsafe import Markup
 
-from watchtower.core import phrases
 from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
 from watchtower.core.dependencies import risk
@@ -51,7 +50,7 @@ from watchtower.web.api.notifications import (
     notification_list,
 )
 from watchtower.web.api.status import StatusCache, StatusDoc, freshness
-from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
+from watchtower.web.auth import FOREIGN_PAGE, NO_LEDGER, PERSON, Access, Denied, Scope, author
 from watchtower.web.caching import in_thread_if_large
 from watchtower.web.pages import trends
 from watchtower.web.pages.headline import headline, tab_icon
@@ -311,7 +310,7 @@ class Login:
             why = (
                 "Unknown token."
                 if self._access.has_ledger
-                else phrases.NO_LEDGER.capitalize().replace("`", '"') + "."
+                else NO_LEDGER.capitalize().replace("`", '"') + "."
             )
             return await self._templates.page(
                 "login.html", request, status=401, refused=why, next_path=next_path
