@@ -117,6 +117,7 @@ def test_channels_share_a_connection_which_follows_the_configuration(slack):
         assert slack.opens == 1
         client.configure("xapp-revoked")
         client.wait_trouble("Slack says invalid_auth")
+        assert client.mode.reports()[0].slack_error == "invalid_auth"
         client.configure("")
         wait_for(lambda: not (slack.connections or client.mode.reports()), 10, "no connection")
 

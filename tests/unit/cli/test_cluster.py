@@ -66,14 +66,14 @@ def newcomer(**changes: Any) -> dict[str, Any]:
         "quarantine": "its data folder is empty",
         "peers": linked,
     }
-    return {**doc_of_d, "members": [], "members_gen": 0, "quorum": False, "index": 1, **changes}
+    return {**doc_of_d, "members": [], "members_gen": 0, "can_write": False, "index": 1, **changes}
 
 
 def missing(answer: dict[str, Any] | None) -> str:
     """What prevents adding d, given its response."""
     peers = [{"name": name, "http": f"//{name}", "live": name == "a", "linked": None} for name in "ad"]
     leader = {"peer": "a", "cluster": "x", "leader": "a", "members": ["a"], "members_gen": 2, "peers": peers}
-    answers = {"//a": {**leader, "quorum": True, "index": 9, "file_peers": ["a", "d"]}}
+    answers = {"//a": {**leader, "can_write": True, "index": 9, "file_peers": ["a", "d"]}}
     if answer is not None:
         answers["//d"] = answer
     return Resize(AdminClient(FakePeers(answers), None), 1.0)._check_new_peer("d")

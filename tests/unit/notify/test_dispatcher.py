@@ -15,6 +15,7 @@ from support.notify.claims_bench import ACCEPTED, LOST
 from support.notify.samples import unconfirmed
 
 from watchtower.core.commands import Answer, Claim, Command, Settle
+from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Instant, Outcome, Severity, Stage
 from watchtower.core.schema.routes import Mention
 from watchtower.core.secret import Secret
@@ -438,8 +439,8 @@ def test_a_plugin_that_breaks_opens_no_breaker_and_gets_the_plain_form_next() ->
 @pytest.mark.parametrize(
     ("secret", "detail", "stored"),
     [
-        ("watchtower", "watchtower itself failed (KeyError)", "watchtower itself failed (KeyError)"),
-        ("answer", "sent, then no answer; an answer is due", "sent, then no answer; an *** is due"),
+        ("watchtower", "watchtower itself failed (KeyError)", "*** itself failed (KeyError)"),
+        ("answer", "sent, then no answer; an answer is due", "sent, then no ***; an *** is due"),
         ("k7%20no%20answer%20Zq9", "the user k7 no answer Zq9 is unknown", "the user *** is unknown"),
     ],
 )
@@ -454,10 +455,11 @@ def test_masking_a_secret_does_not_hide_the_cause_of_an_attempt(secret, detail, 
                 url=Secret(f"mailtos://{secret}:S3cretPassw0rd@mail.example.com"),
             )
             table.dispatcher.redactor.learn([channel])
-            table.hands.posts[0][2].set_result(Ending(outcome=Outcome.AMBIGUOUS, detail=detail))
+            cause = AttemptCause(is_unanswered=True)
+            table.hands.posts[0][2].set_result(Ending(outcome=Outcome.AMBIGUOUS, detail=detail, cause=cause))
             await table.later(0.0)
             (item,) = table.book.items(1)
-            assert item.attempts[-1].detail == stored
+            assert (item.attempts[-1].detail, item.attempts[-1].cause) == (stored, cause)
 
     asyncio.run(scenario())
 

@@ -260,16 +260,16 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before", "maybe_outdated", "current_wall"),
+    ("before", "maybe_outdated"),
     [
-        pytest.param({"stepped_wall": WALL + 98}, None, WALL + 100, id="quick"),
-        pytest.param({"current_wall": WALL + 98}, None, WALL + 100, id="quick, from an older release"),
-        pytest.param({"stepped_wall": WALL + 98, "maybe_outdated": ()}, (), 0.0, id="still behind"),
-        pytest.param({"stepped_wall": WALL + 90}, ("m1",), 0.0, id="slow"),
-        pytest.param({"stepped_wall": WALL + 102}, ("m1",), 0.0, id="clock set back"),
+        pytest.param({"stepped_wall": WALL + 98}, None, id="quick"),
+        pytest.param({"current_wall": WALL + 98}, None, id="quick, from an older release"),
+        pytest.param({"stepped_wall": WALL + 98, "maybe_outdated": ()}, (), id="still behind"),
+        pytest.param({"stepped_wall": WALL + 90}, ("m1",), id="slow"),
+        pytest.param({"stepped_wall": WALL + 102}, ("m1",), id="clock set back"),
     ],
 )
-def test_what_a_restart_leaves_in_doubt(before: dict, maybe_outdated, current_wall: float) -> None:
+def test_what_a_restart_leaves_in_doubt(before: dict, maybe_outdated) -> None:
     """The file is read at 95 and the first step is at 100. A save after a pause must not hide that pause."""
     clock = Mock(now=lambda: instant(clock.boot), boot=95)
     file = AsyncMock()
@@ -287,7 +287,7 @@ def test_what_a_restart_leaves_in_doubt(before: dict, maybe_outdated, current_wa
     asyncio.run(main())
     saved = parse_alert_file(file.save.await_args.args[0], "test")
     assert saved.stepped_wall == WALL + 100
-    assert (saved.maybe_outdated, saved.current_wall) == (maybe_outdated, current_wall)
+    assert (saved.maybe_outdated, saved.current_wall) == (maybe_outdated, msgspec.UNSET)
 
 
 def test_a_disk_that_takes_nothing_is_reported_once_and_costs_nothing(

@@ -95,16 +95,21 @@ def test_the_status_says_for_as_long_as_only_a_login_is_seen() -> None:
     watch = Watch("web")
     watch.all_up()
 
-    def reason(facts: dict[str, float | str]) -> str:
+    def shown(facts: dict[str, float | str]) -> tuple[str, bool, bool]:
         watch.vantage.take(replace(result("web", UP), facts=facts), watch.now)
         for _ in range(6):
             watch.pass_s(1)
             watch.report()
         vote = watch.book.state.row(watch.settings.me).vote("web")
-        return judge([vote], 1, now_wall=0.0, partial_after_s=60.0).reason
+        verdict = judge([vote], 1, now_wall=0.0, partial_after_s=60.0)
+        return verdict.reason, verdict.saw_only_login, verdict.is_plainly_up
 
-    assert reason({LOGIN_FACT: "sso.test"}) == "1 of 1 peers see it up, but only a login was seen"
-    assert reason({}) == "1 of 1 peers see it up"
+    assert shown({LOGIN_FACT: "sso.test"}) == (
+        "1 of 1 peers see it up, but only a login was seen",
+        True,
+        False,
+    )
+    assert shown({}) == ("1 of 1 peers see it up", False, True)
 
 
 def test_another_membership_is_confirmed_at_once() -> None:
