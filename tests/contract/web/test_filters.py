@@ -112,7 +112,7 @@ def test_lists_of_services_agree(route, query, found):
         ("notifications?stage=dead", "db"),
         ("notifications?service=shop", "shop"),
         ("notifications?channel=MAIL", "db"),
-        ("silences?status=expired", "s-old"),
+        ("silences?status=ended", "s-old"),
         ("silences?state=over", "s-old"),
         ("silences?service=blog", "s-web"),
         ("silences?active&service=shop", ""),

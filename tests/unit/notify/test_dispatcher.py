@@ -16,7 +16,7 @@ from support.notify.samples import unconfirmed
 
 from watchtower.core.commands import Answer, Claim, Command, Settle
 from watchtower.core.meanings import AttemptCause
-from watchtower.core.model import Instant, Outcome, Severity, Stage
+from watchtower.core.model import COMMAND_VERSION, Instant, Outcome, Severity, Stage
 from watchtower.core.schema.routes import Mention
 from watchtower.core.secret import Secret
 from watchtower.core.settings import BreakerSettings, Channel
@@ -455,6 +455,7 @@ def test_masking_a_secret_does_not_hide_the_cause_of_an_attempt(secret, detail, 
                 url=Secret(f"mailtos://{secret}:S3cretPassw0rd@mail.example.com"),
             )
             table.dispatcher.redactor.learn([channel])
+            table.book.state = replace(table.book.state, gate=COMMAND_VERSION)
             cause = AttemptCause(is_unanswered=True)
             table.hands.posts[0][2].set_result(Ending(outcome=Outcome.AMBIGUOUS, detail=detail, cause=cause))
             await table.later(0.0)
