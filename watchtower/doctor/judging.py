@@ -29,7 +29,7 @@ _BLOCKING_CHECKS: Final = ("peers", "cluster", "secret", "port", "packets", "nam
 """The checks whose failure can cost a link or the majority."""
 _ALLOW_WEBSOCKETS: Final = "If this lasts, allow HTTPS and WebSockets to slack.com and its subdomains."
 _OWN_APP: Final = "Give each cluster an app of its own. Connections that a crash has left behind expire."
-_OTHER_TOKEN: Final = "If this lasts, set `app_token` to an app-level token with the scope connections:write."  # noqa: S105 - advice
+_OTHER_TOKEN: Final = "If this lasts, set `app_token` to an app-level token with the scope connections:write."  # noqa: S105 - not a secret
 _SLACK_STEPS: Final = {
     "": _ALLOW_WEBSOCKETS,
     "link_disabled": "Turn on Socket Mode in the app's settings.",

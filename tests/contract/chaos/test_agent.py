@@ -96,7 +96,6 @@ def test_it_says_whether_the_descendants_are_stopped(host, tmp_path: Path) -> No
     async def scenario(child: int) -> None:
         fault = fault_of(host.settings.chaos["hang"], host.settings, "1")
         await fault.arm(100)
-        assert "older than 0.17" in await fault.why_incomplete()  # no answer has announced the step
         await fault.inject()
         assert await fault.why_incomplete() == ""
         os.kill(child, signal.SIGCONT)

@@ -38,13 +38,13 @@ class Why(StrEnum):
     TIMEOUT = "timeout"
     SILENT = "silent"
     STRANGER = "stranger"
-    SECRET = "secret"  # noqa: S105 - a code
+    SECRET = "secret"  # noqa: S105 - not a secret
     NO_NAME = "no_name"
     RESOLVER = "resolver"
     SLOW = "slow"
     CERTIFICATE = "certificate"
     TLS = "tls"
-    TOKEN = "token"  # noqa: S105 - a code
+    TOKEN = "token"  # noqa: S105 - not a secret
     OTHER = "other"
 
 

@@ -19,7 +19,7 @@ from watchtower.core.schema.proxy_groups import ProxyGroups
 from watchtower.core.secret import Secret
 from watchtower.core.settings import HttpSettings, Settings, Token
 
-SEND_TOKEN: Final = "send 'Authorization: Bearer <token>'"  # noqa: S105 - advice
+SEND_TOKEN: Final = "send 'Authorization: Bearer <token>'"  # noqa: S105 - not a secret
 """The advice to a caller without a token. The command line replaces it by its own."""
 PEER_HEADER: Final = "X-Watchtower-Peer"
 """Marks the responses of a peer, in every release. A client sends a token only after it has seen this."""
