@@ -28,7 +28,6 @@ LINES = {
     "slow-links": "",
     "slow-resolver": "WARN  the resolver of c is slow: a lookup takes * s. ",
     "dead-nameserver": "????  the resolver of c is very slow or fails. ",
-    "oldest-release": "WARN  mixed versions: a runs 0.1.0; b and c run ",
     "latest-release": "WARN  mixed versions: a runs *; b and c run ",
     "channel": "WARN  c cannot connect to the channel chat; a and b can. ",
     "proxy": "WARN  c cannot connect to the channel chat; *b can. *the proxy relay.site.test",

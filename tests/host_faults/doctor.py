@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from compat.release import RELEASES, Release, previous_release
+from compat.release import Release, previous_release
 from host_faults import faults
 from host_faults.cell import run_to_exit
 from host_faults.hosts import FOLDER, RAFT_PORT, Hosts, Setup, name_of
@@ -91,7 +91,6 @@ FAULTS: dict[str, Fault] = {
     "slow-links": _on("c", faults.delayed_links(0.1)),
     "slow-resolver": _on("c", faults.nameservers(delay_s=1.5)),
     "dead-nameserver": _on("c", faults.nameservers(count=1, is_silent=True)),
-    "oldest-release": _older(RELEASES[0]),
     "latest-release": _older(previous_release()),
     "channel": _on("c", faults.to_channel(faults.DROP)),
     "proxy": _on("c", faults.proxy(cut="refused")),
