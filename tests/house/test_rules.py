@@ -27,8 +27,6 @@ from support.repo.source import (
     where,
 )
 
-from watchtower.core import phrases
-
 NESTING_P95 = 3
 NESTING = 4
 
@@ -199,22 +197,6 @@ def _searches_prose(node: ast.AST) -> bool:
     if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.args:
         return node.func.attr in SEARCHES and _is_prose(node.args[0])
     return isinstance(node, ast.Compare) and any(map(_is_prose, (node.left, *node.comparators)))
-
-
-def test_only_stored_records_are_read_by_their_phrases() -> None:
-    """Everything else gets a meaning as a value."""
-    readers = {*python_files("watchtower/core/records", "watchtower/core/ledger")}
-    refuse(
-        (
-            where(path, node.lineno)
-            for path in python_files("watchtower")
-            if path not in readers and path.parts[-2:] != ("core", "model.py")
-            for node in nodes_of(path)
-            if isinstance(node, ast.Attribute) and ast.unparse(node.value) == "phrases"
-            if node.attr.islower() and hasattr(phrases, node.attr)
-        ),
-        "places that ask core/phrases.py for a meaning",
-    )
 
 
 def test_doctor_reads_no_prose() -> None:

@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core import phrases
 from watchtower.core.commands import SendAudit
 from watchtower.core.dependencies import risk
 from watchtower.core.dependencies.dependency_map import map_of
@@ -30,7 +29,7 @@ GAPS_MAX: Final = 5
 KEYS_MAX: Final = 3_000
 """This limit keeps the command within one log entry."""
 _LINE_CHARS_MAX: Final = 280
-_INFERENCE_CHARS_MAX: Final = _LINE_CHARS_MAX - len(phrases.INFERRED)
+_INFERENCE_CHARS_MAX: Final = _LINE_CHARS_MAX - len("(inferred) ")
 
 
 async def send_audits(

@@ -73,7 +73,6 @@ STATUSPAGE_ROWS_SINCE: Final = 10
 POST_EDITS_SINCE: Final = 11
 """Posts can be edited and can mark rows."""
 
-
 ORIGINAL_LABELS_SINCE: Final = 13
 """Alerts keep their labels as sent and their latest annotations. Silences have Alertmanager's matchers."""
 
@@ -82,9 +81,6 @@ PLACEMENT_SINCE: Final = 14
 
 ARMING_SINCE: Final = 15
 """The ledger records that a heartbeat was added, paused, resumed or renamed."""
-
-FOLLOWED_SINCE: Final = 16
-"""A run records the services that went down with its fault against the map, and is kept for them."""
 
 DIGEST_ACKS_SINCE: Final = 17
 """One entry acknowledges the members of a digest."""
@@ -95,7 +91,6 @@ SHARED_REVISIONS_SINCE: Final = 18
 """A revision records the author of each of the changes that share it."""
 RARE_PRUNING_SINCE: Final = 18
 """While many incidents are open, only some closings, withdrawals and deliveries prune the ledger."""
-
 
 TOGETHER_SINCE: Final = 20
 """Alerts that follow each other on a channel for people wait for a digest, and dependents wait for a minute

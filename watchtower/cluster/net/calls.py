@@ -14,7 +14,7 @@ from typing import Final
 from watchtower.cluster.net.frames import CALL_BYTES_MAX, Message
 from watchtower.supervision import TaskSupervisor
 
-_log = logging.getLogger("watchtower.cluster.calls")
+_log = logging.getLogger(__name__)
 
 SERVED_MAX: Final = 64
 _LINK_CHECK_EVERY_S: Final = 0.25

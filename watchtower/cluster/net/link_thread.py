@@ -17,7 +17,7 @@ from typing import Final
 from watchtower.cluster.net.frames import Message
 from watchtower.cluster.net.links import Links, Receiver
 
-_log = logging.getLogger("watchtower.cluster.link_thread")
+_log = logging.getLogger(__name__)
 
 INBOX_MAX: Final = 10_000
 INBOX_BYTES_MAX: Final = 64 * 2**20

@@ -34,7 +34,7 @@ from watchtower.outbound.sessions import Resolver
 from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 
-_log = logging.getLogger("watchtower.cluster.links")
+_log = logging.getLogger(__name__)
 
 _REPEAT_AFTER_S: Final = 10.0
 _CALLERS_MAX: Final = 256

@@ -39,7 +39,7 @@ from watchtower.core.commands import Answer
 from watchtower.core.settings import Timing
 from watchtower.errors import ClusterError
 
-_log = logging.getLogger("watchtower.cluster.library")
+_log = logging.getLogger(__name__)
 
 Chunk = tuple[bytes, bool, bool]
 """Bytes, whether they are the first of a snapshot, whether they are the last."""

@@ -25,7 +25,7 @@ from watchtower.core.status import Clock, ClusterStatus
 from watchtower.errors import ClusterError
 
 _REMOVED: Final = "this peer was removed from the cluster"
-_log = logging.getLogger("watchtower.cluster.engine")
+_log = logging.getLogger(__name__)
 
 LOG_BYTES_MAX: Final = 6 * 2**20
 """A longer journal is compacted: one batch must always hold the whole log (frames.BATCH_BYTES_MAX)."""

@@ -26,7 +26,7 @@ from watchtower.cluster.raft.internals import Internals, Tail, now_s
 from watchtower.cluster.storage.journal import Journal
 from watchtower.core.model import State
 
-_log = logging.getLogger("watchtower.cluster.transport")
+_log = logging.getLogger(__name__)
 
 _RESIZE: Final = b'"type":"resize"'
 """These bytes occur only in commands that change the members (core/commands.py)."""

@@ -40,7 +40,7 @@ from watchtower.core.status import SLOW_SYNC_S, WRITE_S, Clock, ClusterStatus
 from watchtower.errors import ClusterError
 from watchtower.supervision import TaskSupervisor
 
-_log = logging.getLogger("watchtower.cluster.raft")
+_log = logging.getLogger(__name__)
 
 FOLDER_CHECK_EVERY_S: Final = 0.9
 """This is shorter than the idle tick, so that no tick of a sole member is missed."""

@@ -20,7 +20,7 @@ from watchtower.core.commands import Answer, Entry, ForArchive, NewerVersion
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import Checkpoint, State
 
-_log = logging.getLogger("watchtower.cluster.replica")
+_log = logging.getLogger(__name__)
 
 _REGULAR: Final = b"\0"
 """pysyncobj's first byte of a command that is applied; a no-op has another."""

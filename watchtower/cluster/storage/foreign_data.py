@@ -17,11 +17,10 @@ from typing import Final
 
 from watchtower.cluster.storage.folder import IDENTITY, decode, holds_journal, is_locked
 from watchtower.cluster.storage.journal import JOURNAL
-from watchtower.core import phrases
 from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError
 
-log = logging.getLogger("watchtower.cluster.foreign_data")
+log = logging.getLogger(__name__)
 
 FILE: Final = "began-beside-foreign-data"
 CHECK_EVERY_S: Final = 1.0
@@ -63,7 +62,7 @@ class ForeignData:
         advice = (
             f"Start peer {' or '.join(self._written)} if it shares this volume, else put the volumes back"
         )
-        return f"{phrases.FOREIGN_DATA}{folders}, and had none of its own. {advice}"
+        return f"its volume holds another peer's data: {folders}, and had none of its own. {advice}"
 
     async def watch(self, on_change: Callable[[str], None]) -> None:
         """Log the finding and pass it on, until it has ended."""

@@ -14,7 +14,7 @@ from typing import Final
 from watchtower.cluster.storage.disk import WAIT_S, FolderDisk, reason
 from watchtower.core.settings import Settings
 
-log = logging.getLogger("watchtower.cluster.alert_file")
+log = logging.getLogger(__name__)
 
 FILE: Final = "unconfirmed.json"
 _NEW: Final = "unconfirmed.new"

@@ -21,7 +21,7 @@ from watchtower.cluster.storage.disk import FolderDisk
 from watchtower.core.rules.file_tokens import FileTokens
 from watchtower.core.settings import Settings
 
-_log = logging.getLogger("watchtower.cluster.texts")
+_log = logging.getLogger(__name__)
 
 _CURRENT: Final = "current.json"
 _DRAFT: Final = "restored.yaml"

@@ -29,7 +29,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import indexes, phrases
+from watchtower.core import indexes
 from watchtower.core.alerting import queue
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
@@ -55,6 +55,7 @@ from watchtower.core.records.certificates import is_certificate
 from watchtower.core.rules import oncall
 from watchtower.core.schema.channel_kinds import Traits
 from watchtower.core.settings import Channel, Rate, Settings
+from watchtower.core.verdicts.selfcheck import NO_SECRET
 
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 DEFERRALS_MAX: Final = 3
@@ -449,7 +450,7 @@ def channel_state(
     trouble = row.trouble
     if channel is not None and channel.lacks_secret:
         # Nothing is attempted, so the ledger has no error that would outlast the repair.
-        trouble = phrases.NO_SECRET
+        trouble = NO_SECRET
         repair = Delay(now_wall + BLOCKED_RECHECK_S, trouble)
     return ChannelState(
         name=name,

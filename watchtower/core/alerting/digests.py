@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import indexes, phrases
+from watchtower.core import indexes
 from watchtower.core.alerting import digest_waits, muting, queue, routing
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import (
@@ -207,7 +207,11 @@ def _halves(context: Context, channel: ChannelState, digest: Notification) -> tu
         identifier = outbox.notification_id(
             state, DIGEST_SUBJECT, NoticeKind.DIGEST, f"{digest.id}.{number}", channel.name
         )
-        notice = replace(_notice(context, channel, alerts), reason=phrases.SPLIT, stored_meaning=meaning)
+        notice = replace(
+            _notice(context, channel, alerts),
+            reason="grouped, and sent in parts because the channel refused a message",
+            stored_meaning=meaning,
+        )
         draft = _draft(channel, identifier, notice, page)
         parts.append(replace(draft, members=tuple(item.id for item in alerts)))
     return tuple(parts)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from watchtower.core import phrases
 from watchtower.core.alerting.context import Context, notifications_of
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, Muted, MuteReason, NoticeKind
@@ -76,9 +75,7 @@ def flapping_mute(context: Context, incident: Incident) -> Muted | None:
     """Mute a flapping incident once the flapping has been announced."""
     if incident.course or not incident.is_flapping or not is_flapping_announced(context, incident):
         return None
-    return Muted(
-        why=MuteReason.FLAPPING, text=f"{phrases.FLAPPING}the next notification follows when it is stable"
-    )
+    return Muted(why=MuteReason.FLAPPING, text="flapping, the next notification follows when it is stable")
 
 
 def is_flapping_announced(context: Context, incident: Incident) -> bool:

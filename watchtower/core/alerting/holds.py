@@ -15,7 +15,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import muting
 from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
 from watchtower.core.dependencies import causes
@@ -114,7 +113,7 @@ def _reconnecting(context: Context, incident: Incident, service: Service, number
         return None
     number = root.number if root else number
     cause = muting.root_text(root) if root else "its cause"
-    text = f"{phrases.WAITING}{math.ceil(until_wall - context.now.wall)} s: {cause} has recovered"
+    text = f"waiting up to {math.ceil(until_wall - context.now.wall)} s: {cause} has recovered"
     return Muted(why=MuteReason.HELD, text=text, until_wall=until_wall, root=number, is_reconnecting=True)
 
 
@@ -173,7 +172,7 @@ def _for_cause(context: Context, service: Service) -> Muted:
     failing = (vote.since_wall for vote in _votes(context, service) if vote.opinion in _FAILING)
     failed_s = context.now.wall - max(failing, default=context.now.wall)
     hold_s = for_cause_s(service, context.settings, failed_s, is_alone=context.own_votes is not None)
-    text = f"{phrases.WAITING}{hold_s:g} s for its cause"
+    text = f"waiting up to {hold_s:g} s for its cause"
     return Muted(why=MuteReason.HELD, text=text, until_wall=context.now.wall + hold_s)
 
 
@@ -181,7 +180,7 @@ def _after_cause(context: Context, service: Service, number: int) -> Muted:
     root = context.state.incidents.get(number)
     hold_s = _after_cause_s(service, context.settings) + _reprobed_within_s(context, service, number)
     how = "is resolved" if root is None or not root.is_open else "is no longer its cause"
-    text = f"{phrases.WAITING}{hold_s:g} s: {muting.root_text(root) if root else f'#{number}'} {how}"
+    text = f"waiting up to {hold_s:g} s: {muting.root_text(root) if root else f'#{number}'} {how}"
     return Muted(why=MuteReason.HELD, text=text, until_wall=context.now.wall + hold_s, root=number)
 
 

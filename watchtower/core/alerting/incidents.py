@@ -15,7 +15,6 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import announce, flapping, groups, holds, pagers, problems, routing
 from watchtower.core.alerting.context import (
     Context,
@@ -30,7 +29,7 @@ from watchtower.core.alerting.context import (
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.meanings import CloseCause, Meaning, PeerTrouble
+from watchtower.core.meanings import CLOSE_REASONS, CloseCause, Meaning, PeerTrouble
 from watchtower.core.model import (
     DRILL_PREFIX,
     Course,
@@ -589,11 +588,11 @@ def orphan_reason(context: Context, incident: Incident) -> Verdict | None:
     """Why the configuration ends this open incident, if it does."""
     held = context.view.held_verdicts.get(incident.service)
     if held is None and incident.service in context.settings.paused:
-        return _closing(phrases.PAUSED, CloseCause.PAUSED)
+        return _closing(CLOSE_REASONS[CloseCause.PAUSED], CloseCause.PAUSED)
     if held is None:
-        return _closing(phrases.GONE, CloseCause.REMOVED)
+        return _closing(CLOSE_REASONS[CloseCause.REMOVED], CloseCause.REMOVED)
     if unknown.stays_behind_login(held):
-        return _closing(phrases.BEHIND_LOGIN, CloseCause.BEHIND_LOGIN)
+        return _closing(CLOSE_REASONS[CloseCause.BEHIND_LOGIN], CloseCause.BEHIND_LOGIN)
     reason = _kind_change(context, incident)
     return _closing(reason, CloseCause.REPLACED) if reason else None
 
@@ -611,7 +610,7 @@ def _kind_change(context: Context, incident: Incident) -> str:
     is_older = incident.opened_wall < state.config.at_wall
     before = context.view.kinds_before.get(incident.service, service.kind)
     if is_older and before != service.kind:
-        return f"{phrases.GONE} as {before}, now {service.kind}"
+        return f"no longer configured as {before}, now {service.kind}"
     row = state.heartbeats.get(incident.service)
     has_pings = row is not None and row.has_pinged
     if isinstance(service.target, HeartbeatTarget):
@@ -619,6 +618,6 @@ def _kind_change(context: Context, incident: Incident) -> str:
         if has_pings or context.view.held_verdicts[incident.service].verdict.level is not None:
             return ""
         if row and row.added_wall and row.added_wall < incident.since_wall:
-            return f"{phrases.GONE} with the schedule that it has missed"
-        return f"{phrases.GONE} as a probe, now heartbeat"
-    return f"{phrases.GONE} as heartbeat" if row is not None and is_older else ""
+            return "no longer configured with the schedule that it has missed"
+        return "no longer configured as a probe, now heartbeat"
+    return "no longer configured as heartbeat" if row is not None and is_older else ""

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec import UNSET
 
-from watchtower.core import phrases
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, is_full, narrowed, per_pass
 from watchtower.core.commands import Command, Draft, Enqueue
@@ -179,7 +178,9 @@ def _summary(
     cause = SummaryCause.CHANNEL_BUSY if was_busy else SummaryCause.CHANNEL_FAILED
     notice = Notice(
         level=Level.UP,
-        reason=phrases.WAS_BUSY if was_busy else phrases.DID_NOT_WORK,
+        reason="they ended before their alerts could be sent"
+        if was_busy
+        else "the channel did not work at that time",
         stored_meaning=Meaning(summary_cause=cause),
         since_wall=(replaced or missed[0]).notice.since_wall,
         at_wall=now_wall,

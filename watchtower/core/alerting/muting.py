@@ -20,7 +20,6 @@ from typing import Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting import delivery, routing
 from watchtower.core.alerting.context import Context, per_pass, severity, severity_now
 from watchtower.core.alerting.inhibition import Sources
@@ -193,13 +192,13 @@ def _planned(settings: Settings, now_wall: float) -> Iterator[_Rule]:
         if until_wall:
             length_s = window.for_s or window.end_wall - window.start_wall
             until = until_text(until_wall, length_s, window.timezone)
-            text = f"{phrases.IN_MAINTENANCE} until {until}{_reason_suffix(window.reason)}"
+            text = f"in maintenance until {until}{_reason_suffix(window.reason)}"
             yield _Rule(window.match, until_wall, text)
 
 
 def _silence_text(silence: Silence, timezone: str) -> str:
     until = until_text(silence.ends_wall, silence.ends_wall - silence.starts_wall, timezone)
-    what = phrases.SILENCED if silence.kind is SilenceKind.SILENCE else phrases.IN_MAINTENANCE
+    what = "silenced" if silence.kind is SilenceKind.SILENCE else "in maintenance"
     return f"{what} by {silence.author} until {until}{_reason_suffix(silence.reason)}"
 
 
@@ -367,7 +366,7 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
         return None
     if source := inhibitor(context, incident):
         name = alert_title(source) if is_posted(source) else source
-        return Muted(why=MuteReason.INHIBITED, text=f"{phrases.INHIBITED}{name}")
+        return Muted(why=MuteReason.INHIBITED, text=f"inhibited by {name}")
     service = settings.services.get(incident.service)
     if service is None or before is None or before.why is not MuteReason.INHIBITED:
         return None
@@ -375,7 +374,7 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
         return None  # no source has recovered: the rule does not cover the new status
     wait_s = settings.alerting.usual_hold_s + min(service.interval_s, REPROBED_MAX_S)
     until_wall = min(before.until_wall or math.inf, context.now.wall + wait_s)
-    text = f"{phrases.WAITING}{wait_s:g} s: its inhibition has ended"
+    text = f"waiting up to {wait_s:g} s: its inhibition has ended"
     return Muted(why=before.why, text=text, until_wall=until_wall) if context.now.wall < until_wall else None
 
 
@@ -551,7 +550,7 @@ def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, 
         return 0, ""
     # Keep the current root, or else take the oldest.
     root = min(candidates, key=lambda cause: (cause.number != current_root, cause.number))
-    text = f"{phrases.CAUSED_BY}{root_text(root)}"
+    text = f"caused by {root_text(root)}"
     if len(candidates) > 1:
         text += f" and {len(candidates) - 1} more"
     if work := _planned_work(context, root.service, _PLANNED):

@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import phrases
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.meanings import Meaning, StepKind
@@ -34,7 +33,7 @@ def marked(state: State, at_wall: float) -> State:
         number: incidents.noted(
             incidents.with_muting(replace(one, grouped=None), one.muted, at_wall),
             at_wall,
-            phrases.RESTORED,
+            "restored from a backup",
             meaning,
         )
         for number, one in state.incidents.items()

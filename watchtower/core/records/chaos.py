@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 from enum import StrEnum
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType, field
-from msgspec.structs import replace
 
 from watchtower.core import phrases
-from watchtower.core.versions import CHAOS_HASHES_SINCE, FOLLOWED_SINCE, MEANINGS_SINCE
 
 BY_SCHEDULE: Final = "the schedule"
 """The author of a scheduled run."""
@@ -182,29 +180,6 @@ class RunUpdate(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_un
     checks: tuple[RunCheck, ...] | None = None
     followed: tuple[str, ...] | None = None
     stored_why_unproven: str | None = field(default=None, name="why_unproven")
-
-
-_Record = TypeVar("_Record", Run, RunUpdate)
-
-
-def in_version(record: _Record, version: int) -> _Record:
-    """The record with the nearest results that a release of this command version can read."""
-    if version < MEANINGS_SINCE and isinstance(record, RunUpdate):
-        record = replace(record, stored_why_unproven=None)
-    if version < FOLLOWED_SINCE and isinstance(record, RunUpdate):
-        record = replace(record, followed=None)
-    if version >= CHAOS_HASHES_SINCE:
-        return record
-    if record.outcome is RunOutcome.INCONCLUSIVE:
-        record = replace(record, outcome=RunOutcome.ABORTED)
-    return replace(record, restored=Restored.YES) if record.restored is Restored.UNCHECKED else record
-
-
-def without_meanings(run: Run) -> Run:
-    """The run without the fields that exist only from MEANINGS_SINCE."""
-    return replace(
-        run, stored_is_scheduled=UNSET, stored_why_unproven=UNSET, stored_is_inferred_failure=UNSET
-    )
 
 
 def active_run(runs: Iterable[Run]) -> Run | None:

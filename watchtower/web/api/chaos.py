@@ -22,7 +22,6 @@ from watchtower.core.records.chaos import (
     RunOutcome,
     RunUpdate,
     StepHashes,
-    without_meanings,
 )
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run
@@ -117,16 +116,13 @@ class ChaosApi(Resource):
         if not 0 < body.deadline_s <= DEADLINE_MAX_S:
             raise BadBody(f"deadline_s must be above 0 and at most {DEADLINE_MAX_S:.0f}")
         command = proposals.start(replace(body, by=author(request, body.by)), snap)
-        run = without_meanings(command.run)  # the gate may rise before the request is repeated
-        # This is checked before proposing, because a peer of an older release could not read the entry.
+        run = command.run
         if not runs.find(snap.state, run.id) and (refusal := _start_refusal(run, snap)):
             raise HttpError(409, "not started", refusal)
         return await self._write(
             command,
             run.id,
-            lambda kept: (
-                without_meanings(kept) == replace(run, started_wall=kept.started_wall, hashes=kept.hashes)
-            ),
+            lambda kept: kept == replace(run, started_wall=kept.started_wall, hashes=kept.hashes),
         )
 
     @route("POST", RUNS + "/{id}", Scope.ADMIN, body=RunUpdate, errors=(409,))
