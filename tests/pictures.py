@@ -18,7 +18,7 @@ from support.repo.source import ROOT
 from support.web.chromium import chromium
 
 from watchtower.cli.demo_socket import Access, find_demo
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.providers.mail.body import mail_parts
 
 DEMO = (sys.executable, "-m", "watchtower", "demo")
 LINES_S = 40

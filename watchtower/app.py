@@ -46,9 +46,9 @@ from watchtower.doctor.examiner import PeerExaminer
 from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
 from watchtower.notify.cautions import is_slack
-from watchtower.notify.dispatcher import Dispatcher
-from watchtower.notify.slack.socket_mode import SocketMode
-from watchtower.notify.transport import ThreadTransport
+from watchtower.notify.delivery.dispatcher import Dispatcher
+from watchtower.notify.delivery.transport import ThreadTransport
+from watchtower.notify.providers.slack.socket_mode import SocketMode
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
 from watchtower.outbound import patches

@@ -152,7 +152,7 @@ def test_what_a_release_started_with_is_a_warning_where_a_peer_must_start(peer, 
 
 FAILING_SWITCH = """
 from watchtower.cli.main import main
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 reload = Dispatcher.reload
 Dispatcher.reload = lambda self, settings: 1 / 0 if "fatal" in settings.services else reload(self, settings)
 main()

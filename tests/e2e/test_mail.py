@@ -12,7 +12,7 @@ from support.notify.samples import SAMPLES
 from support.web.axe import violations
 from support.web.chromium import chromium, chromium_path
 
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.providers.mail.body import mail_parts
 
 pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(600)]
 

@@ -141,7 +141,7 @@ def test_core_reads_no_clock_and_calls_no_hash() -> None:
 
 
 def test_a_message_is_worded_without_the_ledger() -> None:
-    """Only notify/facts.py reads the State for a message. `render` takes it, and only passes it on."""
+    """Only facts.py reads the State for a message. `render` takes it, and only passes it on."""
     wording = {
         "render",
         "incidents",
@@ -156,7 +156,7 @@ def test_a_message_is_worded_without_the_ledger() -> None:
     assert len(paths) == len(wording)
     refuse(
         (where(path, line) for path in paths for line in uses_of_state(path)),
-        "the ledger is read outside notify/facts.py (add a field to its records)",
+        "the ledger is read outside notify/messages/facts.py (add a field to its records)",
     )
 
 

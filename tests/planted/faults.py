@@ -49,10 +49,10 @@ from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.quorum_loss.sending import Sending
 from watchtower.core.records import prometheus
 from watchtower.core.verdicts import quorum
-from watchtower.notify import digests, recent_warnings
-from watchtower.notify.claims import Claims, Timers
-from watchtower.notify.dispatcher import Dispatcher
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.claims import Claims, Timers
+from watchtower.notify.delivery.dispatcher import Dispatcher
+from watchtower.notify.delivery.recorder import Ending
+from watchtower.notify.messages import digests, recent_warnings
 from watchtower.peer import quorum_loss as notices
 
 FAULTS: Final[dict[str, Fault]] = {}

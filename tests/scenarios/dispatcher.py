@@ -27,8 +27,8 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.settings import Settings
-from watchtower.notify.claims import outcome_of
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.claims import outcome_of
+from watchtower.notify.delivery.recorder import Ending
 
 HOLD_S: Final = 15.0
 BUDGET_S: Final = 10.0

@@ -62,7 +62,7 @@ from watchtower.core.settings import Service, Settings
 from watchtower.core.status import ProbeStats, Trouble
 from watchtower.core.verdicts.observer import Observer
 from watchtower.notify import channels
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 from watchtower.peer.parts import ProbeScheduler
 from watchtower.probes.scheduler import Scheduler
 

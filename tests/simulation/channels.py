@@ -28,16 +28,17 @@ from simulation.receivers import Delivery
 from watchtower.core.model import NoticeKind, Outcome, State
 from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, Channel
-from watchtower.notify import channels, pagers
-from watchtower.notify.alertmanager import alertmanager_body
-from watchtower.notify.claims import Found, Trace
-from watchtower.notify.failures import Fenced
-from watchtower.notify.fitting import fit
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify import channels
+from watchtower.notify.delivery.claims import Found, Trace
+from watchtower.notify.delivery.failures import Fenced
+from watchtower.notify.delivery.recorder import Ending, Exchange, Recorder
+from watchtower.notify.delivery.transport import Render
+from watchtower.notify.formats.fitting import fit
+from watchtower.notify.formats.text_formats import plain
 from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
-from watchtower.notify.recorder import Ending, Exchange, Recorder
-from watchtower.notify.text_formats import plain
-from watchtower.notify.transport import Render
+from watchtower.notify.providers import pagers
+from watchtower.notify.providers.alertmanager import alertmanager_body
+from watchtower.notify.providers.mail.body import mail_parts
 
 SENDS_MAX: Final = 2
 FILTERED: Final = Ending(outcome=Outcome.REJECTED, detail="spam", is_permanent=True, is_about_content=True)

@@ -43,7 +43,7 @@ from watchtower.core.status import Snapshot
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import HeldVerdict
 from watchtower.history.store import NoHistory
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.watchdog import Watchdog
 from watchtower.peer.parts import Parts, ProbeScheduler

@@ -23,10 +23,10 @@ from support.notify.formats import markdown
 from support.raft.sim_disk import SimDisk
 from support.web import world
 
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.formats.text_formats import plain, short
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.slack.blocks import slack_payload
+from watchtower.notify.providers.webhook import webhook_body
 
 SEEDS = (1, 3, 8)
 ASKED_AT_S = (25, 45, 59, 102)

@@ -16,7 +16,7 @@ from watchtower.audit.report import Report
 from watchtower.core.dependencies.inferred import NAMES_MAX
 from watchtower.core.formatting import clean, with_more
 from watchtower.core.records.audit import ChecklistCounts
-from watchtower.notify.text_formats import escaped
+from watchtower.notify.formats.text_formats import escaped
 
 _TEXT_MAX: Final = 2_000
 _COLUMN_MAX: Final = 24

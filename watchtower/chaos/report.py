@@ -7,7 +7,7 @@ from typing import Final
 
 from watchtower.core.formatting import clean, duration, utc
 from watchtower.core.records.chaos import Restored, Run, RunEvent, RunOutcome
-from watchtower.notify.text_formats import escaped
+from watchtower.notify.formats.text_formats import escaped
 
 TEXT_MAX: Final = 1_000
 EXIT_ABORTED: Final = 3

@@ -60,7 +60,7 @@ from watchtower.core.records.chaos import Run, conclusive_runs, revealing_runs
 from watchtower.core.schema.parts import AcceptedRisk
 from watchtower.core.settings import Service, Settings
 from watchtower.errors import ConfigError
-from watchtower.notify.text_formats import escaped
+from watchtower.notify.formats.text_formats import escaped
 from watchtower.probes.kinds.aws import read_region
 from watchtower.probes.once import probe_once
 

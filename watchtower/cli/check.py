@@ -45,9 +45,9 @@ from watchtower.core.targets import HeartbeatTarget
 from watchtower.doctor.trials import Trials
 from watchtower.errors import ConfigError
 from watchtower.notify import channels
-from watchtower.notify.claims import Trace
-from watchtower.notify.dispatcher import Dispatcher
-from watchtower.notify.transport import ThreadTransport
+from watchtower.notify.delivery.claims import Trace
+from watchtower.notify.delivery.dispatcher import Dispatcher
+from watchtower.notify.delivery.transport import ThreadTransport
 from watchtower.revisions.host_file import HostFile
 
 CHANNELS_NAMED_MAX: Final = 3

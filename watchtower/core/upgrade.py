@@ -24,12 +24,12 @@ from watchtower.core.ledger.peers import majority
 from watchtower.core.model import COMMAND_VERSION, Instant, State
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts.quorum import FRESH_S
+from watchtower.core.verdicts.selfcheck import JOINING
 from watchtower.core.view import UNCLAIMED_SHARE, View
 
 PREVIOUS_RELEASE: Final = "0.20.0"
 PREVIOUS_COMMAND_VERSION: Final = 23
 """Whatever a peer writes without the lease must mean the same to that release."""
-JOINING: Final = "joining"
 
 
 def entry_version(state: State, command: Command) -> int | None:

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from watchtower.core.alerting import mentions
 from watchtower.core.settings import Channel, Settings
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, transport
-from watchtower.notify.hooks import recording
-from watchtower.notify.mail.channel import Mail
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.hooks import recording
+from watchtower.notify.delivery.recorder import Proof, Rehearsal
 from watchtower.notify.message import direct
-from watchtower.notify.recorder import Proof, Rehearsal
-from watchtower.notify.slack.channel import Slack
+from watchtower.notify.providers.mail.channel import Mail
+from watchtower.notify.providers.slack.channel import Slack
 from watchtower.outbound import patches
 
 

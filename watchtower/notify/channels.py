@@ -28,21 +28,21 @@ from apprise.plugins.base import NotifyBase
 from watchtower.core.secret import secrets_in
 from watchtower.core.settings import PLACEHOLDER_SCHEMA, Channel, Settings
 from watchtower.errors import DeliveryError
-from watchtower.notify import pagers, providers, recipients, urgency
-from watchtower.notify.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
-from watchtower.notify.failures import own_fault
-from watchtower.notify.mail.channel import Mail
-from watchtower.notify.mail.graph import Graph
-from watchtower.notify.mail.smtp import as_utf8
-from watchtower.notify.ntfy import Ntfy, login_in
-from watchtower.notify.pagers import Opsgenie, ServiceManagement
-from watchtower.notify.placeholder import Placeholder
-from watchtower.notify.plugin import Plugin
-from watchtower.notify.recorder import Proof
-from watchtower.notify.slack.channel import Slack
-from watchtower.notify.sns import Sns
-from watchtower.notify.twilio import Twilio
-from watchtower.notify.webhook import Webhook
+from watchtower.notify.delivery.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
+from watchtower.notify.delivery.failures import own_fault
+from watchtower.notify.delivery.recorder import Proof
+from watchtower.notify.providers import catalog, pagers, recipients, urgency
+from watchtower.notify.providers.mail.channel import Mail
+from watchtower.notify.providers.mail.graph import Graph
+from watchtower.notify.providers.mail.smtp import as_utf8
+from watchtower.notify.providers.ntfy import Ntfy, login_in
+from watchtower.notify.providers.pagers import Opsgenie, ServiceManagement
+from watchtower.notify.providers.placeholder import Placeholder
+from watchtower.notify.providers.plugin import Plugin
+from watchtower.notify.providers.slack.channel import Slack
+from watchtower.notify.providers.sns import Sns
+from watchtower.notify.providers.twilio import Twilio
+from watchtower.notify.providers.webhook import Webhook
 
 log = logging.getLogger(__name__)
 
@@ -172,7 +172,7 @@ def validate(channel: Channel) -> None:
     if channel.is_alertmanager and (channel.template or not isinstance(plugin, Webhook | Placeholder)):
         raise DeliveryError("`format: alertmanager` is for json:// and jsons:// without a `template`", name)
     if channel.acknowledge and not pagers.can_acknowledge(plugin):
-        able = ", ".join(providers.ACKNOWLEDGING)
+        able = ", ".join(catalog.ACKNOWLEDGING)
         raise DeliveryError(
             f"`acknowledge` needs one of these services, and a URL that sets no deduplication key: {able}",
             name,
@@ -366,7 +366,7 @@ def _ours(plugin: type[NotifyBase]) -> type[NotifyBase]:
 @cache
 def _matrix() -> type[NotifyBase]:
     with _importing:
-        from watchtower.notify.matrix import Matrix  # noqa: PLC0415 - plugins are loaded when they are used
+        from watchtower.notify.providers.matrix import Matrix  # noqa: PLC0415 - plugins are loaded when they are used
     return Matrix
 
 

@@ -13,13 +13,14 @@ from watchtower.core.diagnostics.doctor import Trouble, Why
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.targets import url_endpoint
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, transport
-from watchtower.notify.failures import phrase
-from watchtower.notify.hooks import load_authorities, recording
-from watchtower.notify.mail.channel import Mail
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.failures import phrase
+from watchtower.notify.delivery.hooks import load_authorities, recording
+from watchtower.notify.delivery.recorder import Proof, Rehearsal
 from watchtower.notify.message import Message, direct
-from watchtower.notify.recorder import Proof, Rehearsal
-from watchtower.notify.slack.channel import Slack
+from watchtower.notify.providers.mail.channel import Mail
+from watchtower.notify.providers.slack.channel import Slack
 from watchtower.outbound import files, patches
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import CaFileError, why_failed
@@ -140,7 +141,7 @@ def _hosts_without_http(plugin: Any) -> set[str]:
         # apprise's own mail plugins greet with the address of this host's name.
         return {plugin.smtp_host} | (set() if isinstance(plugin, Mail) else {socket.gethostname()})
     if hasattr(plugin, "xmpp_host"):
-        from watchtower.notify import xmpp  # noqa: PLC0415 - plugins are loaded when they are used
+        from watchtower.notify.providers import xmpp  # noqa: PLC0415 - plugins are loaded when they are used
 
         return {xmpp.host_of(plugin)}
     if "nostr" in plugin.schemas():

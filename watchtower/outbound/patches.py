@@ -3,7 +3,7 @@
 Importing a module changes no library. Only `install` does, and it changes the rows of `Patch` or nothing.
 A patched name behaves like the original, except within `hooked` and in that thread, so a probe in the same
 process is not affected. The exception is that requests always gets our choice of proxy. The hooks are in
-blocking.py and notify/hooks.py.
+blocking.py and notify/delivery/hooks.py.
 """
 
 from __future__ import annotations

@@ -19,7 +19,8 @@ from yarl import URL
 from watchtower.clock import next_tick
 from watchtower.cluster.storage.disk import WAIT_S, FolderDisk, reason
 from watchtower.core.settings import Settings
-from watchtower.notify import destinations, late
+from watchtower.notify import destinations
+from watchtower.notify.delivery import late
 from watchtower.outbound.names import NAMES
 from watchtower.outbound.sockets import keep_spare_descriptors
 from watchtower.outbound.threads import Threads

@@ -17,7 +17,7 @@ from watchtower.core.settings import (
 from watchtower.core.status import Clock, HistoryStats, ProbeStats, Trouble
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 from watchtower.peer.other_peers import OtherPeers
 from watchtower.probes.certificate_watch import CertificateWatch
 from watchtower.probes.health import Reference

@@ -45,7 +45,7 @@ from watchtower.core.status import (
     Unsent,
 )
 from watchtower.core.view import View
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 from watchtower.outbound.threads import KeptThread, NoThreadError
 from watchtower.peer.other_peers import TIMEOUT_S, OtherPeers
 from watchtower.peer.seal import Posted, Seal

@@ -22,7 +22,7 @@ from watchtower.core.settings import (
     Settings,
 )
 from watchtower.errors import ClusterError
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 from watchtower.peer.pacing import debounce, pause_after_s, report_gap_s
 from watchtower.peer.parts import LocalState, Parts
 from watchtower.peer.shutdown import Shutdown

@@ -17,7 +17,7 @@ from watchtower.cluster.raft.node import Cluster
 from watchtower.core.commands import Leaving
 from watchtower.core.model import State
 from watchtower.core.status import Clock
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery.dispatcher import Dispatcher
 
 log = logging.getLogger(__name__)
 

@@ -23,7 +23,7 @@ from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.notify import channels
-from watchtower.notify.mail.addresses import RECIPIENTS_MAX, entries, mailbox
+from watchtower.notify.providers.mail.addresses import RECIPIENTS_MAX, entries, mailbox
 from watchtower.outbound.proxies import is_loopback
 from watchtower.revisions.service_edits import Content
 

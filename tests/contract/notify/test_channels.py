@@ -29,12 +29,13 @@ from support.sinks.mail import MailSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, hooks, recorder, transport
+from watchtower.notify import channels
 from watchtower.notify.channels import Redactor, restrict_library_logs
-from watchtower.notify.claims import BEGIN_S, answer_s, hold_s
-from watchtower.notify.mail import channel as email
-from watchtower.notify.mail.body import MailParts
-from watchtower.notify.recorder import Ending, Recorder
+from watchtower.notify.delivery import hooks, recorder, transport
+from watchtower.notify.delivery.claims import BEGIN_S, answer_s, hold_s
+from watchtower.notify.delivery.recorder import Ending, Recorder
+from watchtower.notify.providers.mail import channel as email
+from watchtower.notify.providers.mail.body import MailParts
 
 TOKEN = "CANARYCANARYCANARYCANARY"
 BOT_TOKEN = "xoxb-1234-1234-4ddbc191d40ee098cbaae6f3523ada2d"
@@ -382,7 +383,7 @@ def test_a_refusing_fence_leaves_half_a_dialogue_and_no_mail(smtp: MailSink) -> 
 
 
 def test_a_mail_server_that_is_too_slow_is_named(smtp: MailSink, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("watchtower.notify.mail.smtp.SLOW_S", 0.0)
+    monkeypatch.setattr("watchtower.notify.providers.mail.smtp.SLOW_S", 0.0)
     assert send(mail_url(smtp), may_send=False).detail == recorder.SLOW
     greeting_s = 5.0
     one = channel(mail_url(smtp))

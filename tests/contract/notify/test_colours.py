@@ -10,9 +10,10 @@ from support.notify import builders, digests
 
 from watchtower.core.model import NoticeKind
 from watchtower.core.phrases import EXPIRED, GONE, PAUSED
-from watchtower.notify import plain_form, transport
+from watchtower.notify.delivery import transport
 from watchtower.notify.message import Message, Tone
-from watchtower.notify.render import render
+from watchtower.notify.messages import plain_form
+from watchtower.notify.messages.render import render
 
 
 def _messages(subject: str, reason: str) -> list[Message]:

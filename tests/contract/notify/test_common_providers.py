@@ -19,8 +19,9 @@ from support.sinks.http import HttpSink
 
 from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, recorder, transport
-from watchtower.notify.providers import PROVIDERS
+from watchtower.notify import channels
+from watchtower.notify.delivery import recorder, transport
+from watchtower.notify.providers.catalog import PROVIDERS
 from watchtower.revisions.channel_edits import pasted_url
 
 KEY, TOKEN = "5ec7e7" + "a1" * 10, "5ec7e7" + "b2" * 21

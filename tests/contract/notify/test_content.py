@@ -21,12 +21,13 @@ from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, transport
-from watchtower.notify.mail.channel import compose
-from watchtower.notify.mail.headers import OWN_HEADERS
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Ending, Recorder
 from watchtower.notify.message import Link, LinkKind, Message
-from watchtower.notify.plain_form import SUMMARY
-from watchtower.notify.recorder import Ending, Recorder
+from watchtower.notify.messages.plain_form import SUMMARY
+from watchtower.notify.providers.mail.channel import compose
+from watchtower.notify.providers.mail.headers import OWN_HEADERS
 
 SHOP = replace(MESSAGE, service="shop", root="incident-42-abcd")
 PIECES = (

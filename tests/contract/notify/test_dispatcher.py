@@ -25,10 +25,10 @@ from watchtower.clock import SystemClock
 from watchtower.core.commands import Answer, Claim, Command, Settle
 from watchtower.core.model import Arrival, Instant, Notification, Outcome, Stage
 from watchtower.core.settings import BreakerSettings, Settings
-from watchtower.notify import claims
-from watchtower.notify import claims as sender_module
-from watchtower.notify.dispatcher import Dispatcher
-from watchtower.notify.transport import ThreadTransport
+from watchtower.notify.delivery import claims
+from watchtower.notify.delivery import claims as sender_module
+from watchtower.notify.delivery.dispatcher import Dispatcher
+from watchtower.notify.delivery.transport import ThreadTransport
 
 TAKEOVER_S = 17.0
 

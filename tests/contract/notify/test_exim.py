@@ -15,7 +15,7 @@ from support.ports import free_port
 from support.servers.daemons import exim
 from support.sinks.authority import make_ca
 
-from watchtower.notify.mail.headers import OWN_HEADERS
+from watchtower.notify.providers.mail.headers import OWN_HEADERS
 
 pytestmark = pytest.mark.full
 

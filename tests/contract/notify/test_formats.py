@@ -30,9 +30,9 @@ from support.sinks.mail import MailSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, ChannelTemplate
-from watchtower.notify import transport
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.notify.message import Message
-from watchtower.notify.recorder import Recorder
 
 TOKEN = "CANARYCANARYCANARYCANARY"
 BOT_TOKEN = "xoxb-1234-1234-4ddbc191d40ee098cbaae6f3523ada2d"

@@ -18,10 +18,11 @@ from watchtower.core.model import Outcome
 from watchtower.core.schema.statuspage import Logo
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, recorder, transport
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.mail.channel import compose
-from watchtower.notify.mail.graph import Graph
+from watchtower.notify import channels
+from watchtower.notify.delivery import recorder, transport
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.mail.channel import compose
+from watchtower.notify.providers.mail.graph import Graph
 
 URL = "o365://wt@x.test/tenant/client/secret/pat.o'neill@x.test"
 OBJECT = "0a1b2c3d-0000-4000-8000-0123456789ab"

@@ -11,9 +11,9 @@ from support.sinks import mail
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import transport
-from watchtower.notify.mail import smtp
-from watchtower.notify.recorder import Recorder
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Recorder
+from watchtower.notify.providers.mail import smtp
 
 HOSTS = "127.0.0.1 localhost # box\n\n127.0.1.1\tbox.example.test box\n10.0.0.7 short\n"
 

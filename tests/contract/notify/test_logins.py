@@ -18,8 +18,8 @@ from support.sinks.authority import make_ca
 from support.sinks.http import HttpSink
 
 from watchtower.core.model import Outcome
-from watchtower.notify import logins, transport
-from watchtower.notify.recorder import Recorder
+from watchtower.notify.delivery import logins, transport
+from watchtower.notify.delivery.recorder import Recorder
 
 HOSTS = (
     "chat.test", "public.api.bsky.app", "plc.directory", "fcm.googleapis.com", "api.sendpulse.com",

@@ -12,8 +12,10 @@ from support.servers.synapse import PASSWORD, SERVER, synapse
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, matrix, transport
-from watchtower.notify.recorder import Recorder
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Recorder
+from watchtower.notify.providers import matrix
 from watchtower.outbound import patches
 
 pytestmark = pytest.mark.system

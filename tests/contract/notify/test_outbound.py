@@ -36,9 +36,10 @@ from watchtower.clock import SystemClock
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, WatchdogSettings
-from watchtower.notify import channels, destinations, transport, watchdog
-from watchtower.notify.hooks import recording
-from watchtower.notify.recorder import Recorder
+from watchtower.notify import channels, destinations, watchdog
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.hooks import recording
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.outbound import sockets
 from watchtower.outbound.names import FAILS, NAMES, SLOW
 from watchtower.peer import lookahead
@@ -655,8 +656,9 @@ def test_a_login_that_leaves_netrc_is_not_sent(tmp_path, monkeypatch):
 SLOW_IMPORT = """
 import sys, threading
 from support.notify.builders import MESSAGE, settings
-from watchtower.notify import channels, transport
-from watchtower.notify.recorder import Recorder
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.outbound import patches
 
 patches.install()
@@ -694,8 +696,8 @@ EXHAUSTED = """
 import asyncio, contextlib, json, os, resource, sys, threading
 from support.notify.builders import MESSAGE, settings
 from watchtower.peer import lookahead
-from watchtower.notify.recorder import Recorder
-from watchtower.notify.transport import ThreadTransport
+from watchtower.notify.delivery.recorder import Recorder
+from watchtower.notify.delivery.transport import ThreadTransport
 from watchtower.outbound.names import NAMES
 
 async def main():

@@ -19,9 +19,10 @@ from support.sinks.mail import MailSink
 
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
-from watchtower.notify import transport, watchdog
-from watchtower.notify.claims import Trace
-from watchtower.notify.recorder import Recorder
+from watchtower.notify import watchdog
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.claims import Trace
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.outbound import private_ca, public_roots
 from watchtower.outbound.failures import CaFileError
 

@@ -39,13 +39,14 @@ from watchtower.core.revisions.editing import ChannelTest
 from watchtower.core.schema.channel_kinds import PAGERS
 from watchtower.core.settings import Channel, Settings
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, transport
+from watchtower.notify import channels
 from watchtower.notify.channels import validate
-from watchtower.notify.dispatcher import Dispatcher
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.dispatcher import Dispatcher
+from watchtower.notify.delivery.recorder import Ending, Recorder
 from watchtower.notify.message import Message
-from watchtower.notify.providers import provider_of
-from watchtower.notify.recorder import Ending, Recorder
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.catalog import provider_of
 from watchtower.revisions.channel_edits import pasted_url
 
 HEX: Final = "0123456789abcdef0123456789abcdef"

@@ -20,8 +20,9 @@ from watchtower.clock import SystemClock
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import transport, watchdog
-from watchtower.notify.recorder import Recorder
+from watchtower.notify import watchdog
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.outbound.proxies import is_loopback, proxy_name
 
 LOGIN = "jane:CANARY@"

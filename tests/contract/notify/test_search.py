@@ -19,11 +19,11 @@ from support.sinks.http import HttpSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import transport
-from watchtower.notify.claims import Found, Trace
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.claims import Found, Trace
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.notify.message import Message, Tone
-from watchtower.notify.recorder import Recorder
-from watchtower.notify.slack import channel as slack
+from watchtower.notify.providers.slack import channel as slack
 
 ID = "0123456789abcdef"
 BOT = "slack://xoxb-1234-1234-4ddbc191d40ee098cbaae6f3523ada2d"

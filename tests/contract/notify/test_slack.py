@@ -16,11 +16,12 @@ from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, transport
-from watchtower.notify.claims import Trace
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.claims import Trace
+from watchtower.notify.delivery.recorder import Ending, Recorder
 from watchtower.notify.message import Message, Opened
-from watchtower.notify.recorder import Ending, Recorder
-from watchtower.notify.slack.channel import Slack
+from watchtower.notify.providers.slack.channel import Slack
 
 BOT, HOOK = "xoxb-1-2-abc", "T000/B000/madeup"
 PAT, TS = "pat.o'neill+ops@example.com", "1700000000.000100"

@@ -12,11 +12,11 @@ from support.sinks.mail import MailSink, scripted
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import transport
-from watchtower.notify.dispatcher import DETAIL_MAX
-from watchtower.notify.mail import smtp
-from watchtower.notify.mail.errors import Step, smtp_refusal
-from watchtower.notify.recorder import Ending, Recorder
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.dispatcher import DETAIL_MAX
+from watchtower.notify.delivery.recorder import Ending, Recorder
+from watchtower.notify.providers.mail import smtp
+from watchtower.notify.providers.mail.errors import Step, smtp_refusal
 
 LOGIN = "&user=alerts&pass=CANARY"
 

@@ -21,8 +21,8 @@ from support.web.world import world
 from watchtower.core.model import PeerRow
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify.slack import app_api, socket_mode
-from watchtower.notify.slack.socket_mode import SocketMode, is_chosen
+from watchtower.notify.providers.slack import app_api, socket_mode
+from watchtower.notify.providers.slack.socket_mode import SocketMode, is_chosen
 
 BUTTON = {"type": "button", "action_id": "acknowledge-0", "value": "17/code"}
 

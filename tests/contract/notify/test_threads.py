@@ -15,10 +15,10 @@ from support.sinks.http import HttpSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import transport
-from watchtower.notify.claims import Trace
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.claims import Trace
+from watchtower.notify.delivery.recorder import Ending, Recorder
 from watchtower.notify.message import Message, Opened, Tone
-from watchtower.notify.recorder import Ending, Recorder
 
 FIRST = Message(
     state="DOWN",

@@ -26,9 +26,10 @@ from support.sinks.mail import MailSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, transport
-from watchtower.notify.claims import Trace
-from watchtower.notify.recorder import Ending, Recorder
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.claims import Trace
+from watchtower.notify.delivery.recorder import Ending, Recorder
 
 SLACK_HOSTS = ("hooks.slack.com", "slack.com")
 HOOK = "CANARYhookCANARYhookCANA"

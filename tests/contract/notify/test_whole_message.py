@@ -27,10 +27,10 @@ from support.sinks.http import HttpSink
 
 from watchtower.core.model import Outcome
 from watchtower.core.records.prometheus import Alert
-from watchtower.notify import recorder, transport
-from watchtower.notify.providers import PROVIDERS
-from watchtower.notify.render import render
-from watchtower.notify.wording import with_alert
+from watchtower.notify.delivery import recorder, transport
+from watchtower.notify.messages.render import render
+from watchtower.notify.messages.wording import with_alert
+from watchtower.notify.providers.catalog import PROVIDERS
 
 HEX = "0123456789abcdef0123456789abcdef"
 HOSTS = (

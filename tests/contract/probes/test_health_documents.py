@@ -16,7 +16,7 @@ from watchtower.config.loader import service_from_url
 from watchtower.core.keys import InvalidValue
 from watchtower.core.probing import health, health_formats
 from watchtower.core.probing.route53 import SideResult
-from watchtower.notify.wording import short_reason
+from watchtower.notify.messages.wording import short_reason
 from watchtower.probes.kinds.http.health import REUSED_MAX
 from watchtower.probes.track import Track
 

@@ -19,9 +19,9 @@ from watchtower.core.model import Opinion, Vote
 from watchtower.core.rules import action_links
 from watchtower.errors import ConfigError
 from watchtower.notify.channels import Redactor
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.slack.buttons import click_of
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.slack.blocks import slack_payload
+from watchtower.notify.providers.slack.buttons import click_of
 from watchtower.web import actions
 from watchtower.web.actions import Actions
 

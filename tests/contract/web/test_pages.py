@@ -35,8 +35,8 @@ from watchtower.core.model import (
     Step,
 )
 from watchtower.core.rules import action_links
-from watchtower.notify.wording import links as message_links
-from watchtower.notify.wording import overview
+from watchtower.notify.messages.wording import links as message_links
+from watchtower.notify.messages.wording import overview
 
 HOSTILE = "<script>alert(1)</script>\"'><img src=x onerror=alert(2)>{{ 7*191 }}</title>"
 

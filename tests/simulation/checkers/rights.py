@@ -13,7 +13,7 @@ from simulation.history import History, Let
 from simulation.replay import Claimed, Replay
 
 from watchtower.core.commands import Claim, decode
-from watchtower.notify.claims import BUDGET_S
+from watchtower.notify.delivery.claims import BUDGET_S
 
 ROUNDING_S: Final = 1e-6
 

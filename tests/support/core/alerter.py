@@ -21,9 +21,9 @@ from watchtower.core.model import Acknowledgement, Incident, Instant, Opinion, O
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import REPORT_EVERY_S, HeldVerdict, View, listen
-from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.alertmanager import alertmanager_body
 
 STEP_S = 0.5
 HEAD = """

@@ -16,9 +16,9 @@ from watchtower.core.model import NoticeKind, Outcome
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View, listen
-from watchtower.notify.claims import Claims, Sending
-from watchtower.notify.recorder import Ending
-from watchtower.notify.render import render
+from watchtower.notify.delivery.claims import Claims, Sending
+from watchtower.notify.delivery.recorder import Ending
+from watchtower.notify.messages.render import render
 
 STEP_S = 0.25
 

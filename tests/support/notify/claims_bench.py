@@ -13,8 +13,8 @@ from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import Notification, Outcome
 from watchtower.core.settings import Settings
-from watchtower.notify.claims import Claims, Found, Orders, Sending, Trace
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.claims import Claims, Found, Orders, Sending, Trace
+from watchtower.notify.delivery.recorder import Ending
 
 ACCEPTED = Ending(outcome=Outcome.ACCEPTED, detail="HTTP 200", receipt="C1/1.2")
 NOT_SENT = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")

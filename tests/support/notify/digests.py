@@ -30,7 +30,7 @@ from watchtower.core.model import (
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Alerting, Service, Settings
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 from watchtower.probes.kinds.tcp import TcpTarget
 
 BEGAN = made.BEGAN_WALL

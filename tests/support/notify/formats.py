@@ -1,7 +1,7 @@
 """Formats within a number of characters. Providers have limits in their own units."""
 
+from watchtower.notify.formats.text_formats import UNLIMITED, markdown_within
 from watchtower.notify.message import Message
-from watchtower.notify.text_formats import UNLIMITED, markdown_within
 
 
 def markdown(message: Message, limit: int = UNLIMITED) -> str:

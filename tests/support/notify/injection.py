@@ -18,7 +18,7 @@ from support.notify import builders as made
 
 from watchtower.core.model import Acknowledgement, Arrival, Evidence, NoticeKind, Opinion
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 
 HOSTILE = {
     "slack mentions": "<!channel> <!here> <!everyone> <@U123> <#C123> <!subteam^S1>",

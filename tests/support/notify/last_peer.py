@@ -23,11 +23,12 @@ from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.settings import Channel
 from watchtower.core.status import ClusterStatus, Outgoing, OwnVotes
-from watchtower.notify import channels, transport
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.mail.headers import header_lines
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
 from watchtower.notify.message import Message
-from watchtower.notify.quorum_loss import describe
+from watchtower.notify.messages.quorum_loss import describe
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.mail.headers import header_lines
 from watchtower.templating import VARIABLES
 
 KEY = "0123456789abcdef" * 2

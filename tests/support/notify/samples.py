@@ -37,9 +37,9 @@ from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, Rate
 from watchtower.core.status import Content, Obstacles, Outgoing, UnconfirmedAlert
-from watchtower.notify import quorum_loss
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
+from watchtower.notify.messages import quorum_loss
+from watchtower.notify.messages.render import render
 from watchtower.probes.kinds.http import HttpTarget
 
 DEGRADED: dict[str, Any] = {

@@ -16,8 +16,8 @@ from support.walks.driver import PEERS, Inbox, Log, Walk
 from watchtower.core import commands as c
 from watchtower.core.commands import Claim, Entry, Settle
 from watchtower.core.model import Instant, Notification, Outcome, Stage
-from watchtower.notify.claims import Claims, Found, Sending, Trace
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.claims import Claims, Found, Sending, Trace
+from watchtower.notify.delivery.recorder import Ending
 
 ORACLE: Final = "o"
 CONFIG: Final = settings(peers=(ORACLE, *PEERS))

@@ -24,9 +24,9 @@ from watchtower.core.model import State
 from watchtower.core.records.audit import AuditLists, ChecklistCounts, Excerpt, SentAudit
 from watchtower.core.schema.parts import AuditSettings, Part
 from watchtower.core.settings import Settings
-from watchtower.notify import plain_form
-from watchtower.notify.pagers import event_of
-from watchtower.notify.render import render
+from watchtower.notify.messages import plain_form
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.pagers import event_of
 
 
 def _wall(text: str) -> float:

@@ -9,7 +9,8 @@ from watchtower.config.urls import parse_channel_url
 from watchtower.core.schema.channel_kinds import traits_of
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, pagers
+from watchtower.notify import channels
+from watchtower.notify.providers import pagers
 
 KEY = "0123456789abcdef" * 2
 SPLUNK = f"https://alert.victorops.com/integrations/generic/20131114/alert/{KEY}/ops"

@@ -21,8 +21,8 @@ from watchtower.core.model import Attempt, Evidence, Opinion, Outcome, Vote
 from watchtower.core.status import Trouble
 from watchtower.core.verdicts import evaluate
 from watchtower.core.versions import MEANINGS_SINCE
-from watchtower.notify import wording
-from watchtower.notify.recorder import TOO_LATE, Ending, Exchange, Recorder
+from watchtower.notify.delivery.recorder import TOO_LATE, Ending, Exchange, Recorder
+from watchtower.notify.messages import wording
 from watchtower.probes.health import REPORT_AFTER_S, Reach
 from watchtower.probes.kinds.dns import DnsTarget
 

@@ -8,8 +8,8 @@ from support.notify import builders as made
 
 from watchtower.core.model import Level, PeerRow, State, Verdict
 from watchtower.core.verdicts import evaluate
-from watchtower.notify import wording
-from watchtower.notify.render import render
+from watchtower.notify.messages import wording
+from watchtower.notify.messages.render import render
 
 NOW = instant(102.0)
 

@@ -12,12 +12,12 @@ from support.notify.injection import slack_texts
 
 from watchtower.core.model import Incident, Level
 from watchtower.core.records.prometheus import Alert
+from watchtower.notify.delivery.transport import apply_template
+from watchtower.notify.formats.text_formats import plain
 from watchtower.notify.message import Message, Tone
-from watchtower.notify.slack.blocks import BLOCKS_SIZE_MAX, SECTION_MAX, slack_payload
-from watchtower.notify.text_formats import plain
-from watchtower.notify.transport import apply_template
-from watchtower.notify.webhook import webhook_body
-from watchtower.notify.wording import with_alert
+from watchtower.notify.messages.wording import with_alert
+from watchtower.notify.providers.slack.blocks import BLOCKS_SIZE_MAX, SECTION_MAX, slack_payload
+from watchtower.notify.providers.webhook import webhook_body
 
 
 def _message(words: int) -> Message:

@@ -10,8 +10,8 @@ from support.core.lone_peer import ALONE, WELL, Peer
 
 from watchtower.core.commands import Retract
 from watchtower.core.settings import WithoutQuorum
-from watchtower.notify.alertmanager import alertmanager_body
-from watchtower.notify.quorum_loss import describe
+from watchtower.notify.messages.quorum_loss import describe
+from watchtower.notify.providers.alertmanager import alertmanager_body
 
 HOOK = FILE.replace("notify:\n", 'notify:\n  hook: {url: "json://hook.test", format: alertmanager}\n', 1)
 GROUPED = ", group_by: [team], group_wait: 1s, group_interval: 1s"

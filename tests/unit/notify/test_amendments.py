@@ -23,14 +23,14 @@ from watchtower.core.model import (
 )
 from watchtower.core.settings import ChannelTemplate
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
-from watchtower.notify import amendment_queue, amendments
-from watchtower.notify.amendment_queue import INHERITED_S, LATE_S, AmendmentQueue
-from watchtower.notify.layout import layout_of
+from watchtower.notify.delivery import amendment_queue, amendments
+from watchtower.notify.delivery.amendment_queue import INHERITED_S, LATE_S, AmendmentQueue
+from watchtower.notify.delivery.recorder import Ending
+from watchtower.notify.delivery.transport import apply_template
+from watchtower.notify.formats.layout import layout_of
+from watchtower.notify.formats.text_formats import plain
 from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
-from watchtower.notify.recorder import Ending
-from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import plain
-from watchtower.notify.transport import apply_template
+from watchtower.notify.providers.slack.blocks import slack_payload
 
 SETTINGS = builders.settings({"chat": "slack://xoxb-1/#ops"})
 ACCEPTED = Ending(outcome=Outcome.ACCEPTED, detail="")

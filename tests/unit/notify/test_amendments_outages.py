@@ -8,10 +8,10 @@ from support.core.builders import WALL
 from support.core.day import FILE, Day
 
 from watchtower.core.model import Instant, Opinion, Outcome, Vote
-from watchtower.notify import amendments
-from watchtower.notify.amendment_queue import AmendmentQueue
+from watchtower.notify.delivery import amendments
+from watchtower.notify.delivery.amendment_queue import AmendmentQueue
+from watchtower.notify.delivery.recorder import Ending
 from watchtower.notify.message import ACKNOWLEDGED, Message, Tone
-from watchtower.notify.recorder import Ending
 
 
 class Workspace(Day):

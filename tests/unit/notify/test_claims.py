@@ -16,9 +16,9 @@ from watchtower.core.model import Arrival, ChannelRow, NoticeKind, Outcome, Stag
 from watchtower.core.phrases import TOO_LATE
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.verdicts import selfcheck
-from watchtower.notify import recorder
-from watchtower.notify.claims import BUDGET_S, HOLD_S, Claims, Orders, rival_wait_s
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery import recorder
+from watchtower.notify.delivery.claims import BUDGET_S, HOLD_S, Claims, Orders, rival_wait_s
+from watchtower.notify.delivery.recorder import Ending
 
 
 def test_a_due_notification_is_claimed_sent_and_settled() -> None:

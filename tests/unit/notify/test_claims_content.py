@@ -14,8 +14,8 @@ from watchtower.core.alerting.digests import REFUSED_MAX
 from watchtower.core.commands import Coalesce, Enqueue, Split
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.verdicts import selfcheck
-from watchtower.notify.dispatcher import is_failure
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.dispatcher import is_failure
+from watchtower.notify.delivery.recorder import Ending
 
 PASSING = Ending(outcome=Outcome.REJECTED, detail="SMTP 451", is_about_content=True)
 LASTING = replace(PASSING, detail="SMTP 554", is_permanent=True)

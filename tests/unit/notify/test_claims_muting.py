@@ -12,7 +12,7 @@ from watchtower.core.ledger.outbox import notified_channels
 from watchtower.core.model import Acknowledgement, NoticeKind, Outcome, Silence, SilenceKind, Stage
 from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Window
-from watchtower.notify.claims import Claims, Found, rival_wait_s
+from watchtower.notify.delivery.claims import Claims, Found, rival_wait_s
 
 
 def silence(book: Book, match: str = "service=web") -> None:

@@ -8,8 +8,8 @@ from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import BUSY, Bench
 
 from watchtower.core.model import ChannelRow, Outcome, Stage, State
-from watchtower.notify.claims import Orders
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.claims import Orders
+from watchtower.notify.delivery.recorder import Ending
 
 
 @pytest.mark.parametrize("is_over", [False, True])

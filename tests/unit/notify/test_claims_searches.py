@@ -9,7 +9,16 @@ from support.core.builders import Book
 from support.notify.claims_bench import ABSENT, ACCEPTED, LOST, NOT_SENT, PRESENT, SILENT, Bench
 
 from watchtower.core.model import Arrival, Outcome, Stage
-from watchtower.notify.claims import BUDGET_S, HOLD_S, SEARCH_S, Found, Orders, Search, Trace, rival_wait_s
+from watchtower.notify.delivery.claims import (
+    BUDGET_S,
+    HOLD_S,
+    SEARCH_S,
+    Found,
+    Orders,
+    Search,
+    Trace,
+    rival_wait_s,
+)
 
 MERGED = Found(trace=Trace.MERGED)
 TAKEOVER_S = 17.0

@@ -11,7 +11,7 @@ from support.notify.last_peer import FILE, Cluster, sent_lines
 from watchtower.core.model import NoticeKind, Opinion
 from watchtower.core.status import Notified
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 
 SENT_WALL = WALL + 5
 NOTE = "This confirms the unconfirmed alert of 1970-01-12 13:46:45 UTC = 14:46:45 CET."

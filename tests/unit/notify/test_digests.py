@@ -10,10 +10,10 @@ from support.notify import digests as made
 from watchtower.core.model import Evidence, Incident, Level, NoticeKind, Notification, Opinion
 from watchtower.core.phrases import EXPIRED, GONE, LAST_REPORTED
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
+from watchtower.notify.formats.text_formats import plain
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
-from watchtower.notify.text_formats import plain
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.webhook import webhook_body
 
 
 def alerts(*labels: dict[str, str]) -> list[Incident]:

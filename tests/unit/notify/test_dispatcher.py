@@ -21,13 +21,13 @@ from watchtower.core.schema.routes import Mention
 from watchtower.core.secret import Secret
 from watchtower.core.settings import BreakerSettings, Channel
 from watchtower.core.status import Content
-from watchtower.notify.claims import BEGIN_S, BUDGET_S, HOLD_S, Found, Trace
-from watchtower.notify.dispatcher import Dispatcher
-from watchtower.notify.failures import Fenced, cause_of, own_fault
+from watchtower.notify.delivery.claims import BEGIN_S, BUDGET_S, HOLD_S, Found, Trace
+from watchtower.notify.delivery.dispatcher import Dispatcher
+from watchtower.notify.delivery.failures import Fenced, cause_of, own_fault
+from watchtower.notify.delivery.recorder import Ending, Recorder
+from watchtower.notify.delivery.transport import Render, ThreadTransport
 from watchtower.notify.message import Message
-from watchtower.notify.plain_form import SUMMARY
-from watchtower.notify.recorder import Ending, Recorder
-from watchtower.notify.transport import Render, ThreadTransport
+from watchtower.notify.messages.plain_form import SUMMARY
 
 REFUSED = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")
 
@@ -512,9 +512,10 @@ def test_large_messages_are_rendered_in_turn_unless_it_is_too_late(
         return Hands.post(table.hands, channel, message, recorder)
 
     monkeypatch.setattr(table.hands, "post", post)
-    monkeypatch.setattr("watchtower.notify.facts.LARGE", large)
+    monkeypatch.setattr("watchtower.notify.messages.facts.LARGE", large)
     monkeypatch.setattr(
-        "watchtower.notify.dispatcher._message", lambda *_: seen.append(table.dispatcher._rendering.locked())
+        "watchtower.notify.delivery.dispatcher._message",
+        lambda *_: seen.append(table.dispatcher._rendering.locked()),
     )
 
     async def scenario() -> None:

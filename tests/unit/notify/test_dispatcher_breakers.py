@@ -11,8 +11,8 @@ from support.notify.builders import settings
 from watchtower.breaker import Event, Purpose
 from watchtower.core.model import Instant, Outcome
 from watchtower.core.phrases import HALF_OPEN
-from watchtower.notify.dispatcher import Paths, is_failure
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.dispatcher import Paths, is_failure
+from watchtower.notify.delivery.recorder import Ending
 
 REFUSED = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")
 ACCEPTED = Ending(outcome=Outcome.ACCEPTED, detail="HTTP 200")

@@ -9,8 +9,8 @@ from support.notify import digests as storms
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
 from watchtower.notify import channels
-from watchtower.notify.fitting import Fit, fit, simpler_fit
-from watchtower.notify.recorder import Exchange
+from watchtower.notify.delivery.recorder import Exchange
+from watchtower.notify.formats.fitting import Fit, fit, simpler_fit
 
 SID = "AC" + "0" * 32
 SHORT = {

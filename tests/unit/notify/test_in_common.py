@@ -10,10 +10,10 @@ from support.notify import digests as made
 from watchtower.core.model import Evidence, NoticeKind, Opinion
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Service
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.webhook import webhook_body
 from watchtower.probes.kinds.http import HttpTarget
 
 

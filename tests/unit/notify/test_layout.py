@@ -19,13 +19,15 @@ from watchtower.core.model import Evidence, NoticeKind, Opinion
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import Logo
 from watchtower.core.settings import ChannelTemplate
-from watchtower.notify import channels, fitting, transport
-from watchtower.notify.layout import layout_of
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.render import STOPPED_NOTE, render
-from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import plain
-from watchtower.notify.wording import address_of
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.formats import fitting
+from watchtower.notify.formats.layout import layout_of
+from watchtower.notify.formats.text_formats import plain
+from watchtower.notify.messages.render import STOPPED_NOTE, render
+from watchtower.notify.messages.wording import address_of
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.slack.blocks import slack_bare, slack_payload
 from watchtower.probes.kinds.http import HttpTarget
 
 VISIBLE = {

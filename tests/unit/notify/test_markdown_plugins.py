@@ -8,12 +8,13 @@ from support.notify.every_plugin import channel, is_usable, plugins, usable_url
 from support.notify.injection import HOSTILE, OURS, hostile_message
 from support.notify.samples import SAMPLES
 
-from watchtower.notify import channels, transport
-from watchtower.notify.fitting import fit, simpler_fit
-from watchtower.notify.plugin import Plugin
-from watchtower.notify.providers import Markup, provider_of
-from watchtower.notify.recorder import Exchange, Rehearsal
-from watchtower.notify.webhook import Webhook
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.recorder import Exchange, Rehearsal
+from watchtower.notify.formats.fitting import fit, simpler_fit
+from watchtower.notify.providers.catalog import Markup, provider_of
+from watchtower.notify.providers.plugin import Plugin
+from watchtower.notify.providers.webhook import Webhook
 
 GOALERT = "goalerts://goalert.example.com/01234567-0123-0123-0123-0123456789ab"
 ZULIP = f"zulip://alerts-bot@example/{'a1' * 16}/ops"

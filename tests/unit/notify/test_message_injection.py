@@ -24,11 +24,11 @@ from support.notify.injection import (
     slack_texts,
 )
 
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import Group, Link, LinkKind, Message, Opened, PeerEvidence, Tone, direct
-from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.slack.blocks import slack_bare, slack_payload
+from watchtower.notify.providers.webhook import webhook_body
 
 SHAPES: dict[str, Callable[[Message], None]] = {
     "subject": lambda message: _assert_subject(message.subject),

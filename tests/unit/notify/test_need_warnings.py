@@ -10,9 +10,9 @@ from support.notify import digests as storms
 
 from watchtower.core.model import Level, Opinion, Vote
 from watchtower.core.probing.conditions import condition_name
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import Message
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.providers.webhook import webhook_body
 
 FILE = """
 notify: {chat: json://chat.test, standby: json://standby.test}

@@ -12,10 +12,11 @@ from watchtower.core.model import Arrival, Level, NoticeKind, Severity
 from watchtower.core.records.statuspage import Post, PostStatus
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
-from watchtower.notify import pagers, plain_form, quorum_loss
+from watchtower.notify.formats.text_formats import plain
 from watchtower.notify.message import Link, LinkKind, Message, Tone
-from watchtower.notify.render import render
-from watchtower.notify.text_formats import plain
+from watchtower.notify.messages import plain_form, quorum_loss
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers import pagers
 
 SETTINGS = made.settings({"chat": "json://chat.example"})
 

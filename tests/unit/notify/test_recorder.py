@@ -1,4 +1,4 @@
-"""notify/recorder.py: what an attempt's exchanges add up to."""
+"""notify/delivery/recorder.py: what an attempt's exchanges add up to."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import requests
 import urllib3.exceptions
 
 from watchtower.core.model import Outcome
-from watchtower.notify.failures import Fenced, phrase
-from watchtower.notify.recorder import Exchange, Recorder
+from watchtower.notify.delivery.failures import Fenced, phrase
+from watchtower.notify.delivery.recorder import Exchange, Recorder
 
 GONE = Exchange(has_left=True, error="the connection was reset")
 ANSWERED = Exchange(has_left=True, status=200)

@@ -34,13 +34,13 @@ from watchtower.core.model import (
 )
 from watchtower.core.settings import CLUSTER_SUBJECT, Service, WithoutQuorum
 from watchtower.core.status import Content, Obstacles
-from watchtower.notify import quorum_loss
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import Message
-from watchtower.notify.render import LOST_NOTE, STOPPED_NOTE, UNDELIVERED_NOTE, render
-from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.messages import quorum_loss
+from watchtower.notify.messages.render import LOST_NOTE, STOPPED_NOTE, UNDELIVERED_NOTE, render
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.slack.blocks import slack_bare, slack_payload
+from watchtower.notify.providers.webhook import webhook_body
 from watchtower.probes.kinds.tcp import TcpTarget
 
 GOLDEN = Path(__file__).parent / "golden"

@@ -10,9 +10,9 @@ from support.notify import builders as made
 
 from watchtower.core.formatting import utc_and_local
 from watchtower.core.model import NoticeKind, Notification, Severity, Stage
-from watchtower.notify.facts import opened
 from watchtower.notify.message import Opened
-from watchtower.notify.render import render
+from watchtower.notify.messages.facts import opened
+from watchtower.notify.messages.render import render
 
 FIRST = replace(
     made.notification(stage=Stage.DELIVERED, receipt="C0123ABCDEF/1.0"), id="feedfeedfeedfeed", order=1

@@ -9,7 +9,8 @@ import json
 
 import pytest
 
-from watchtower.notify import providers, responses
+from watchtower.notify.delivery import responses
+from watchtower.notify.providers import catalog
 from watchtower.outbound.failures import retry_after_s
 
 REFUSED = {
@@ -54,7 +55,7 @@ TAKEN = {
     [*((one, True) for one in REFUSED.values()), *((one, False) for one in TAKEN.values())],
 )
 def test_a_rejection_is_recognized_in_the_body(said: str, is_refusal: bool) -> None:
-    assert (responses.refusal_of(providers.UNKNOWN, 200, said.encode()) is not None) is is_refusal
+    assert (responses.refusal_of(catalog.UNKNOWN, 200, said.encode()) is not None) is is_refusal
 
 
 @pytest.mark.parametrize(
@@ -71,7 +72,7 @@ def test_a_rejection_is_recognized_in_the_body(said: str, is_refusal: bool) -> N
 )
 def test_the_retry_delay_is_read_from_the_response(said: dict[str, object], seconds: float) -> None:
     """Each provider has its own name for it, and some count milliseconds."""
-    refusal = responses.refusal_of(providers.UNKNOWN, 429, json.dumps(said).encode())
+    refusal = responses.refusal_of(catalog.UNKNOWN, 429, json.dumps(said).encode())
     assert refusal.wait_s == pytest.approx(seconds)
 
 

@@ -10,8 +10,8 @@ from support.notify import samples
 from support.notify.formats import markdown
 from support.notify.injection import assert_valid_block
 
-from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import plain
+from watchtower.notify.formats.text_formats import plain
+from watchtower.notify.providers.slack.blocks import slack_payload
 
 RUNBOOK = "https://runbooks.example.com/checkout"
 

@@ -12,11 +12,11 @@ from support.notify import digests as made
 from watchtower.core.model import COMMAND_VERSION, Level, NoticeKind
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, ChannelTemplate
-from watchtower.notify.layout import layout_of
+from watchtower.notify.delivery.transport import apply_template
+from watchtower.notify.formats.layout import layout_of
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import LinkKind, Message
-from watchtower.notify.render import render
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.transport import apply_template
+from watchtower.notify.messages.render import render
 
 
 def digest(runbooks: dict[str, str], kind: NoticeKind = NoticeKind.FIRING, **notice: object) -> Message:

@@ -10,10 +10,10 @@ from support.notify.formats import markdown
 from support.notify.samples import post
 
 from watchtower.core.statuspage.post_text import clean_line, split_links
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.mail.headers import clean_subject
-from watchtower.notify.slack.blocks import slack_payload
-from watchtower.notify.text_formats import plain, short
+from watchtower.notify.formats.text_formats import plain, short
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.mail.headers import clean_subject
+from watchtower.notify.providers.slack.blocks import slack_payload
 
 LINKS = (
     "https://social.example/@shop",

@@ -21,13 +21,13 @@ from support.notify.injection import (
 from watchtower import templating
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, ChannelTemplate
-from watchtower.notify import transport
-from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.delivery import transport
+from watchtower.notify.delivery.transport import apply_template, values_of
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
-from watchtower.notify.slack.blocks import slack_bare, slack_payload
-from watchtower.notify.text_formats import plain, short
-from watchtower.notify.transport import apply_template, values_of
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.mail.body import mail_parts
+from watchtower.notify.providers.slack.blocks import slack_bare, slack_payload
 
 OWN = ChannelTemplate(
     subject="{{ severity|upper }}: {{ title }} is {{ level }}",

@@ -14,11 +14,12 @@ from support.notify.samples import UNCONFIRMED, unconfirmed
 from watchtower.core.model import Instant, Opinion
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.status import Content
-from watchtower.notify import amendments, plain_form
-from watchtower.notify.amendment_queue import AmendmentQueue
-from watchtower.notify.quorum_loss import describe
-from watchtower.notify.quorum_loss_body import MEMBERS_MAX
-from watchtower.notify.text_formats import plain
+from watchtower.notify.delivery import amendments
+from watchtower.notify.delivery.amendment_queue import AmendmentQueue
+from watchtower.notify.formats.text_formats import plain
+from watchtower.notify.messages import plain_form
+from watchtower.notify.messages.quorum_loss import describe
+from watchtower.notify.messages.quorum_loss_body import MEMBERS_MAX
 
 RECEIPT = "C0123ABCDEF/1700000000.000100"
 NOW = Instant(wall=WALL + 100, boot=100.0)

@@ -13,9 +13,11 @@ from support.notify.samples import SAMPLES
 
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, plain_form, transport
+from watchtower.notify import channels
+from watchtower.notify.delivery import transport
 from watchtower.notify.message import Message
-from watchtower.notify.providers import provider_of
+from watchtower.notify.messages import plain_form
+from watchtower.notify.providers.catalog import provider_of
 
 KEY = "0123456789abcdef" * 2
 JIRA, NTFY, PUSHOVER = f"jira://{KEY}", "ntfy://127.0.0.1/topic", f"pover://{KEY[:30]}@{KEY[:30]}"

@@ -21,8 +21,8 @@ from support.repo.source import ROOT
 
 from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
-from watchtower.notify import hooks, transport
-from watchtower.notify.recorder import Recorder
+from watchtower.notify.delivery import hooks, transport
+from watchtower.notify.delivery.recorder import Recorder
 from watchtower.outbound import patches
 from watchtower.outbound.patches import CALLED, HookPoint, Patch
 
@@ -161,7 +161,9 @@ USERS = """
 from support.notify.builders import settings
 from watchtower.aws.client import AwsClient
 from watchtower.clock import SystemClock
-from watchtower.notify import cautions, destinations, transport
+from watchtower.notify import cautions
+from watchtower.notify import destinations
+from watchtower.notify.delivery import transport
 configured = settings({{"hook": "json://127.0.0.1:{port}/"}})
 {call}
 from watchtower.outbound import patches

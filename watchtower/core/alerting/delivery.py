@@ -14,10 +14,10 @@ The limits and breakers of the channel add to that, and digest_waits.py before t
 with a permanent error and a fallback is tried only every TROUBLED_RETRY_S. The fallback gets a copy
 (`_fallback_reason`), and the original stays.
 
-Two more waits are the sender's (notify/claims.py): for older notifications of the same lane, and after an
-ambiguous attempt for its claim to expire, which takes about 16 s. `outcome_of` and `_ending_without_request`
-there list when a message is given up. What is no longer wanted is withdrawn by announce.py and
-ledger/pruning.py.
+Two more waits are the sender's (notify/delivery/claims.py): for older notifications of the same lane, and
+after an ambiguous attempt for its claim to expire, which takes about 16 s. There, `outcome_of` and
+`_ending_without_request` list when a message is given up. What is no longer wanted is withdrawn by
+announce.py and ledger/pruning.py.
 """
 
 from __future__ import annotations

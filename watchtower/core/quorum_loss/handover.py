@@ -14,7 +14,7 @@ other peers have been polled (`notified` is None). Then each subject of an uncon
    sends the recovery, if the channel wants one.
 3. The majority has no status for it, or mutes it. The record stays until one of the above applies.
 
-The peer that has posted the alert in Slack also keeps that message up to date (notify/amendment_queue.py).
+The peer that has posted the alert in Slack also keeps that message up to date (amendment_queue.py).
 
 In the other direction, a peer without a majority *inherits* an alert of the ledger when it sees the recovery,
 and later retracts it (retraction.py). An alert and a recovery *cross* if they come from different peers and

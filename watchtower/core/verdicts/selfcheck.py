@@ -37,9 +37,9 @@ from watchtower.core.rules import oncall, schedules
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.status import ClusterStatus, Snapshot
-from watchtower.core.upgrade import JOINING
 from watchtower.core.verdicts.quorum import NO_QUORUM
 
+JOINING: Final = "joining"
 NO_SECRET: Final = "its secret is missing since a restore"  # noqa: S105 - not a secret
 WITHIN_S: Final = 900.0
 """The time to confirm a manual drill, unless one is configured."""

@@ -12,7 +12,7 @@ from support.core.day import Day
 from watchtower.core.alerting import digest_waits
 from watchtower.core.model import DRILL_PREFIX, Alerted
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
-from watchtower.notify.text_formats import short
+from watchtower.notify.formats.text_formats import short
 
 NAMES = [f"s{number}" for number in range(10)]
 FILE = """

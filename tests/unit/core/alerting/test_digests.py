@@ -29,8 +29,8 @@ from watchtower.core.ledger import outbox
 from watchtower.core.model import HOUR_S, ChannelRow, NoticeKind, Notification, Outcome, Vote
 from watchtower.core.settings import Alerting, Settings
 from watchtower.core.verdicts import evaluate
-from watchtower.notify.claims import Claims
-from watchtower.notify.recorder import Ending
+from watchtower.notify.delivery.claims import Claims
+from watchtower.notify.delivery.recorder import Ending
 
 MANY: Final = 500
 PASS_S: Final = 0.25

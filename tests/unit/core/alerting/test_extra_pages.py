@@ -18,8 +18,8 @@ from watchtower.core.commands import Retract
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
-from watchtower.notify.acknowledged_pages import LedgerPages
-from watchtower.notify.render import SHARED_NOTE
+from watchtower.notify.delivery.acknowledged_pages import LedgerPages
+from watchtower.notify.messages.render import SHARED_NOTE
 
 NAMES = tuple(f"s{number}" for number in range(1, 8))
 FILE = """

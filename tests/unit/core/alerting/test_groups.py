@@ -17,8 +17,8 @@ from watchtower.core.commands import AddSwap, SetSilence, StartDrill
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant, Matcher, Silence, SilenceKind
 from watchtower.core.records.oncall import Swap
-from watchtower.notify.render import render
-from watchtower.notify.text_formats import plain
+from watchtower.notify.formats.text_formats import plain
+from watchtower.notify.messages.render import render
 
 pytestmark = pytest.mark.slow
 

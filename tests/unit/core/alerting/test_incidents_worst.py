@@ -8,7 +8,7 @@ from support.core.builders import PEERS, WALL, Book, service, settings
 
 from watchtower.core import commands as c
 from watchtower.core.model import Incident, Level, NoticeKind, Opinion, Outcome, Severity, Vote
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 
 CONFIG = settings(service("web"))
 

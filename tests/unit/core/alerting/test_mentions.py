@@ -17,7 +17,7 @@ from watchtower.core.records.oncall import Swap
 from watchtower.core.records.prometheus import Alert
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 
 FILE = """
 notify:

@@ -18,7 +18,7 @@ from watchtower.core.ledger import outbox, pruning
 from watchtower.core.model import COMMAND_VERSION, Level, Matcher, Opinion, ResultKind, Signal, Vote
 from watchtower.core.records.chaos import Run
 from watchtower.notify.message import Tone
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.providers.webhook import webhook_body
 
 BETWEEN = pytest.mark.parametrize("well", ["up", "cert"])
 """What the service is between its outages."""

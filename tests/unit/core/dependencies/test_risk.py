@@ -18,9 +18,9 @@ from watchtower.core.model import Level, Opinion
 from watchtower.core.probing.redundancy import RedundancyLoss
 from watchtower.core.probing.route53 import Finding
 from watchtower.core.schema.parts import Need, Part
+from watchtower.notify.formats.text_formats import plain, short
 from watchtower.notify.message import Message
-from watchtower.notify.render import render
-from watchtower.notify.text_formats import plain, short
+from watchtower.notify.messages.render import render
 
 
 def _exposed(made: World) -> set[str]:

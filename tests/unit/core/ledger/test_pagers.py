@@ -14,7 +14,7 @@ from watchtower.core.alerting import announce, assignment, delivery, digests, qu
 from watchtower.core.alerting.context import Context
 from watchtower.core.model import Acknowledgement, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.versions import PAGE_OPENERS_SINCE, RETRACTIONS_SINCE, STORMS_SINCE
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 
 NAMES = ("s1", "s2", "s3", "s4")
 _PLAIN = settings(*map(service, (*NAMES, "first", "n1", "n2", "n3", "n4")))

@@ -14,8 +14,8 @@ from watchtower.core.model import NoticeKind, Outcome
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.verdicts import selfcheck
 from watchtower.core.versions import POSTS_SINCE
-from watchtower.notify.mail.body import mail_parts
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
+from watchtower.notify.providers.mail.body import mail_parts
 
 SETTINGS = settings(
     service("web"),

@@ -11,7 +11,7 @@ from support.walks.quorum_loss import Partitions
 
 from watchtower.core.quorum_loss.flapping import follows_all_clear
 from watchtower.core.status import Content, PeerState
-from watchtower.notify.quorum_loss import UNSTABLE_NOTE, describe
+from watchtower.notify.messages.quorum_loss import UNSTABLE_NOTE, describe
 
 DOWN, RECOVERED = ("chat", Content.DOWN, "web"), ("chat", Content.RESOLVED, "web")
 

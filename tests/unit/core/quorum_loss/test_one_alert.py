@@ -10,7 +10,7 @@ from support.core.lone_peer import ALL_CLEAR, ALONE, LOSS, WEB, WELL, Peer, anno
 from watchtower.core.ledger.outbox import incident_key
 from watchtower.core.status import Content
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.notify.quorum_loss import describe
+from watchtower.notify.messages.quorum_loss import describe
 
 DOWN, RECOVERED = ("chat", Content.DOWN, "web"), ("chat", Content.RESOLVED, "web")
 

@@ -20,8 +20,8 @@ from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer
 from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerState
-from watchtower.notify.quorum_loss import describe
-from watchtower.notify.webhook import webhook_body
+from watchtower.notify.messages.quorum_loss import describe
+from watchtower.notify.providers.webhook import webhook_body
 from watchtower.peer.other_peers import ANSWER_BYTES_MAX
 from watchtower.peer.seal import Posted, Seal
 

@@ -12,8 +12,8 @@ from watchtower.core.quorum_loss.scope import Scope, beside
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, OwnVotes, PeerState, Stall
-from watchtower.notify.quorum_loss import describe
-from watchtower.notify.text_formats import plain
+from watchtower.notify.formats.text_formats import plain
+from watchtower.notify.messages.quorum_loss import describe
 
 WIKI = service("wiki", voters=("a",), is_pinned=True)
 DOWN, RECOVERED = ("chat", Content.DOWN, "wiki"), ("chat", Content.RESOLVED, "wiki")

@@ -11,7 +11,7 @@ from support.core.lone_peer import ALONE, WELL, Peer, restart
 from watchtower.core.model import Opinion
 from watchtower.core.settings import WithoutQuorum
 from watchtower.core.status import ClusterStatus
-from watchtower.notify.quorum_loss import describe
+from watchtower.notify.messages.quorum_loss import describe
 
 SHOP = ("shop",)
 

@@ -11,7 +11,7 @@ from watchtower.core.model import Outcome
 from watchtower.core.records.chaos import Restored, RunOutcome
 from watchtower.core.schema.chaos import Command, Experiment
 from watchtower.core.verdicts.chaos import DAY_S, due_wall, experiment_verdicts, may_start
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 
 HOURLY = Experiment(name="redis-down", action=Command(argv=("true",)), cron="0 * * * *")
 SETTINGS = settings(service("web"), chaos={HOURLY.name: HOURLY})

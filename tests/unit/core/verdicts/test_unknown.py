@@ -12,7 +12,7 @@ from watchtower.core.model import Heartbeat, Incident, Level, Opinion, ResultKin
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, unknown
-from watchtower.notify.render import render
+from watchtower.notify.messages.render import render
 from watchtower.probes.kinds.domain import DomainTarget
 
 

@@ -16,8 +16,8 @@ from watchtower.core.formatting import clean
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels
-from watchtower.notify.mail.channel import compose
-from watchtower.notify.mail.headers import message_id
+from watchtower.notify.providers.mail.channel import compose
+from watchtower.notify.providers.mail.headers import message_id
 
 RELAY = "mailto://relay.test/?from=wt@x.test"
 GRAPH = "o365://wt@x.test/tenant/client/CANARY"

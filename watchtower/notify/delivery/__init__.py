@@ -1,0 +1,1 @@
+"""From a claim to its outcome: who sends when, one attempt at a channel, and what became of it."""

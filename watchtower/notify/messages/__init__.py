@@ -1,0 +1,1 @@
+"""What a message says: from the ledger to a Message. The top of `render` says where each text comes from."""
