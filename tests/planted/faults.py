@@ -339,7 +339,7 @@ def _(patch):
 
     def faulty_unwanted(state, settings, item, now_wall, _active=None):
         if item.kind is NoticeKind.DIGEST:
-            return "" if outbox.worth_sending(state, item) else "nothing left"
+            return "" if outbox.listed_members(state, item) else "nothing left"
         return real(State(incidents=state.incidents), settings, item, now_wall)
 
     patch(muting, "unwanted", faulty_unwanted)
@@ -364,13 +364,13 @@ def _(patch):
 @fault("a refusal clears doubt", Walk("protocol-stormy", 156))
 def _(patch):
     """A refusal erases that an earlier attempt may have been delivered."""
-    real = outbox._not_accepted
+    real = outbox._after_failure
 
     def faulty_not_accepted(item, outcome):
         settled = real(item, outcome)
         return replace(settled, arrival=Arrival.NO) if settled.stage is Stage.PENDING else settled
 
-    patch(outbox, "_not_accepted", faulty_not_accepted)
+    patch(outbox, "_after_failure", faulty_not_accepted)
 
 
 @fault("negatives count from anybody", Walk("claims", 112))
@@ -394,7 +394,7 @@ def _(patch):
     def has_left(_state, item):
         return item.kind is not NoticeKind.RESOLVED and item.stage is Stage.DELIVERED
 
-    patch(outbox, "has_left", has_left)
+    patch(outbox, "may_be_delivered", has_left)
 
 
 @fault("resolved-forgotten", Seed("ideal", 8))
@@ -428,7 +428,7 @@ def _(patch):
             and outbox.message_of(state, item).stage is not Stage.CANCELLED
         )
 
-    patch(outbox, "announces", announces)
+    patch(outbox, "is_standing_alert", announces)
 
 
 @fault("an earlier life still counts", Walk("protocol", 18))
@@ -655,8 +655,8 @@ def _(patch):
 @fault("summarizes-only-failures", PlanFile("short-outages-behind-the-limit"))
 def _(patch):
     """An outage that ends while a slowed channel waits is never mentioned."""
-    unsent = outbox.ended_unsent
-    patch(outbox, "ended_unsent", lambda state: [item for item in unsent(state) if item.failures])
+    unsent = outbox.alerts_ended_unsent
+    patch(outbox, "alerts_ended_unsent", lambda state: [item for item in unsent(state) if item.failures])
 
 
 @fault("tells-no-ends", PlanFile("without-ends-by-one"))

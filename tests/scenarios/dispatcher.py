@@ -99,12 +99,12 @@ def in_full(item: Notification, state: State) -> str:
     """One notification in words, a digest with all that it contains."""
     if item.kind is not NoticeKind.DIGEST:
         return _with_elsewhere(item, state)
-    told = [_with_elsewhere(member, state) for member in outbox.worth_sending(state, item)]
+    told = [_with_elsewhere(member, state) for member in outbox.listed_members(state, item)]
     return f"DIGEST: {', '.join(told)}"
 
 
 def _with_elsewhere(item: Notification, state: State) -> str:
-    elsewhere = outbox.sent_by_fallback(state, [item])
+    elsewhere = outbox.fallbacks_that_delivered(state, [item])
     return described(item) + (f" (told by {' '.join(elsewhere)})" if elsewhere else "")
 
 
@@ -156,7 +156,9 @@ class Dispatcher:
             is_due = next_attempt(item, channel, now.wall).at_wall <= now.wall
             if not (is_mine and is_free and is_due):
                 continue
-            if not (outbox.is_waiting(item) and muting.unwanted(state, self._settings, item, now.wall)):
+            if not (
+                outbox.is_waiting_unsent(item) and muting.unwanted(state, self._settings, item, now.wall)
+            ):
                 yield item
 
     def _claim(self, state: State, item: Notification, now: Instant, submit: Submit) -> None:

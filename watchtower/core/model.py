@@ -945,7 +945,7 @@ class ChannelRow(Struct, frozen=True, kw_only=True):
     `recent`: when the latest attempts reached it.
     `hour`, `hour_sent`: hours since 1970, and the messages delivered or possibly delivered in that hour.
     `trouble`, `trouble_wall`: a permanent error, or "", and since when.
-    `accepted_wall`: the last delivery. `alerted`: the last one of each `outbox.sort_of` alerts.
+    `accepted_wall`: the last delivery. `alerted`: the last one of each `outbox.wait_class_of` alerts.
     """
 
     retry_at_wall: float = field(default=0.0, name="rest_until_wall")

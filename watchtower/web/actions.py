@@ -57,7 +57,7 @@ class Actions(Resource):
         state, incident = snap.state, snap.archive.incident(snap.state, number)
         if number not in state.incidents and (record := snap.archive.get(number)):
             state = replace(state, notifications={item.id: item for item in record.notifications})
-        is_code = action_links.is_code(snap.settings, number, outbox.mark_of(state, number), code)
+        is_code = action_links.is_code(snap.settings, number, outbox.ledger_mark_of(state, number), code)
         if incident is None or not is_code:
             return None
         return incident if incident.is_open or snap.now.wall < incident.closed_wall + LINK_GRACE_S else None

@@ -23,7 +23,7 @@ from watchtower.core.commands import (
     StartDrill,
     TryChannels,
 )
-from watchtower.core.ledger.outbox import start_drill, try_channels
+from watchtower.core.ledger.outbox import queue_test_messages, start_drill
 from watchtower.core.model import (
     Acknowledgement,
     Attempt,
@@ -203,7 +203,7 @@ class Sending(World):
         await super().submit(command, timeout_s=timeout_s)
         state = self.snap.state
         if isinstance(command, TryChannels):
-            state, answer = try_channels(state, command)
+            state, answer = queue_test_messages(state, command)
             rows = {key: self._settled(item) for key, item in state.notifications.items()}
             self.turn(state=replace(state, notifications=rows))
             return answer

@@ -17,7 +17,7 @@ from watchtower.core.commands import (
     StartDrill,
     TryChannels,
 )
-from watchtower.core.ledger.outbox import try_channels
+from watchtower.core.ledger.outbox import queue_test_messages
 from watchtower.core.model import (
     MATCHERS_MAX,
     Acknowledgement,
@@ -345,7 +345,7 @@ def test_a_test_names_every_message_that_it_makes() -> None:
     (command,) = made.submitted
     assert isinstance(command, TryChannels)
     assert (command.channels, command.senders, command.by) == (("mail",), ("c", "a"), "ops-lead")
-    state, answer = try_channels(made.snap.state, command)
+    state, answer = queue_test_messages(made.snap.state, command)
     assert answer.ok
     assert [one["id"] for one in doc["tests"]] == list(state.notifications)
     assert [(one["channel"], one["peer"]) for one in doc["tests"]] == [("mail", "c"), ("mail", "a")]

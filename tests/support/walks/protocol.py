@@ -289,7 +289,9 @@ class ProtocolWalk(Walk):
         """Claim a notification assigned to this peer, once any earlier claim has expired."""
         state, session = self.state(peer), self.session(peer)
         for item in state.notifications.values() if peer.is_up and session else ():
-            is_due = item.sender == peer.name and not item.stage.finished and outbox.head_of_lane(state, item)
+            is_due = (
+                item.sender == peer.name and not item.stage.finished and outbox.is_head_of_lane(state, item)
+            )
             right = peer.rights.get(item.id)
             is_trying = right is not None and right.is_valid and right.attempt == item.attempt + 1
             is_settling = any(result.id == item.id for result in peer.results)
@@ -468,7 +470,7 @@ class ProtocolWalk(Walk):
 
     def receive(self, state: State, item: Notification, right: Right) -> None:
         """The channel accepts a message; `state` is what its sender had applied."""
-        told = (item,) if item.kind.is_of_incident else outbox.worth_sending(state, item)
+        told = (item,) if item.kind.is_of_incident else outbox.listed_members(state, item)
         self.inbox.receive(item, told, has_claim=right.is_valid)
         for one in told:
             self._read(one)
@@ -478,7 +480,7 @@ class ProtocolWalk(Walk):
     def _read(self, one: Notification) -> None:
         """Check one notification, which arrived alone or in a digest."""
         self.told.add(one.id)
-        if one.kind is not NoticeKind.RESOLVED and not outbox.has_left(self.log.head, one):
+        if one.kind is not NoticeKind.RESOLVED and not outbox.may_be_delivered(self.log.head, one):
             raise AssertionError("told, and the ledger is certain that it was not")
 
     def _check_not_silenced(self, state: State, one: Notification, claim_id: str) -> None:

@@ -75,7 +75,7 @@ _EFFECTS: Final[dict[type, Callable[[State, Any], tuple[State, Answer]]]] = {
     commands.AddNote: state_machine.add_note,
     commands.SetSilence: state_machine.set_silence,
     commands.EndSilence: state_machine.end_silence,
-    commands.TryChannels: outbox.try_channels,
+    commands.TryChannels: outbox.queue_test_messages,
     commands.StartDrill: outbox.start_drill,
     commands.AddSwap: oncall.add_swap,
     commands.EndSwap: oncall.end_swap,

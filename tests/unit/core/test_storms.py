@@ -351,7 +351,7 @@ def test_an_alert_is_queued_without_a_search_of_the_outbox(monkeypatch: pytest.M
 
 def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the last one closes it."""
-    book, asked, is_open = Book(), [], outbox.is_open
+    book, asked, is_open = Book(), [], outbox.is_problem_open
     members = tuple(book.opened(name)[0].id for name in names(50))
     draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
     draft = replace(draft, notice=replace(draft.notice, page=outbox.digest_page(draft.id)))
@@ -364,7 +364,9 @@ def test_a_batch_of_recoveries_searches_a_shared_page_once(monkeypatch: pytest.M
     searches = dict(transaction.open_on_page)
     assert pagers.stays_open(transaction, (1, 0), "chat")
     assert transaction.open_on_page == searches, "asking again must not make the search longer"
-    monkeypatch.setattr(outbox, "is_open", lambda state, item: asked.append(item) or is_open(state, item))
+    monkeypatch.setattr(
+        outbox, "is_problem_open", lambda state, item: asked.append(item) or is_open(state, item)
+    )
     book.must("a", c.Batch(commands=tuple(map(book.closing, names(50)))))
     assert [item.service for item in book.state.queued()] == names(50)[-1:]
     assert len(asked) <= 4 * 50

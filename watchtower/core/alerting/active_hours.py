@@ -109,7 +109,7 @@ def _alerted_wall(
     walls = (
         now_wall if item.is_held else zero_if_future(item.created_wall, now_wall)
         for item in items
-        if item.kind in _FIRST_ALERTS and outbox.announces(context.state, item)
+        if item.kind in _FIRST_ALERTS and outbox.is_standing_alert(context.state, item)
         if item.channel == call.channel or routing.went_to(context, call, item)
     )
     is_queued_now = call.channel in just_notified and not is_full(context, call.channel)

@@ -161,7 +161,7 @@ def _is_muted_by_count(incident: Incident) -> bool:
 def _drop_muted(context: Context, why: Muted, items: list[Notification]) -> Iterator[Command]:
     """Withdraw what has not been sent. What may have been delivered stays, and gets its recovery."""
     for item in items:
-        if not muting.is_exempt(item.kind, why) and outbox.never_left(context.state, item):
+        if not muting.is_exempt(item.kind, why) and outbox.can_withdraw(context.state, item):
             yield context.drop(item, why.text)
 
 
@@ -169,7 +169,7 @@ def _drop_after_handover(
     context: Context, incident: Incident, items: list[Notification]
 ) -> Iterator[Command]:
     for item in items:
-        waits_for_group = item.is_held and outbox.is_waiting(item)
+        waits_for_group = item.is_held and outbox.is_waiting_unsent(item)
         if waits_for_group and item.channel not in routing.in_charge(context, incident, item):
             yield context.drop(item, "somebody else came on call while it waited for its group")
 
@@ -178,7 +178,9 @@ def _drop_acknowledged(context: Context, incident: Incident, items: list[Notific
     if incident.ack is None:
         return
     for item in items:
-        if muting.stops_when_acknowledged(item, context.settings) and outbox.never_left(context.state, item):
+        if muting.stops_when_acknowledged(item, context.settings) and outbox.can_withdraw(
+            context.state, item
+        ):
             yield context.drop(item, f"acknowledged by {incident.ack.by}")
 
 
@@ -243,7 +245,7 @@ def _announced(context: Context, incident: Incident, items: list[Notification]) 
         if is_withdrawn_alert or item.is_retracted or item.id in outdated:
             withdrawn.update(routing.in_charge(context, incident, item))
         is_void = item.id in outdated or item.id in on_removed_channel
-        if outbox.announces(state, item) and not is_void:
+        if outbox.is_standing_alert(state, item) and not is_void:
             for channel in (item.channel, *routing.in_charge(context, incident, item)):
                 latest[channel] = item
     return _Announced(
@@ -314,7 +316,7 @@ def _has_come_on_duty(context: Context, incident: Incident, channel: str, items:
 
 def _is_on_removed_channel(context: Context, item: Notification) -> bool:
     """True for a finished alert on a channel that was removed: its replacement must be notified."""
-    if item.channel in context.settings.alert_channels or not outbox.announces(context.state, item):
+    if item.channel in context.settings.alert_channels or not outbox.is_standing_alert(context.state, item):
         return False
     return outbox.message_of(context.state, item).stage.finished
 
@@ -374,7 +376,7 @@ def channels_to_update(context: Context, incident: Incident, items: list[Notific
     outdated = restored.outdated(context.state, incident, items)  # no copy is made for a fallback twice
     notified: list[str] = []
     for item in sorted(items, key=lambda item: item.order):
-        is_informed = outbox.announces(context.state, item) or (is_misinformed and item.is_retracted)
+        is_informed = outbox.is_standing_alert(context.state, item) or (is_misinformed and item.is_retracted)
         gets_copies = item.notice.instead_of and item.id not in outdated
         if is_informed and not gets_copies:
             notified += routing.in_charge(context, incident, item)
@@ -402,7 +404,7 @@ def enqueued(
     if is_full(context, channel):
         return
     id_ = outbox.notification_id(state, incident.service, kind, number, channel)
-    if any(outbox.is_same(item.id, id_) for item in items):
+    if any(outbox.is_same_id(item.id, id_) for item in items):
         return
     notice = groups.with_group(context, incident, channel, notice_of(context, incident, step))
     if note:
@@ -452,7 +454,7 @@ def _pages_again(
     informed = {
         channel
         for item in items
-        if item.notice.at_wall >= end.at_wall and outbox.announces(context.state, item)
+        if item.notice.at_wall >= end.at_wall and outbox.is_standing_alert(context.state, item)
         for channel in routing.in_charge(context, incident, item)
     }
     channels = {
@@ -542,7 +544,7 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
         if item.notice.severity.rank <= incident.severity.rank
         and not (item.is_held or _has_settled_since(incident, item))
     ]
-    standing = [item for item in severe if outbox.announces(context.state, item)]
+    standing = [item for item in severe if outbox.is_standing_alert(context.state, item)]
     alerts = [item for item in standing if not item.kind.is_follow_up]
     if standing and not alerts:
         retracted = (item for item in severe if item.is_retracted and not item.kind.is_follow_up)
@@ -613,7 +615,7 @@ def _escalation_elapsed_s(context: Context, incident: Incident, items: list[Noti
     first = first_alert(context, incident, items)
     if first is not None:
         return elapsed_since_s(context, first)
-    held = (item for item in items if item.is_held and outbox.is_waiting(item))
+    held = (item for item in items if item.is_held and outbox.is_waiting_unsent(item))
     due_walls = [groups.due_wall(context, row_of(item)) for item in held]
     return context.now.wall - min(due_walls) if due_walls else None
 
@@ -677,7 +679,7 @@ def _is_back_on_duty(context: Context, call: Recipient, since_wall: float, items
         outbox.is_unfinished(state, item)
         or max(item.created_wall, outbox.message_of(state, item).settled_wall) >= since_wall
         for item in items
-        if outbox.announces(state, item)
+        if outbox.is_standing_alert(state, item)
         if item.channel == call.channel or routing.went_to(context, call, item)
     )
 
@@ -704,9 +706,9 @@ def _before_handover(
         for item in (items if call.rotations else ())
         if item.order >= first.order
         and item.channel != call.channel
-        and outbox.announces(state, item)
+        and outbox.is_standing_alert(state, item)
         and routing.went_to(context, call, item)
-        and (outbox.has_arrived(state, item) or _is_on_its_way(context, item))
+        and (outbox.is_delivered(state, item) or _is_on_its_way(context, item))
     ]
 
 
@@ -732,7 +734,7 @@ def _is_redundant(
     context: Context, mine: list[Notification], step: int, *, call: Recipient, first: Notification
 ) -> bool:
     """True if the channel has a notification queued, or got one since shortly before the reminder was due."""
-    notified = [item for item in mine if outbox.announces(context.state, item)]
+    notified = [item for item in mine if outbox.is_standing_alert(context.state, item)]
     if any(outbox.is_unfinished(context.state, item) for item in notified):
         return True
     settled_walls = (outbox.message_of(context.state, item).settled_wall for item in notified)

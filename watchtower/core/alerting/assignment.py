@@ -107,7 +107,7 @@ def channels(context: Context) -> dict[str, ChannelState]:
 def unsendable_tests(context: Context) -> Iterator[Command]:
     """Withdraw test messages that their peer cannot send. Each tests one peer, so none is reassigned."""
     for item in queued(context):
-        if item.kind is not NoticeKind.TEST or not outbox.is_waiting(item):
+        if item.kind is not NoticeKind.TEST or not outbox.is_waiting_unsent(item):
             continue
         if why := quorum.ineligible(context.state, item.sender, context.view, context.now):
             text = quorum.ineligible_text(why, context.state, item.sender, context.view, context.now)
@@ -159,8 +159,8 @@ def _is_owed_recovery(context: Context, item: Notification) -> bool:
     state = context.state
     if not item.kind.is_end or item.incident not in state.incidents:
         return False
-    is_recent = context.now.wall - outbox.closed_wall(state, item) < SUCCEEDS_WITHIN_S
-    return is_recent and not outbox.has_arrived(state, item)
+    is_recent = context.now.wall - outbox.problem_ended_wall(state, item) < SUCCEEDS_WITHIN_S
+    return is_recent and not outbox.is_delivered(state, item)
 
 
 def successors(context: Context) -> Iterator[Command]:
@@ -179,7 +179,9 @@ def successors(context: Context) -> Iterator[Command]:
     for item in recoveries:
         incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
         for name, extra in (
-            _successors_of(context, item) if outbox.closed_wall(state, item) <= context.now.wall else ()
+            _successors_of(context, item)
+            if outbox.problem_ended_wall(state, item) <= context.now.wall
+            else ()
         ):
             key = outbox.transition_key(item, name), extra
             if (
@@ -237,8 +239,8 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
         if incident is None or incident.awaits_end or announce.mute_reason(context, incident) is not None:
             continue
         items = of_problem(incident, notifications_of(context, incident))
-        is_stuck = any(item.channel in last and outbox.announces(state, item) for item in items)
-        if not is_stuck or any(outbox.has_arrived(state, item) for item in items):
+        is_stuck = any(item.channel in last and outbox.is_standing_alert(state, item) for item in items)
+        if not is_stuck or any(outbox.is_delivered(state, item) for item in items):
             continue
         for channel in routing.channels(context, incident):
             if channel not in broken and all(item.channel != channel for item in items):
@@ -259,7 +261,7 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
     lanes: dict[str, NextAttempt] = {}
     retracted = {item.incident for item in state.notifications.values() if item.is_retracted}
     # An item that is kept only for the key of its page is no longer due.
-    replaced = outbox.replaced(state, state.notifications.values())
+    replaced = outbox.replaced_follow_up_ids(state, state.notifications.values())
     current = (item for item in state.notifications.values() if item.id not in replaced)
     for item in sorted(current, key=lambda item: -item.order):
         channel = by_name[item.channel]
@@ -283,7 +285,7 @@ def _still_fails(context: Context, item: Notification) -> bool:
 def _may_fall_back(state: State, item: Notification) -> bool:
     """True if the item is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
     incident = state.incidents.get(item.incident)
-    if incident is None or item.is_held or not (item.kind.is_end or outbox.is_open(state, item)):
+    if incident is None or item.is_held or not (item.kind.is_end or outbox.is_problem_open(state, item)):
         return False
     if incident.muted is not None and not muting.is_exempt(item.kind, incident.muted):
         return False

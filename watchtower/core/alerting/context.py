@@ -92,7 +92,9 @@ def narrowed(context: Context) -> State:
     """The state with its outbox narrowed to the subjects of this pass and of the `queued` messages."""
     if context.subjects is None:
         return context.state
-    return outbox.narrowed(context.state, context.subjects | {item.service for item in queued(context)})
+    return outbox.narrowed_to_subjects(
+        context.state, context.subjects | {item.service for item in queued(context)}
+    )
 
 
 @per_pass
@@ -108,7 +110,9 @@ def notifications_of(context: Context, incident: Incident) -> list[Notification]
     """The notifications about an incident of this pass, except those of outages that have ended."""
     items = notifications_by_subject(context).get(incident.service, ())
     return [
-        item for item in items if item.incident == incident.number and not outbox.has_eased(incident, item)
+        item
+        for item in items
+        if item.incident == incident.number and not outbox.has_outage_ended(incident, item)
     ]
 
 

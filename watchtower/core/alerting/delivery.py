@@ -334,12 +334,12 @@ def is_in_the_way(state: State, item: Notification) -> bool:
     """True if the item is filtered and blocks a newer alert. Alerts of open incidents are tried longer."""
     if not is_filtered(item) or can_split(state, item):
         return False
-    parts = outbox.worth_sending(state, item) if item.kind is NoticeKind.DIGEST else (item,)
-    if item.failures < FAILURES_MAX and any(outbox.is_open(state, part) for part in parts):
+    parts = outbox.listed_members(state, item) if item.kind is NoticeKind.DIGEST else (item,)
+    if item.failures < FAILURES_MAX and any(outbox.is_problem_open(state, part) for part in parts):
         return False
     lanes = {part.lane for part in parts}
     return any(
-        other.lane in lanes and outbox.is_open(state, other) and outbox.is_unfinished(state, other)
+        other.lane in lanes and outbox.is_problem_open(state, other) and outbox.is_unfinished(state, other)
         for other in state.notifications.values()
         if item.id not in (other.id, other.digest) and not other.is_held
     )
@@ -581,7 +581,7 @@ class Waiting(Struct, frozen=True, kw_only=True):
 def undelivered(state: State) -> list[Notification]:
     """Notifications of open incidents that neither their channel nor a fallback has delivered, in order."""
     covered = outbox.fallback_deliveries(state)
-    replaced = outbox.replaced(state, state.notifications.values())
+    replaced = outbox.replaced_follow_up_ids(state, state.notifications.values())
     owed = [
         item
         for item in state.notifications.values()
@@ -597,7 +597,7 @@ def _is_owed(state: State, item: Notification) -> bool:
     if not item.kind.is_of_incident or item.is_retracted or item.is_held:
         return False
     stage = outbox.message_of(state, item).stage
-    return (stage is Stage.DEAD or not stage.finished) and outbox.is_open(state, item)
+    return (stage is Stage.DEAD or not stage.finished) and outbox.is_problem_open(state, item)
 
 
 def refused(state: State) -> list[Notification]:
@@ -624,7 +624,7 @@ def unknown(state: State, now_wall: float) -> frozenset[int]:
     if not failed:
         return frozenset()
     items = state.notifications.values()
-    known = {item.about for item in items if item.about in failed and outbox.has_arrived(state, item)}
+    known = {item.about for item in items if item.about in failed and outbox.is_delivered(state, item)}
     return frozenset(
         number for number, outage in failed - known if outage == state.incidents[number].outage_number
     )
@@ -633,7 +633,7 @@ def unknown(state: State, now_wall: float) -> frozenset[int]:
 def _undelivered_after_failure(state: State) -> list[Notification]:
     """Like `undelivered`, but only for the subjects of messages that have failed."""
     subjects = {item.service for item in outbox.with_members(state, failed_messages(state))}
-    return undelivered(outbox.narrowed(state, subjects)) if subjects else []
+    return undelivered(outbox.narrowed_to_subjects(state, subjects)) if subjects else []
 
 
 def failed_messages(state: State) -> list[Notification]:

@@ -63,7 +63,7 @@ def _parts(state: State, message: Notification) -> list[Notification]:
 
 def _can_grow(message: Notification) -> bool:
     """True if others can still join the message. One that has failed has waited for other reasons."""
-    if message.attempts or not outbox.is_waiting(message):
+    if message.attempts or not outbox.is_waiting_unsent(message):
         return False
     return len(message.members) < MEMBERS_MAX and not (message.members and is_part(message))
 
@@ -96,7 +96,7 @@ class _Waits:
     def _previous_wall(self, item: Notification) -> float:
         """When the channel last accepted an alert of this sort and severity about something else, or 0.0."""
         as_severe = (severity for severity in Severity if severity.rank <= item.notice.severity.rank)
-        latest = (self._alerted.get(outbox.sort_of(item.kind, severity)) for severity in as_severe)
+        latest = (self._alerted.get(outbox.wait_class_of(item.kind, severity)) for severity in as_severe)
         walls = (alerted.at_wall for alerted in latest if alerted and alerted.subject != item.service)
         return max((wall for wall in walls if wall <= self._latest_wall), default=0.0)
 
@@ -125,8 +125,8 @@ class _Waits:
                 self._unfinished = {item.service for item in outbox.with_members(state, self._queued)}
             left = {
                 member.service
-                for member in (outbox.carried_by(state, digest) if digest else ())
-                if member.service in self._unfinished or outbox.is_open(state, member)
+                for member in (outbox.members_carried_by(state, digest) if digest else ())
+                if member.service in self._unfinished or outbox.is_problem_open(state, member)
             }
             self._is_shared[digest_id] = len(left) > 1
         return self._is_shared[digest_id]

@@ -117,7 +117,7 @@ def _has_room(
 
 
 def _is_of_outages(state: State, digest: Notification) -> bool:
-    return any(member.notice.outage for member in outbox.carried_by(state, digest))
+    return any(member.notice.outage for member in outbox.members_carried_by(state, digest))
 
 
 def _coalesced(
@@ -180,7 +180,7 @@ def _next_to_split(state: State, items: list[Notification]) -> Notification | No
     indivisible = [item for item in filtered if not can_split(state, item)]
     if not filtered or len(indivisible) > REFUSED_MAX:
         return None
-    if any(_is_untried_part(item) and outbox.head_of_lane(state, item) for item in items):
+    if any(_is_untried_part(item) and outbox.is_head_of_lane(state, item) for item in items):
         return None
     blocked = _blocked_lanes(state, indivisible)
     divisible = (item for item in items if item.stage is Stage.PENDING and can_split(state, item))
@@ -196,8 +196,8 @@ def _halves(context: Context, channel: ChannelState, digest: Notification) -> tu
     """The two parts of a digest. Each lane stays whole, so that its order is kept."""
     state = context.state
     # If the digest may have opened a page, its parts share that page.
-    page = _existing_page(digest) if outbox.is_waiting(digest) else digest.notice.page or ""
-    members = outbox.worth_sending(state, digest)
+    page = _existing_page(digest) if outbox.is_waiting_unsent(digest) else digest.notice.page or ""
+    members = outbox.listed_members(state, digest)
     all_lanes = list(dict.fromkeys(item.lane for item in members))
     middle = len(all_lanes) // 2
     meaning = Meaning(summary_cause=SummaryCause.SPLIT)
@@ -269,7 +269,7 @@ def _follows_removed_channel(context: Context, item: Notification) -> bool:
         and other.about == item.about
         and other.stage is not Stage.DIGESTED
         and other.created_wall < item.created_wall
-        and outbox.may_have_opened(context.state, other)
+        and outbox.may_have_opened_page(context.state, other)
         for other in indexes.of_incidents(context.state, (item.incident,))
     )
 
@@ -314,7 +314,7 @@ def _joinable(context: Context, channel: ChannelState, items: list[Notification]
     for item in items:
         stays_with_group = bool(item.flush) and not is_merging
         is_behind_held = first_held.get(item.lane, item.order) < item.order
-        is_movable = outbox.is_waiting(item) and not item.service.startswith(DRILL_PREFIX)
+        is_movable = outbox.is_waiting_unsent(item) and not item.service.startswith(DRILL_PREFIX)
         if stays_with_group or is_behind_held or not is_movable or item.lane in barred:
             barred.add(item.lane)
         elif item.kind.is_of_incident:
@@ -343,7 +343,11 @@ def _unsent_digests(context: Context, channel: ChannelState) -> list[Notificatio
     digests = sorted((item for item in of_all if item.channel == channel.name), key=lambda item: item.order)
     if not channel.traits.has_pages:
         digests = digests[-1:]
-    return [item for item in digests if outbox.is_waiting(item) and not (is_part(item) or item.notice.group)]
+    return [
+        item
+        for item in digests
+        if outbox.is_waiting_unsent(item) and not (is_part(item) or item.notice.group)
+    ]
 
 
 def _is_storm(
@@ -397,7 +401,7 @@ def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
     existing = (
         item.id for item in narrowed(context).notifications.values() if item.kind is NoticeKind.CEILING
     )
-    if is_full(context, channel.name) or any(outbox.is_same(known, identifier) for known in existing):
+    if is_full(context, channel.name) or any(outbox.is_same_id(known, identifier) for known in existing):
         return
     notice = Notice(
         level=Level.DEGRADED, reason=reason, since_wall=now_wall, at_wall=now_wall, severity=Severity.WARNING
@@ -415,7 +419,7 @@ def _drop_outdated(context: Context, items: list[Notification]) -> Iterator[Comm
         is_public = item.kind is NoticeKind.POST or context.settings.is_public(item.channel)
         may_expire = item.kind in (NoticeKind.CEILING, NoticeKind.AUDIT)
         closes_extra = item.kind.is_end and outbox.extra_page_of(state, item)
-        if (is_public or may_expire or closes_extra) and outbox.is_waiting(item):
+        if (is_public or may_expire or closes_extra) and outbox.is_waiting_unsent(item):
             reason = muting.unwanted(state, context.settings, item, context.now.wall)
             if reason:
                 yield context.drop(item, reason)

@@ -81,4 +81,6 @@ def flapping_mute(context: Context, incident: Incident) -> Muted | None:
 def is_flapping_announced(context: Context, incident: Incident) -> bool:
     """True if a notification that the incident is flapping is queued or sent."""
     items = notifications_of(context, incident)
-    return any(item.kind is NoticeKind.FLAPPING and outbox.announces(context.state, item) for item in items)
+    return any(
+        item.kind is NoticeKind.FLAPPING and outbox.is_standing_alert(context.state, item) for item in items
+    )

@@ -75,7 +75,7 @@ def of(context: Context, incident: Incident, channel: str) -> str:
         # Keep the first group. The receiver would never see a group resolve that the incident has left.
         items = notifications_by_subject(context).get(incident.service, ())
         mine = [item for item in items if (item.incident, item.channel) == (incident.number, channel)]
-        if known := [item for item in mine if outbox.announces(context.state, item)]:
+        if known := [item for item in mine if outbox.is_standing_alert(context.state, item)]:
             return min(known, key=lambda item: item.order).notice.group or ""
     if not settings.grouping_routes:
         return ""
@@ -100,7 +100,9 @@ def still_firing(state: State, key: str, channel: str, silences: Silences) -> li
     Only the alerter marks an incident as muted, so during a failover a new silence is not yet on it.
     """
     mine = indexes.of_group(state, key, channel)
-    sent = (item for item in mine if outbox.is_open(state, item) and outbox.has_left(state, item))
+    sent = (
+        item for item in mine if outbox.is_problem_open(state, item) and outbox.may_be_delivered(state, item)
+    )
     latest = {item.incident: item for item in sent}
     return [
         item
@@ -257,7 +259,7 @@ def is_within_wait(context: Context, item: Notification) -> bool:
     """True for a held alert that is younger than `group_wait`. If it ends now, it is not reported."""
     route = route_of(item.notice.group or "", context.settings)
     is_young = is_in_group_wait(route, item.created_wall, context.now.wall)
-    return is_young and bool(item.is_held) and outbox.is_waiting(item)
+    return is_young and bool(item.is_held) and outbox.is_waiting_unsent(item)
 
 
 def reminded_every_s(call: routing.Recipient, route: Route | None, settings: Settings) -> float:
@@ -278,7 +280,7 @@ def reminder_wall(
     channel, key = context.settings.channels.get(call.channel), of(context, incident, call.channel)
     if channel is None or not (key or channel.traits.must_be_fed):
         return None
-    sent = [item for item in items if outbox.announces(state, item)]
+    sent = [item for item in items if outbox.is_standing_alert(state, item)]
     mine = [item for item in sent if item.channel == channel.name]
     if not sent or any(outbox.is_unfinished(state, item) for item in mine):
         return math.inf

@@ -216,7 +216,7 @@ def _page_to_join(context: Context, new: list[Notification]) -> str:
     for page in dict.fromkeys(item.notice.page or "" for item in earlier):
         alerts = _on_page(context, first.channel, page)
         is_as_severe = any(
-            outbox.has_arrived(state, item) and item.notice.severity.rank <= rank for item in alerts
+            outbox.is_delivered(state, item) and item.notice.severity.rank <= rank for item in alerts
         )
         is_alike = all(bool(item.notice.outage) is bool(first.notice.outage) for item in alerts)
         if is_as_severe and is_alike and not any(may_be_acknowledged(context, item) for item in alerts):
@@ -241,5 +241,5 @@ def _on_page(context: Context, channel: str, page: str) -> list[Notification]:
     """The sent or queued alerts of open incidents on a group's page."""
     state = context.state
     items = indexes.with_page(state, page) if pagers.is_of_group(page) else ()
-    opened = (item for item in items if item.channel == channel and outbox.is_open(state, item))
+    opened = (item for item in items if item.channel == channel and outbox.is_problem_open(state, item))
     return [item for item in opened if pagers.opening_key(state, [item]) == page]

@@ -186,7 +186,9 @@ def _after_cause(context: Context, service: Service, number: int) -> Muted:
 
 def _may_hold_worsening(context: Context, incident: Incident) -> bool:
     """True if the incident has just got worse, and nobody was notified of that."""
-    sent = (item for item in notifications_of(context, incident) if outbox.announces(context.state, item))
+    sent = (
+        item for item in notifications_of(context, incident) if outbox.is_standing_alert(context.state, item)
+    )
     is_unsent = all(item.notice.level is not incident.level for item in sent)
     return is_unsent and muting.has_just_worsened(context, incident)
 

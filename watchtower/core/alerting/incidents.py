@@ -237,7 +237,7 @@ def _warning_drafts(context: Context, incident: Incident, of_outage: list[Notifi
     state, configured = context.state, context.settings.alert_channels
     if announce.mute_reason(context, incident) is not None:
         return ()
-    standing = (item for item in notifications_of(context, incident) if outbox.announces(state, item))
+    standing = (item for item in notifications_of(context, incident) if outbox.is_standing_alert(state, item))
     informed = {name for item in standing for name in routing.in_charge(context, incident, item)}
     notified = (name for name in outbox.notified_channels(state, of_outage) if name in configured)
     wanted = (
@@ -276,7 +276,7 @@ def _drafts_behind_outage(context: Context, incident: Incident, course: Course) 
     items = (item for item in notifications_of(context, incident) if not item.notice.outage)
     kind = (
         NoticeKind.CHANGED
-        if any(outbox.announces(context.state, item) for item in items)
+        if any(outbox.is_standing_alert(context.state, item) for item in items)
         else NoticeKind.FIRING
     )
     number = f"{announce.number_of(incident)}.{context.now.wall}"
@@ -473,7 +473,7 @@ def _shift_drafts(
     """
     mine = notifications_of(context, incident)
     about = mine if kind is NoticeKind.WORSENED else of_problem(incident, mine)
-    is_announced = any(outbox.announces(context.state, item) for item in about)
+    is_announced = any(outbox.is_standing_alert(context.state, item) for item in about)
     if not is_announced or announce.mute_reason(context, incident) is not None:
         return ()
     # The time makes the id unique: an incident may worsen, ease and worsen again.

@@ -135,9 +135,9 @@ def shown(who: str) -> str:
 
 def _still_firing(digest: Notification, state: State) -> list[Notification]:
     """The latest member about each open incident."""
-    members = sorted(outbox.worth_sending(state, digest), key=lambda member: member.order)
+    members = sorted(outbox.listed_members(state, digest), key=lambda member: member.order)
     latest = {member.incident: member for member in members}
-    return [item for item in latest.values() if outbox.is_open(state, item)]
+    return [item for item in latest.values() if outbox.is_problem_open(state, item)]
 
 
 def _of_alert(item: Notification, state: State, settings: Settings, copies: _Copies) -> tuple[str, ...]:

@@ -49,7 +49,7 @@ def missed_summaries(context: Context) -> Iterator[Command]:
             if latest
             else []
         )
-        room = MISSED_MAX - len(before) if latest and outbox.is_waiting(latest) else 0
+        room = MISSED_MAX - len(before) if latest and outbox.is_waiting_unsent(latest) else 0
         if latest and room:
             yield context.drop(latest, "replaced by a longer summary")
             yield _summary(context, name, [*before, *missed[:room]], latest)
@@ -94,8 +94,8 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     since_wall = context.now.wall - outbox.MISSED_KEPT_S
     unsent = [
         item
-        for item in outbox.ended_unsent(state)
-        if outbox.closed_wall(state, item) > since_wall
+        for item in outbox.alerts_ended_unsent(state)
+        if outbox.problem_ended_wall(state, item) > since_wall
         and not item.service.startswith(DRILL_PREFIX)
         and not _is_declined(context, item)
     ]
@@ -113,7 +113,7 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
         known = mentions.setdefault(item.about, set())
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
         made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush redates it
-        has_waited = made_wall <= outbox.closed_wall(state, item) - WAITED_S
+        has_waited = made_wall <= outbox.problem_ended_wall(state, item) - WAITED_S
         is_unknown = not _is_known(context, item, known)
         if name and name not in known and (has_waited or is_unknown or item.lane in unended):
             known.add(name)
@@ -153,7 +153,7 @@ def _notified_channels(state: State, settings: Settings) -> dict[outbox.About, s
     """The channels that were or will be notified of each problem. Closing a page does not count."""
     found: dict[outbox.About, set[str]] = {}
     for item in state.notifications.values():
-        if outbox.is_withdrawn(state, item) and not outbox.has_arrived(state, item):
+        if outbox.is_withdrawn(state, item) and not outbox.is_delivered(state, item):
             continue
         if item.kind is NoticeKind.MISSED:
             for member in filter(None, map(state.notifications.get, item.members)):

@@ -307,7 +307,7 @@ def _unwanted_alert(state: State, settings: Settings, item: Notification, active
     incident = state.incidents.get(item.incident)
     if incident is None or not incident.is_open:
         return "the incident ended before it was sent"
-    if outbox.has_eased(incident, item):
+    if outbox.has_outage_ended(incident, item):
         return "the outage ended before it was sent"
     if item.is_retracted:
         return "its recovery was sent while there was no majority"
@@ -326,8 +326,8 @@ def _unwanted_digest(state: State, settings: Settings, digest: Notification, act
     # Members whose incident has ended do not block the digest; they are listed as ended.
     members = [
         item
-        for item in outbox.worth_sending(state, digest)
-        if not item.kind.is_alert or outbox.is_open(state, item)
+        for item in outbox.listed_members(state, digest)
+        if not item.kind.is_alert or outbox.is_problem_open(state, item)
     ]
     reasons = [
         _unwanted_alert(state, settings, member, active) or _recorded_reason(state, member)
@@ -645,7 +645,7 @@ def undeliverable_causes(context: Context) -> frozenset[int]:
     needed = context.settings.graph.dependents
     if not needed or not delivery.failed_messages(context.state):
         return frozenset()
-    return delivery.unknown(outbox.narrowed(context.state, needed), context.now.wall)
+    return delivery.unknown(outbox.narrowed_to_subjects(context.state, needed), context.now.wall)
 
 
 def _may_suppress(

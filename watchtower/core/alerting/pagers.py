@@ -82,12 +82,14 @@ def left_stale(context: Context, incident: Incident, items: list[Notification]) 
     state = context.state
     alerts = [one for one in items if pagers.opening_key(state, [one]) is not None]
     stale = {
-        outbox.place_of(state, one) for one in alerts if is_stale(context, incident, one.channel, one.notice)
+        outbox.recovery_place_of(state, one)
+        for one in alerts
+        if is_stale(context, incident, one.channel, one.notice)
     }
     paging = {
         one.channel
         for one in alerts
-        if outbox.place_of(state, one) not in stale and outbox.announces(state, one)
+        if outbox.recovery_place_of(state, one) not in stale and outbox.is_standing_alert(state, one)
     }
     latest = {one.channel: one for one in sorted(alerts, key=lambda one: one.order)}
     return [

@@ -426,7 +426,7 @@ def _wait_s(context: Context, incident: Incident, problem: Problem, status: Stat
     if status.level is not Level.UP:
         if not _is_known(context, incident, problem):  # the warning would wait for nothing
             return 0.0
-        if any(outbox.has_left(context.state, item) for item in _alerts(context, incident, problem)):
+        if any(outbox.may_be_delivered(context.state, item) for item in _alerts(context, incident, problem)):
             usual_s = interval_s(subject, settings)
     if not problem.is_flapping:
         return usual_s
@@ -468,7 +468,7 @@ def _with_conditions(context: Context, subject: str, course: Course, status: Sta
 def adopted(context: Context, incident: Incident) -> Course:
     """The course that the timeline and the alerts of an incident show."""
     state = context.state
-    alerts = [item for item in notifications_of(context, incident) if outbox.announces(state, item)]
+    alerts = [item for item in notifications_of(context, incident) if outbox.is_standing_alert(state, item)]
     of_outage = [item for item in alerts if incidents.is_outage(item.notice.level, item.notice.severity)]
     is_failing = incidents.is_outage(incident.level, incident.severity)
     periods = down_periods(incident)

@@ -55,7 +55,7 @@ def sendable(state: State, settings: Settings) -> list[Notification]:
         rank = -1 if _is_owed_a_turn(item, row) else ranks[item.id]
         return item.failures if row.trouble or item.is_singled_out else 0, rank, item.order
 
-    first = [item for item in queued if outbox.is_next(state, item, heads) and item.id not in held]
+    first = [item for item in queued if outbox.is_next_in_lane(state, item, heads) and item.id not in held]
     early = {item.id for item in early_group_recoveries(first, settings)}
     return sorted((item for item in first if item.id not in early), key=turn)
 
@@ -122,7 +122,9 @@ def early_group_recoveries(queued: list[Notification], settings: Settings) -> li
     """
     names = {name for name, channel in settings.channels.items() if channel.traits.lists_whole_group}
     grouped = [item for item in queued if item.notice.group and item.channel in names]
-    alerts = (item for item in grouped if item.notice.level is not Level.UP and outbox.is_waiting(item))
+    alerts = (
+        item for item in grouped if item.notice.level is not Level.UP and outbox.is_waiting_unsent(item)
+    )
     senders: dict[str, set[str]] = {}
     for item in alerts:
         if not item.is_singled_out:  # that may never be accepted

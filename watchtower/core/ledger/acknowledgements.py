@@ -77,7 +77,7 @@ def members_of(state: State, digest: Notification) -> Members:
     Nobody acknowledges what they have not read: an incident that is worse than the digest says, has another
     finding, or was announced as such in the meantime, is `worsened`. So is a new one of the same subject.
     """
-    sent = _latest(outbox.worth_sending(state, digest))
+    sent = _latest(outbox.listed_members(state, digest))
     kinds = NoticeKind.WORSENED, NoticeKind.CHANGED
     news = _latest(one for one in indexes.of_incidents(state, sent) if one.kind in kinds)
     members = Members(forgotten=sum(name not in state.notifications for name in digest.members))
@@ -87,7 +87,9 @@ def members_of(state: State, digest: Notification) -> Members:
             continue
         # Other channels have their own notifications of the same transition.
         has_news = later.order > item.order and later.notice.at_wall != item.notice.at_wall
-        has_eased = incident is not None and incident.number == number and outbox.has_eased(incident, item)
+        has_eased = (
+            incident is not None and incident.number == number and outbox.has_outage_ended(incident, item)
+        )
         if incident is None or has_eased or (incident.number != number and incident.number in sent):
             members.ended.append(number)
         elif incident.ack:

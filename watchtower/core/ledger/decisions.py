@@ -68,13 +68,13 @@ def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> st
         return refusal or transition(transaction, command)
     refusal = epoch_refusal(transaction.state, entry, command.epoch)
     if isinstance(command, c.Assign):
-        return refusal or outbox.assign(transaction, command)
+        return refusal or outbox.assign_sender(transaction, command)
     if isinstance(command, c.Flush):
         return refusal or groups.flush(transaction, command)
     if refusal or command.policy_rev != transaction.state.policy_rev:
         return refusal or POLICY_CHANGED
     if isinstance(command, c.Drop):
-        return outbox.drop(transaction, command)
+        return outbox.drop_unsent(transaction, command)
     return _mute(transaction, command) if isinstance(command, c.Mute) else _enqueue(transaction, command)
 
 
@@ -131,10 +131,10 @@ def _enqueue(transaction: Transaction, command: c.Enqueue) -> str:
         return "already in the outbox"
     if outbox.is_full(transaction.queued, draft.channel, state.gate):
         return "the outbox is full"
-    if draft.kind is NoticeKind.MISSED and outbox.is_summarized(state, draft):
+    if draft.kind is NoticeKind.MISSED and outbox.overlaps_standing_summary(state, draft):
         return "another summary has some of it"
     number, subject = (incident.number, incident.service) if incident else (0, "")
-    outbox.add(transaction, number, subject, (_assigned(draft, incident),), command.at_wall)
+    outbox.add_drafts(transaction, number, subject, (_assigned(draft, incident),), command.at_wall)
     return ""
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from watchtower.core import commands as c
 from watchtower.core import indexes
-from watchtower.core.ledger.outbox import DIGEST_SUBJECT, enqueue, is_waiting, worth_sending
+from watchtower.core.ledger.outbox import DIGEST_SUBJECT, enqueue, is_waiting_unsent, listed_members
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.meanings import SummaryCause
 from watchtower.core.model import NoticeKind, Notification, Stage, State
@@ -26,7 +26,7 @@ def coalesce(state: State, command: c.Coalesce) -> Applied:
     members = [state.notifications[name] for name in command.members if name in state.notifications]
     if state.gate >= PARTIAL_DIGESTS_SINCE:
         # Skip lanes that have begun: a fast channel always claims its next message before this is applied.
-        begun = {item.lane for item in members if not is_waiting(item)}
+        begun = {item.lane for item in members if not is_waiting_unsent(item)}
         members = [item for item in members if item.lane not in begun]
     refusal = _refusal(state, command, known, members)
     if refusal:
@@ -55,7 +55,9 @@ def _refusal(
     is_single = before + len(members) == 1 < len(command.members)
     if not members or is_unknown or is_single or before + len(members) > MEMBERS_MAX:
         return "nothing to tell, something unknown, or too much for one digest"
-    if known is not None and (not is_waiting(known) or is_part(known) or _overtakes(state, known, members)):
+    if known is not None and (
+        not is_waiting_unsent(known) or is_part(known) or _overtakes(state, known, members)
+    ):
         return "the digest may have left, is a part, or is not the latest of its channel"
     if any(not _may_join(item, draft.channel) for item in members):
         return "not all of them wait for this channel"
@@ -76,7 +78,7 @@ def _overtakes(state: State, digest: Notification, members: list[Notification]) 
 
 def _may_join(item: Notification, channel: str) -> bool:
     is_single = item.kind.is_of_incident and item.channel == channel
-    return is_single and is_waiting(item)
+    return is_single and is_waiting_unsent(item)
 
 
 def _in_order(state: State, members: list[Notification]) -> bool:
@@ -92,7 +94,7 @@ def _in_order(state: State, members: list[Notification]) -> bool:
 
 def lanes(state: State, digest: Notification) -> set[str]:
     """The lanes of the digest's members."""
-    return {member.lane for member in worth_sending(state, digest)}
+    return {member.lane for member in listed_members(state, digest)}
 
 
 def can_split(state: State, item: Notification) -> bool:
@@ -112,7 +114,7 @@ def split(state: State, command: c.Split) -> Applied:
     digest, parts = state.notifications.get(command.id), command.parts
     if digest is None or digest.stage is not Stage.PENDING or not can_split(state, digest):
         return state, refuse("no such digest that can be split")
-    members = worth_sending(state, digest)
+    members = listed_members(state, digest)
     if sorted(name for part in parts for name in part.members) != sorted(one.id for one in members):
         return state, refuse("its members have changed")
     part_of = {name: part.id for part in parts for name in part.members}
@@ -126,6 +128,6 @@ def split(state: State, command: c.Split) -> Applied:
     rows.update({one.id: replace(one, digest=part_of[one.id]) for one in members})
     # A possible delivery is never forgotten.
     rows.update({part.id: replace(rows[part.id], arrival=digest.arrival) for part in parts})
-    stage = Stage.CANCELLED if is_waiting(digest) else Stage.SUPERSEDED
+    stage = Stage.CANCELLED if is_waiting_unsent(digest) else Stage.SUPERSEDED
     rows[digest.id] = replace(digest, stage=stage, members=(), dropped="it is sent in parts")
     return replace(state, notifications=rows), DONE

@@ -35,7 +35,7 @@ def flush(transaction: Transaction, command: Flush) -> str:
     """
     state, draft, at_wall = transaction.state, command.digest, command.at_wall
     known = filter(None, map(state.notifications.get, dict.fromkeys(command.members)))
-    members = [item for item in known if item.is_held and outbox.is_waiting(item)]
+    members = [item for item in known if item.is_held and outbox.is_waiting_unsent(item)]
     if len({row_of(item) for item in members}) != 1:
         return "they are not held for one group"
     if draft and (
@@ -49,7 +49,7 @@ def flush(transaction: Transaction, command: Flush) -> str:
     )
     if draft and digest:
         draft = replace(draft, members=tuple(item.id for item in members))
-        outbox.add(transaction, 0, outbox.DIGEST_SUBJECT, (draft,), at_wall)
+        outbox.add_drafts(transaction, 0, outbox.DIGEST_SUBJECT, (draft,), at_wall)
     for item in members:
         transaction.put_notification(
             replace(

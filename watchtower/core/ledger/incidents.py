@@ -116,7 +116,7 @@ def open_incident(transaction: Transaction, command: Open) -> None:
     transaction.state = replace(state, last_incident=number)
     transaction.put_incident(incident)
     transaction.put_service(command.service, row)
-    outbox.add(transaction, number, command.service, _with_evidence(command), command.at_wall)
+    outbox.add_drafts(transaction, number, command.service, _with_evidence(command), command.at_wall)
 
 
 def shift_incident(transaction: Transaction, incident: Incident, command: Shift) -> None:
@@ -139,7 +139,7 @@ def shift_incident(transaction: Transaction, incident: Incident, command: Shift)
     transaction.put_incident(changed)
     if command.end and command.course:
         _end_outage(transaction, changed, command.course.ended[-1], command.end)
-    outbox.add(transaction, incident.number, command.service, _with_evidence(command), command.at_wall)
+    outbox.add_drafts(transaction, incident.number, command.service, _with_evidence(command), command.at_wall)
 
 
 def shifted(incident: Incident, command: Shift, gate: int) -> Incident:
@@ -248,7 +248,7 @@ def _is_explained(transaction: Transaction, incident: Incident) -> bool:
     if state.gate < TOGETHER_SINCE or incident.muted is None or not incident.muted.root:
         return False
     items = transaction.notifications_about((incident.number, incident.outage_number))
-    return not any(outbox.announces(state, item) for item in items)
+    return not any(outbox.is_standing_alert(state, item) for item in items)
 
 
 def _with_ended_failures(row: ServiceRow, before: Course, after: Course) -> ServiceRow:
@@ -475,8 +475,10 @@ def close_incident(transaction: Transaction, incident: Incident, command: Close)
             notice = replace(command.notice, outage=outage or UNSET)
             _add_ends(drafts, transaction, incident, NoticeKind.RESOLVED, notice)
     wanted = (draft for draft in drafts.values() if draft.channel not in (command.declined or ()))
-    outbox.add(transaction, incident.number, command.service, wanted, command.at_wall)
-    outbox.add(transaction, incident.number, command.service, command.unsent or (), incident.opened_wall)
+    outbox.add_drafts(transaction, incident.number, command.service, wanted, command.at_wall)
+    outbox.add_drafts(
+        transaction, incident.number, command.service, command.unsent or (), incident.opened_wall
+    )
 
 
 def _end_outage(transaction: Transaction, incident: Incident, outage: Problem, end: OutageEnd) -> None:
@@ -487,8 +489,8 @@ def _end_outage(transaction: Transaction, incident: Incident, outage: Problem, e
             drafts, transaction, incident, NoticeKind.EASED, replace(end.notice, evidence=incident.evidence)
         )
     wanted = (draft for draft in drafts.values() if draft.channel not in end.declined)
-    outbox.add(transaction, incident.number, incident.service, wanted, outage.ends_wall)
-    outbox.add(transaction, incident.number, incident.service, end.unsent, outage.since_wall)
+    outbox.add_drafts(transaction, incident.number, incident.service, wanted, outage.ends_wall)
+    outbox.add_drafts(transaction, incident.number, incident.service, end.unsent, outage.since_wall)
 
 
 def _add_ends(
@@ -505,7 +507,7 @@ def _add_ends(
     """
     state, about = transaction.state, (incident.number, notice.outage or 0)
     items = transaction.notifications_about(about)
-    grouped = (item for item in items if item.notice.group and outbox.has_left(state, item))
+    grouped = (item for item in items if item.notice.group and outbox.may_be_delivered(state, item))
     groups = {item.channel: item.notice.group for item in sorted(grouped, key=lambda item: item.order)}
     usual = [item for item in items if not outbox.extra_page_of(state, item)]
     pages = pagers.extra_to_close(transaction, about)

@@ -88,13 +88,13 @@ TESTS_MAX: Final = 200
 
 
 def enqueue(state: State, incident: int, service: str, drafts: Iterable[Draft], at_wall: float) -> State:
-    """Like `add`, in a transaction of its own."""
+    """Like `add_drafts`, in a transaction of its own."""
     transaction = Transaction(state)
-    add(transaction, incident, service, drafts, at_wall)
+    add_drafts(transaction, incident, service, drafts, at_wall)
     return transaction.state
 
 
-def add(
+def add_drafts(
     transaction: Transaction, incident: int, service: str, drafts: Iterable[Draft], at_wall: float
 ) -> None:
     """Add the drafts as pending notifications, skipping known ids. A full outbox sheds and counts them.
@@ -132,7 +132,7 @@ def _waits_for_group(draft: Draft) -> bool:
     return bool(draft.notice.group) and draft.kind is not NoticeKind.DIGEST and not draft.notice.instead_of
 
 
-def assign(transaction: Transaction, command: c.Assign) -> str:
+def assign_sender(transaction: Transaction, command: c.Assign) -> str:
     """Change the sender, or say why not. The owner of a current claim may still finish."""
     item = transaction.state.notifications.get(command.id)
     if item is None or item.stage.finished:
@@ -176,7 +176,7 @@ def _claim_refusal(state: State, entry: Entry, command: c.Claim, item: Notificat
         return f"the wanted sender is {item.sender}"
     if command.policy_rev != state.policy_rev:
         return POLICY_CHANGED
-    return "" if head_of_lane(state, item) else "an older notification of the lane is unfinished"
+    return "" if is_head_of_lane(state, item) else "an older notification of the lane is unfinished"
 
 
 def settle(state: State, entry: Entry, command: c.Settle) -> Applied:
@@ -191,18 +191,18 @@ def settle(state: State, entry: Entry, command: c.Settle) -> Applied:
         return state, refuse("no such attempt")
     is_current = (item.attempt, item.owner, item.session) == (command.attempt, entry.by, entry.session)
     if command.outcome is Outcome.ACCEPTED:
-        settled = _accepted(item, is_current=is_current)
+        settled = _after_acceptance(item, is_current=is_current)
     elif item.stage is Stage.CLAIMED and is_current:
-        settled = _not_accepted(item, command.outcome)
+        settled = _after_failure(item, command.outcome)
     else:
         return state, refuse("not from the live claim")
     if settled == item:
         return state, refuse("nothing changes")
-    state = _put(state, _recorded(state, settled, entry, command))
-    return _with_channel(state, item, command), DONE
+    state = _put(state, _with_attempt(state, settled, entry, command))
+    return _with_channel_outcome(state, item, command), DONE
 
 
-def _with_channel(state: State, item: Notification, command: c.Settle) -> State:
+def _with_channel_outcome(state: State, item: Notification, command: c.Settle) -> State:
     """Update the row of the item's channel by the outcome of an attempt."""
     name = item.channel
     outcome = command.outcome
@@ -220,18 +220,18 @@ def _with_channel(state: State, item: Notification, command: c.Settle) -> State:
     if not is_accepted:
         trouble = (command.detail or outcome.value) if command.is_permanent else ""
         row = model.refused(row, command.at_wall, retry_after_s=command.retry_after_s, trouble=trouble)
-    if is_accepted and state.gate >= TOGETHER_SINCE and (sorts := _sorts_in(state, item)):
+    if is_accepted and state.gate >= TOGETHER_SINCE and (sorts := _wait_classes_in(state, item)):
         latest = Alerted(at_wall=command.at_wall, subject=item.service)
         row = replace(row, alerted={**(row.alerted or {}), **dict.fromkeys(sorts, latest)})
     return replace(state, channels={**state.channels, name: row})
 
 
-def _sorts_in(state: State, message: Notification) -> list[str]:
+def _wait_classes_in(state: State, message: Notification) -> list[str]:
     parts = (part for part in with_members(state, [message]) if may_wait_for_others(part))
-    return sorted({sort_of(part.kind, part.notice.severity) for part in parts if part.kind.is_alert})
+    return sorted({wait_class_of(part.kind, part.notice.severity) for part in parts if part.kind.is_alert})
 
 
-def _accepted(item: Notification, *, is_current: bool) -> Notification:
+def _after_acceptance(item: Notification, *, is_current: bool) -> Notification:
     """Record a delivery, which counts from any attempt.
 
     Another current claim keeps the lane until it ends.
@@ -243,7 +243,7 @@ def _accepted(item: Notification, *, is_current: bool) -> Notification:
     return item
 
 
-def _not_accepted(item: Notification, outcome: Outcome) -> Notification:
+def _after_failure(item: Notification, outcome: Outcome) -> Notification:
     """Record a failure of the live claim. An earlier attempt may have been accepted meanwhile."""
     stage = _STAGE_AFTER[outcome]
     arrival = item.arrival
@@ -254,7 +254,7 @@ def _not_accepted(item: Notification, outcome: Outcome) -> Notification:
     return replace(item, stage=stage, arrival=arrival)
 
 
-def _recorded(state: State, item: Notification, entry: Entry, command: c.Settle) -> Notification:
+def _with_attempt(state: State, item: Notification, entry: Entry, command: c.Settle) -> Notification:
     attempt = Attempt(
         number=command.attempt,
         peer=entry.by,
@@ -279,11 +279,11 @@ def _put(state: State, item: Notification) -> State:
     return with_notifications(state, (item,))
 
 
-def drop(transaction: Transaction, command: c.Drop) -> str:
+def drop_unsent(transaction: Transaction, command: c.Drop) -> str:
     """Withdraw an unsent notification, also from its unsent digest, or say why not."""
     state = transaction.state
     item = state.notifications.get(command.id)
-    if item is None or not never_left(state, item):
+    if item is None or not can_withdraw(state, item):
         return "no such notification that never left"
     transaction.put_notification(replace(item, stage=Stage.CANCELLED, dropped=command.reason[:200]))
     digest = state.notifications.get(item.digest)
@@ -311,7 +311,7 @@ def may_wait_for_others(item: Notification) -> bool:
     return item.kind.is_of_incident and not item.notice.group and is_real
 
 
-def sort_of(kind: NoticeKind, severity: Severity) -> str:
+def wait_class_of(kind: NoticeKind, severity: Severity) -> str:
     """Alerts of one sort wait for each other. A message about something known delays nothing new."""
     return f"{severity.value} {'new' if kind in _NEW else kind.value}"
 
@@ -334,12 +334,12 @@ def lane_heads(state: State) -> dict[str, int]:
     return heads
 
 
-def head_of_lane(state: State, item: Notification) -> bool:
-    """Like `is_next`, for a single item."""
-    return is_next(state, item, lane_heads(state))
+def is_head_of_lane(state: State, item: Notification) -> bool:
+    """Like `is_next_in_lane`, for a single item."""
+    return is_next_in_lane(state, item, lane_heads(state))
 
 
-def is_next(state: State, item: Notification, heads: Mapping[str, int]) -> bool:
+def is_next_in_lane(state: State, item: Notification, heads: Mapping[str, int]) -> bool:
     """True if nothing older in its lane is unfinished. A digest waits only for the lanes of its members."""
     if item.kind is not NoticeKind.DIGEST or state.gate < STORMS_SINCE:
         return heads.get(item.lane, item.order) >= item.order
@@ -365,17 +365,17 @@ def unfinished(state: State) -> list[Notification]:
 
 def with_members(state: State, messages: list[Notification]) -> list[Notification]:
     """The messages, followed by the members of the digests among them."""
-    members = {item.id: item for one in messages if one.members for item in carried_by(state, one)}
+    members = {item.id: item for one in messages if one.members for item in members_carried_by(state, one)}
     return messages + sorted(members.values(), key=attrgetter("order"))
 
 
-def carried_by(state: State, message: Notification) -> Iterator[Notification]:
+def members_carried_by(state: State, message: Notification) -> Iterator[Notification]:
     """The notifications that share the outcome of `message`, if that is a digest."""
     known = filter(None, map(state.notifications.get, message.members))
     return (item for item in known if item.digest == message.id and item.stage is Stage.DIGESTED)
 
 
-def narrowed(state: State, subjects: Iterable[str]) -> State:
+def narrowed_to_subjects(state: State, subjects: Iterable[str]) -> State:
     """The state without the notifications about incidents of other subjects, for rules about these alone."""
     return replace(
         state, notifications={item.id: item for item in indexes.of_subjects(state, {"", *subjects})}
@@ -393,11 +393,11 @@ def notified_channels(state: State, items: Iterable[Notification]) -> tuple[str,
 
     They are sorted by `order`, because a restored snapshot does not keep the order of a dictionary.
     """
-    left = (item for item in items if has_left(state, item))
+    left = (item for item in items if may_be_delivered(state, item))
     return tuple(dict.fromkeys(item.channel for item in sorted(left, key=lambda item: item.order)))
 
 
-def announces(state: State, item: Notification) -> bool:
+def is_standing_alert(state: State, item: Notification) -> bool:
     """True for an alert, sent or not, that has not been withdrawn."""
     return not item.kind.is_end and not is_withdrawn(state, item)
 
@@ -407,7 +407,7 @@ def is_withdrawn(state: State, item: Notification) -> bool:
     return message_of(state, item).stage in _WITHDRAWN or bool(item.is_retracted)
 
 
-def has_left(state: State, item: Notification) -> bool:
+def may_be_delivered(state: State, item: Notification) -> bool:
     """True for an alert that was, may have been or is being delivered, and is not retracted."""
     message = message_of(state, item)
     if item.kind.is_end or message.stage is Stage.CANCELLED or item.is_retracted:
@@ -415,19 +415,19 @@ def has_left(state: State, item: Notification) -> bool:
     return message.stage is not Stage.PENDING or message.arrival is not Arrival.NO
 
 
-def may_have_opened(state: State, item: Notification) -> bool:
+def may_have_opened_page(state: State, item: Notification) -> bool:
     """True for an alert that an on-call service may have received, even if it was retracted since."""
     message = message_of(state, item)
     is_unsent = message.stage in (Stage.PENDING, Stage.DEAD) and message.arrival is Arrival.NO
     return item.kind.is_alert and not is_unsent and message.stage is not Stage.CANCELLED
 
 
-def openers(state: State, items: Iterable[Notification]) -> Iterator[Notification]:
+def page_openers(state: State, items: Iterable[Notification]) -> Iterator[Notification]:
     """The alerts that determine the key of each page, in order, up to the first that is not retracted."""
     opened: set[Place] = set()
     for item in sorted(items, key=lambda item: item.order):
-        place = place_of(state, item)
-        if item.incident and place not in opened and may_have_opened(state, item):
+        place = recovery_place_of(state, item)
+        if item.incident and place not in opened and may_have_opened_page(state, item):
             if not item.is_retracted:
                 opened.add(place)
             yield item
@@ -438,13 +438,13 @@ def can_retract(state: State, item: Notification) -> bool:
     return not item.is_retracted and message_of(state, item).stage is not Stage.CLAIMED
 
 
-def has_arrived(state: State, item: Notification) -> bool:
+def is_delivered(state: State, item: Notification) -> bool:
     """True if the item's delivery is confirmed."""
     message = message_of(state, item)
     return message.stage is Stage.DELIVERED or message.arrival is Arrival.PROOF
 
 
-def is_waiting(item: Notification) -> bool:
+def is_waiting_unsent(item: Notification) -> bool:
     """True if the item is unclaimed and has certainly not been delivered."""
     return item.stage is Stage.PENDING and item.arrival is Arrival.NO
 
@@ -456,45 +456,45 @@ def waits_since_wall(item: Notification, now_wall: float) -> float:
     return min((one.at_wall for one in item.attempts if one.at_wall <= now_wall), default=now_wall)
 
 
-def has_failed(state: State, item: Notification) -> bool:
+def has_failed_attempt(state: State, item: Notification) -> bool:
     """True if an attempt failed for the item, or for a member before that joined the digest."""
     notified = (state.notifications[name] for name in item.members if name in state.notifications)
     return item.failures > 0 or any(member.failures > 0 for member in notified)
 
 
-def never_left(state: State, item: Notification) -> bool:
+def can_withdraw(state: State, item: Notification) -> bool:
     """True if the item, or its digest, is waiting and can still be withdrawn."""
-    return is_waiting(message_of(state, item))
+    return is_waiting_unsent(message_of(state, item))
 
 
-def is_open(state: State, item: Notification) -> bool:
+def is_problem_open(state: State, item: Notification) -> bool:
     """True while the item's incident is open, and the outage that it is about, if any."""
     incident = state.incidents.get(item.incident)
-    return incident is not None and incident.is_open and not has_eased(incident, item)
+    return incident is not None and incident.is_open and not has_outage_ended(incident, item)
 
 
-def has_eased(incident: Incident, item: Notification) -> bool:
+def has_outage_ended(incident: Incident, item: Notification) -> bool:
     """True if the item is about an outage that has ended before its incident."""
     outage = item.notice.outage
     return bool(outage and incident.course and outage <= incident.course.ended_count)
 
 
-def eased_outage(incident: Incident, item: Notification) -> Problem | None:
-    """The outage for which `has_eased` holds. The oldest that is kept stands for those before it."""
-    ended = incident.course.ended if incident.course and has_eased(incident, item) else ()
+def ended_outage_of(incident: Incident, item: Notification) -> Problem | None:
+    """The outage for which `has_outage_ended` holds. The oldest that is kept stands for those before it."""
+    ended = incident.course.ended if incident.course and has_outage_ended(incident, item) else ()
     return next((outage for outage in ended if outage.number >= (item.notice.outage or 0)), None)
 
 
-def line_of(state: State, item: Notification) -> About:
+def list_line_of(state: State, item: Notification) -> About:
     """What a list gives one line to: the item's incident, or its outage if that has ended before."""
     incident = state.incidents.get(item.incident)
-    return item.about if incident and has_eased(incident, item) else (item.incident, 0)
+    return item.about if incident and has_outage_ended(incident, item) else (item.incident, 0)
 
 
-def closed_wall(state: State, item: Notification) -> float:
-    """When `is_open` ceased to hold for an item whose incident is in the ledger; 0.0 if it still holds."""
+def problem_ended_wall(state: State, item: Notification) -> float:
+    """When the problem of an item whose incident is in the ledger ended; 0.0 while `is_problem_open`."""
     incident = state.incidents[item.incident]
-    outage = eased_outage(incident, item)
+    outage = ended_outage_of(incident, item)
     return outage.ends_wall if outage else incident.closed_wall
 
 
@@ -502,13 +502,13 @@ def fallback_deliveries(state: State) -> dict[TransitionKey, str]:
     """The transitions delivered by a fallback, or by its fallback in turn, each with that channel."""
     notified: dict[TransitionKey, str] = {}
     for item in reversed(indexes.copies(state)):
-        by = item.channel if has_arrived(state, item) else notified.get(transition_key(item, item.channel))
+        by = item.channel if is_delivered(state, item) else notified.get(transition_key(item, item.channel))
         if by:
             notified[transition_key(item, item.notice.instead_of)] = by
     return notified
 
 
-def sent_by_fallback(state: State, items: Iterable[Notification]) -> list[str]:
+def fallbacks_that_delivered(state: State, items: Iterable[Notification]) -> list[str]:
     """The fallback channels that have delivered the items, one for each delivered item."""
     delivered = fallback_deliveries(state)
     keys = (transition_key(item, item.channel) for item in items)
@@ -523,7 +523,7 @@ def undelivered_parts(
     return [part for part in members or [item] if transition_key(part, part.channel) not in delivered]
 
 
-def ended_unsent(state: State) -> list[Notification]:
+def alerts_ended_unsent(state: State) -> list[Notification]:
     """The alerts that are not known to have arrived, and were withdrawn because their problem ended."""
     messages = state.messages_in(*_WITHDRAWN)
     withdrawn = (
@@ -534,14 +534,14 @@ def ended_unsent(state: State) -> list[Notification]:
     return [
         item
         for item, incident, stage in withdrawn
-        if incident is not None and not is_open(state, item) and item.kind is not NoticeKind.REMINDER
+        if incident is not None and not is_problem_open(state, item) and item.kind is not NoticeKind.REMINDER
         if stage is Stage.CANCELLED or (stage is Stage.SUPERSEDED and incident.muted is None)
     ]
 
 
-def unmentioned(state: State) -> list[Notification]:
-    """The newest UNFINISHED_MAX alerts of `ended_unsent` whose summary is still to be made or sent."""
-    unsent = ended_unsent(state) if state.gate >= STORMS_SINCE else []
+def alerts_awaiting_summary(state: State) -> list[Notification]:
+    """The newest UNFINISHED_MAX alerts of `alerts_ended_unsent` whose summary is still to be made or sent."""
+    unsent = alerts_ended_unsent(state) if state.gate >= STORMS_SINCE else []
     if not unsent:
         return []
     summaries = [item for item in summaries_of(state) if not is_withdrawn(state, item)]
@@ -549,18 +549,18 @@ def unmentioned(state: State) -> list[Notification]:
     queued = {name for item in summaries if not item.stage.finished for name in item.members}
     ended = {item.incident for item in unsent}
     alerts = (item for item in indexes.of_incidents(state, ended) if item.kind.is_alert)
-    known = {item.about for item in alerts if has_arrived(state, item)}
+    known = {item.about for item in alerts if is_delivered(state, item)}
     known |= {item.about for item in unsent if item.id in listed}
     since_wall = max(one.closed_wall for one in state.incidents.values()) - MISSED_KEPT_S
     owed = (
         item
         for item in unsent
-        if item.id in queued or (item.about not in known and closed_wall(state, item) > since_wall)
+        if item.id in queued or (item.about not in known and problem_ended_wall(state, item) > since_wall)
     )
     return sorted(owed, key=lambda item: item.order)[-UNFINISHED_MAX:]
 
 
-def is_summarized(state: State, summary: Draft) -> bool:
+def overlaps_standing_summary(state: State, summary: Draft) -> bool:
     """True if a summary that this one was to replace was sent meanwhile."""
     return state.gate >= STORMS_SINCE and any(
         item.channel == summary.channel
@@ -575,7 +575,7 @@ def summaries_of(state: State) -> list[Notification]:
     return [item for item in indexes.of_kinds(state, (NoticeKind.MISSED,)) if item.members]
 
 
-def replaced(state: State, items: Iterable[Notification]) -> set[str]:
+def replaced_follow_up_ids(state: State, items: Iterable[Notification]) -> set[str]:
     """The ids of those reminders and worsenings that later ones on the same channel have replaced.
 
     This excludes the latest (it determines what is due next), the latest that was sent (who was notified),
@@ -589,10 +589,10 @@ def replaced(state: State, items: Iterable[Notification]) -> set[str]:
         if is_unfinished(state, item):
             continue
         first = (item.about, item.channel, item.notice.severity)
-        if item.kind is NoticeKind.WORSENED and first not in begun and announces(state, item):
+        if item.kind is NoticeKind.WORSENED and first not in begun and is_standing_alert(state, item):
             begun.add(first)
             continue
-        key = (item.about, item.channel, item.kind, has_left(state, item))
+        key = (item.about, item.channel, item.kind, may_be_delivered(state, item))
         if key in latest:
             outdated.add(latest[key].id)
         latest[key] = item
@@ -608,32 +608,32 @@ def notification_id(state: State, service: str, kind: NoticeKind, number: str, c
     `number` is the incident's number, followed by the step for a notification within it.
     """
     text = f"{state.cluster}\x1f{service}\x1f{kind.value}\x1f{number}\x1f{channel}"
-    return _mark(state) + hashlib.sha256(text.encode()).hexdigest()[:_PLAIN_CHARS]
+    return _ledger_mark(state) + hashlib.sha256(text.encode()).hexdigest()[:_PLAIN_CHARS]
 
 
-def is_same(one: str, other: str) -> bool:
+def is_same_id(one: str, other: str) -> bool:
     """True if two ids are of the same notification, even if the mark has changed in between."""
     return one[-_PLAIN_CHARS:] == other[-_PLAIN_CHARS:]
 
 
 def has_current_mark(state: State, item: Notification) -> bool:
     """True if the item's id proves that it was made since the latest founding, rescue or restore."""
-    return state.gate >= MARKED_IDS_SINCE and item.id[:-_PLAIN_CHARS] == _mark(state)
+    return state.gate >= MARKED_IDS_SINCE and item.id[:-_PLAIN_CHARS] == _ledger_mark(state)
 
 
-def mark_of(state: State, incident: int) -> str:
+def ledger_mark_of(state: State, incident: int) -> str:
     """The mark of the incident's first notification, which may be ""; without any, the current one."""
     items = indexes.of_incidents(state, (incident,))
-    return items[0].id[:-_PLAIN_CHARS] if items else _mark(state)
+    return items[0].id[:-_PLAIN_CHARS] if items else _ledger_mark(state)
 
 
 def incident_key(state: State, incident: int) -> str:
     """The key that joins all messages about `incident` in mail threads and pagers."""
-    mark = mark_of(state, incident)
+    mark = ledger_mark_of(state, incident)
     return f"incident-{incident}-{mark}" if mark else f"incident-{incident}"
 
 
-def _mark(state: State) -> str:
+def _ledger_mark(state: State) -> str:
     """Identifies this ledger by its founding.
 
     Incident numbers start at 1 in every ledger. Without the mark, a mail client, a pager or an old link would
@@ -665,7 +665,7 @@ def extra_page_of(state: State, item: Notification) -> str:
     return key if is_extra_page(key) else ""
 
 
-def place_of(state: State, item: Notification) -> Place:
+def recovery_place_of(state: State, item: Notification) -> Place:
     """What the item is about, its channel and extra page. Alerts with the same place need one recovery."""
     return item.about, item.channel, extra_page_of(state, item)
 
@@ -678,7 +678,7 @@ def digest_page(digest_id: str) -> str:
     return f"digest-{digest_id}"
 
 
-def worth_sending(state: State, digest: Notification) -> tuple[Notification, ...]:
+def listed_members(state: State, digest: Notification) -> tuple[Notification, ...]:
     """The members that a digest lists now: all but pruned and retracted ones.
 
     Once the digest may have been sent, it also keeps the alerts of closed incidents: they count as sent, and
@@ -691,7 +691,7 @@ def worth_sending(state: State, digest: Notification) -> tuple[Notification, ...
 # Test messages and fire drills
 
 
-def try_channels(state: State, command: c.TryChannels) -> Applied:
+def queue_test_messages(state: State, command: c.TryChannels) -> Applied:
     """Queue one test message for each channel and sender, in the order given."""
     count = len(command.channels) * len(command.senders)
     if not 1 <= count <= TESTS_MAX or not set(command.senders) <= set(state.members):
@@ -729,13 +729,13 @@ def start_drill(state: State, command: c.StartDrill) -> Applied:
     """Start a drill, unless the previous one's incident is open: the new one would never be sent."""
     if command.seen_wall != state.drill.started_wall:
         return state, refuse("another drill has started meanwhile")
-    if is_drilling(state):
+    if is_drill_open(state):
         return state, refuse("the previous drill has not ended yet: try again in a moment")
     by, at_wall = command.by[:AUTHOR_MAX], command.at_wall
     started = model.drilled(state.drill, command.channel, by, at_wall, is_planned=command.is_planned)
     return replace(state, drill=started), DONE
 
 
-def is_drilling(state: State) -> bool:
+def is_drill_open(state: State) -> bool:
     """True while the incident of a drill is open."""
     return any(row.open and subject.startswith(DRILL_PREFIX) for subject, row in state.services.items())

@@ -33,7 +33,7 @@ class Pages:
             return
         state = self._state
         self._own[incident] = outbox.incident_key(state, incident)
-        for item in outbox.openers(state, indexes.of_incidents(state, (incident,))):
+        for item in outbox.page_openers(state, indexes.of_incidents(state, (incident,))):
             place = item.about, item.channel
             if extra := outbox.extra_page_of(state, item):
                 self._extra.setdefault(place, []).extend(() if item.is_retracted else (extra,))
@@ -70,7 +70,9 @@ def extra_to_close(transaction: Transaction, about: About) -> list[tuple[str, st
     """The channels and keys of the extra pages that end with it, the latest first."""
     state = transaction.state
     items = sorted(transaction.notifications_about(about), key=lambda item: -item.order)
-    places = dict.fromkeys(outbox.place_of(state, item) for item in items if outbox.has_left(state, item))
+    places = dict.fromkeys(
+        outbox.recovery_place_of(state, item) for item in items if outbox.may_be_delivered(state, item)
+    )
     return [(channel, key) for _, channel, key in places if key and not _is_in_use(transaction, channel, key)]
 
 
@@ -88,8 +90,8 @@ def _is_in_use(transaction: Transaction, channel: str, key: str) -> bool:
     """
     state, searches = transaction.state, transaction.open_on_page
     found, rest = searches.get((channel, key)) or (None, _keeping_open(state, channel, key))
-    if found is None or not outbox.is_open(state, found):
-        found = next((item for item in rest if outbox.is_open(state, item)), None)
+    if found is None or not outbox.is_problem_open(state, found):
+        found = next((item for item in rest if outbox.is_problem_open(state, item)), None)
         searches[channel, key] = found, rest
     return found is not None
 
@@ -97,15 +99,15 @@ def _is_in_use(transaction: Transaction, channel: str, key: str) -> bool:
 def _keeping_open(state: State, channel: str, key: str) -> Iterator[Notification]:
     """The alerts of open incidents on a shared page, from the latest message on."""
     for one in reversed(indexes.with_page(state, key) if is_shared(key) else ()):
-        for item in chain((one,), outbox.carried_by(state, one)) if one.channel == channel else ():
-            if outbox.is_open(state, item) and _has_joined(state, item, one, key):
+        for item in chain((one,), outbox.members_carried_by(state, one)) if one.channel == channel else ():
+            if outbox.is_problem_open(state, item) and _has_joined(state, item, one, key):
                 yield item
 
 
 def _has_joined(state: State, item: Notification, message: Notification, key: str) -> bool:
     """Whether the alert counts for the page. One that never arrives gets no recovery to close it with."""
     if outbox.is_extra_page(key):
-        has_arrived = message.arrival is not Arrival.NO and outbox.has_left(state, item)
+        has_arrived = message.arrival is not Arrival.NO and outbox.may_be_delivered(state, item)
         return has_arrived and written_key(state, item) == key
     # The flush of a group's recovery waits for the outcome of an alert that is still being sent.
     return shared_key(state, item) == key and not (is_of_group(key) and outbox.is_unfinished(state, item))
@@ -114,14 +116,16 @@ def _has_joined(state: State, item: Notification, message: Notification, key: st
 def shared_key(state: State, item: Notification) -> str:
     """The key of the digest's page that `item` has or may have opened, or "". Extra pages do not count."""
     key = "" if outbox.extra_page_of(state, item) else written_key(state, item)
-    return key if is_shared(key) and not item.is_retracted and outbox.may_have_opened(state, item) else ""
+    return (
+        key if is_shared(key) and not item.is_retracted and outbox.may_have_opened_page(state, item) else ""
+    )
 
 
 def opening_key(state: State, items: Iterable[Notification]) -> str | None:
     """The key written in the first of these alerts that has opened a page or is going to; None if none is."""
     alerts = (item for item in items if item.kind.is_alert and not item.is_retracted)
     standing = [
-        one for one in alerts if outbox.may_have_opened(state, one) or outbox.is_unfinished(state, one)
+        one for one in alerts if outbox.may_have_opened_page(state, one) or outbox.is_unfinished(state, one)
     ]
     return written_key(state, min(standing, key=lambda item: item.order)) if standing else None
 

@@ -71,14 +71,14 @@ def _is_large_outage(state: State) -> bool:
 
 def tidy(state: State) -> State:
     """Cancel all obsolete notifications, and prune."""
-    waiting = [item for item in state.messages_in(Stage.PENDING) if outbox.is_waiting(item)]
+    waiting = [item for item in state.messages_in(Stage.PENDING) if outbox.is_waiting_unsent(item)]
     return _pruned(_cancel_among(state, outbox.with_members(state, waiting)))
 
 
 def cancel_obsolete(state: State, numbers: Collection[int]) -> State:
     """Cancel the obsolete notifications of these incidents."""
     items = indexes.of_incidents(state, numbers)
-    return _cancel_among(state, [item for item in items if outbox.never_left(state, item)])
+    return _cancel_among(state, [item for item in items if outbox.can_withdraw(state, item)])
 
 
 def _cancel_among(state: State, unsent: list[Notification]) -> State:
@@ -96,7 +96,7 @@ def _obsolete(state: State, unsent: list[Notification]) -> list[Notification]:
     ended = {item.incident for item in unsent if item.kind.is_end}
     notified: dict[tuple[About, str], set[str]] = {}
     for item in indexes.of_incidents(state, ended):
-        if outbox.has_left(state, item):
+        if outbox.may_be_delivered(state, item):
             notified.setdefault((item.about, item.channel), set()).add(outbox.extra_page_of(state, item))
     return [item for item in unsent if _is_obsolete(state, item, notified)]
 
@@ -108,7 +108,7 @@ def _is_obsolete(state: State, item: Notification, notified: dict[tuple[About, s
         pages = notified.get((item.about, item.notice.instead_of or item.channel), ())
         is_needed = bool(pages) if item.notice.instead_of else outbox.extra_page_of(state, item) in pages
         return item.attempt == 0 and not is_needed
-    return not outbox.is_open(state, item) or bool(item.is_retracted)
+    return not outbox.is_problem_open(state, item) or bool(item.is_retracted)
 
 
 def _pruned(state: State) -> State:
@@ -142,10 +142,12 @@ def _of_old_outages(state: State, old: list[Notification], recent: list[Notifica
     """The ids of the `old` notifications whose outage has ended before its incident, and is done with."""
     incidents = state.incidents
     of_outages = (item for item in old if item.notice.outage and item.incident in incidents)
-    eased = [item for item in of_outages if outbox.has_eased(incidents[item.incident], item)]
+    eased = [item for item in of_outages if outbox.has_outage_ended(incidents[item.incident], item)]
     if not eased:
         return set()
-    needed = {item.about for item in (*recent, *outbox.unfinished(state), *outbox.unmentioned(state))}
+    needed = {
+        item.about for item in (*recent, *outbox.unfinished(state), *outbox.alerts_awaiting_summary(state))
+    }
     return {item.id for item in eased if item.about not in needed}
 
 
@@ -160,7 +162,9 @@ def _without(state: State, ids: set[str]) -> State:
 
 def _awaited(state: State) -> set[int]:
     """The incidents whose notifications or summaries are unsent."""
-    return {item.incident for item in (*outbox.unfinished(state), *outbox.unmentioned(state))} - {0}
+    return {item.incident for item in (*outbox.unfinished(state), *outbox.alerts_awaiting_summary(state))} - {
+        0
+    }
 
 
 def _outdated(state: State) -> set[str]:
@@ -173,14 +177,14 @@ def _outdated(state: State) -> set[str]:
     counts = Counter(map(attrgetter("incident", "channel", "kind"), items))
     incidents = {key[0] for key, count in counts.items() if count > 1}
     items = [one for one in items if one.incident in incidents] if incidents else []
-    outdated = outbox.replaced(
+    outdated = outbox.replaced_follow_up_ids(
         state,
         (one for one in items if outbox.message_of(state, one).notice.page != outbox.digest_page(one.digest)),
     )
     if not outdated or state.gate < PAGE_OPENERS_SINCE:
         return outdated
     related = indexes.of_incidents(state, {state.notifications[key].incident for key in outdated})
-    outdated -= {one.id for one in outbox.openers(state, related)}
+    outdated -= {one.id for one in outbox.page_openers(state, related)}
     kept: set[outbox.TransitionKey] = set()
     for one in sorted(items, key=lambda one: one.order):  # a copy comes after its original, and may have one
         if outbox.transition_key(one, one.notice.instead_of) in kept and not outbox.is_withdrawn(state, one):

@@ -219,7 +219,7 @@ def retract(state: State, command: c.Retract) -> Applied:
     items = {one.id: replace(one, is_retracted=True) for one in known if outbox.can_retract(state, one)}
     if not items:
         return state, refuse("nothing to retract")
-    numbers = sorted({one.incident for one in items.values() if outbox.is_open(state, one)})
+    numbers = sorted({one.incident for one in items.values() if outbox.is_problem_open(state, one)})
     ended_wall, at_wall = dict(command.ended_wall or ()), command.at_wall
     changed = {
         number: incidents.retracted(state, state.incidents[number], ended_wall.get(number, at_wall), at_wall)
@@ -342,7 +342,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Acknowledge: _by_any_peer(acknowledgements.acknowledge),
     c.AcknowledgeDigest: _by_any_peer(acknowledgements.acknowledge_digest),
     c.AddNote: _by_any_peer(add_note),
-    c.TryChannels: _by_any_peer(outbox.try_channels),
+    c.TryChannels: _by_any_peer(outbox.queue_test_messages),
     c.StartDrill: _by_any_peer(outbox.start_drill),
     c.AddPost: _by_any_peer(statuspage.add_post),
     c.EditPost: _by_any_peer(statuspage.edit_post),

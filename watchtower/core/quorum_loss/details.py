@@ -49,7 +49,7 @@ def _with_warnings(step: StepContext, message: Outgoing, subjects: Iterable[str]
     warnings = tuple(one for one in latest if one and one.course and one.course.warning)
     owed = (items[0] for name, _, items in step.ledger.unended() if name == channel) if warnings else ()
     warned = frozenset(
-        item.incident for item in owed if not item.outage_number and outbox.is_open(state, item)
+        item.incident for item in owed if not item.outage_number and outbox.is_problem_open(state, item)
     )
     return replace(message, warnings=warnings, warned=warned)
 

@@ -246,7 +246,7 @@ def _have_ended(step: StepContext, items: list[Notification]) -> bool:
 
 def _was_failing(state: State, alert: Notification) -> bool:
     """False if the majority has seen the alert's problem stop failing, which this peer then need not."""
-    if not outbox.is_open(state, alert):
+    if not outbox.is_problem_open(state, alert):
         return False
     incident = state.incidents[alert.incident]
     # A warning may remain behind an outage that awaits its end.

@@ -187,7 +187,9 @@ class LocalIncidents:
             return
         items: dict[int, list[Notification]] = {}
         for item in context.state.notifications.values():
-            if (origin := (self._origin or {}).get(item.incident)) and not outbox.has_eased(origin, item):
+            if (origin := (self._origin or {}).get(item.incident)) and not outbox.has_outage_ended(
+                origin, item
+            ):
                 items.setdefault(item.incident, []).append(item)
         opened = filter(None, map(self._state.open_incident, own.down))
         acknowledged = {
@@ -336,10 +338,10 @@ class LedgerAlerts:
 
     def _note_alert(self, item: Notification) -> None:
         state = self._state
-        if not outbox.has_left(state, item):
+        if not outbox.may_be_delivered(state, item):
             return
         self._left.setdefault((item.about, item.channel), []).append(item)
-        if not (outbox.is_open(state, item) and outbox.has_arrived(state, item)):
+        if not (outbox.is_problem_open(state, item) and outbox.is_delivered(state, item)):
             return
         # A warning from before an unconfirmed alert says nothing about that outage.
         until_wall = math.inf if is_outage(item.service, item.notice.level) else item.created_wall
@@ -360,7 +362,7 @@ class LedgerAlerts:
         """The creation time of the last alert that the channel received for the latest incident, or 0.0."""
         items = self._of_latest(subject, channel)
         return max(
-            (item.created_wall for item in items if outbox.has_arrived(self._state, item)), default=0.0
+            (item.created_wall for item in items if outbox.is_delivered(self._state, item)), default=0.0
         )
 
     def _of_latest(self, subject: str, channel: str) -> list[Notification]:
@@ -376,7 +378,7 @@ class LedgerAlerts:
         """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
         ends = self._ends.get((service, alert.taken_by), ())
         return self._open.get((service, alert.taken_by), -math.inf) > alert.at_wall or any(
-            outbox.has_arrived(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
+            outbox.is_delivered(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
         )
 
     def has_page(self, service: str, alert: UnconfirmedAlert) -> bool:
@@ -392,7 +394,11 @@ class LedgerAlerts:
     @cached_property
     def _pages_in_use(self) -> set[tuple[str, str]]:
         unended = self.unended()
-        return {(channel, page) for channel, page, items in unended if outbox.is_open(self._state, items[0])}
+        return {
+            (channel, page)
+            for channel, page, items in unended
+            if outbox.is_problem_open(self._state, items[0])
+        }
 
     @cached_property
     def _pages(self) -> Pages:
@@ -408,5 +414,5 @@ class LedgerAlerts:
             for item in items:
                 by_page.setdefault(outbox.extra_page_of(state, item), []).append(item)
             for extra, some in by_page.items():
-                if outbox.is_open(state, items[0]) or extra in unsent:
+                if outbox.is_problem_open(state, items[0]) or extra in unsent:
                     yield channel, extra or self._pages.opened(about, channel), some

@@ -169,7 +169,7 @@ def crossed(
         is_new = (item.service, item.channel) in after_retraction
         if is_new and not _deliveries(state, item):
             continue
-        is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
+        is_sent = outbox.is_problem_open(state, item) and outbox.may_be_delivered(state, item)
         since_wall = min(at_wall, item.created_wall) if is_new else at_wall
         if is_sent and not _has_left_since(state, item, since_wall):
             found.setdefault((item.channel, at_wall), []).append(item.id)
@@ -185,7 +185,7 @@ def closed_pages(alerts: Iterable[UnconfirmedAlert], now_wall: float) -> dict[tu
 def is_closed_with_page(state: State, items: list[Notification], closed_wall: float) -> bool:
     """True if these alerts of one incident were all on their page when it was closed, and it still fails."""
     has_reopened = any(_has_left_since(state, item, closed_wall) for item in items)
-    return outbox.is_open(state, items[0]) and not has_reopened
+    return outbox.is_problem_open(state, items[0]) and not has_reopened
 
 
 def of_closed_page(draft: UnconfirmedAlert, page: str, ids: Iterable[str]) -> UnconfirmedAlert:

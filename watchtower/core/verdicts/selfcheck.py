@@ -184,7 +184,9 @@ def _stuck(state: State, now: Instant) -> dict[str, Notification]:
     for item in state.queued():
         if item.kind is NoticeKind.TEST:
             continue
-        if now.wall - outbox.waits_since_wall(item, now.wall) < STUCK_S or not outbox.has_failed(state, item):
+        if now.wall - outbox.waits_since_wall(item, now.wall) < STUCK_S or not outbox.has_failed_attempt(
+            state, item
+        ):
             continue
         accepted_wall = last_accepted_wall(state.channels, item.channel, now.wall)
         if item.is_singled_out and accepted_wall > item.created_wall:
@@ -217,7 +219,7 @@ def due_drill(state: State, settings: Settings, now: Instant) -> StartDrill | No
 
 def is_drill_in_progress(state: State, settings: Settings, now: Instant) -> bool:
     """True while a drill is running or its incident is open; no other can start then."""
-    return is_drill_running(state.drill, settings, now) or outbox.is_drilling(state)
+    return is_drill_running(state.drill, settings, now) or outbox.is_drill_open(state)
 
 
 def is_drill_running(drill: Drill, settings: Settings, now: Instant) -> bool:
@@ -332,7 +334,7 @@ def _dead_channels(state: State, now_wall: float) -> set[str]:
         if item.kind is not NoticeKind.TEST
         and now_wall - outbox.waits_since_wall(item, now_wall) > FAILING_S
         and not _is_disproved(item, last_accepted_wall(rows, item.channel, now_wall), now_wall)
-        and outbox.has_failed(state, item)
+        and outbox.has_failed_attempt(state, item)
     }
 
 

@@ -130,9 +130,9 @@ class LedgerPages:
 
 
 def _is_on_page(state: State, item: Notification) -> bool:
-    if item.is_retracted or not outbox.is_open(state, item):
+    if item.is_retracted or not outbox.is_problem_open(state, item):
         return False
-    return outbox.may_have_opened(state, item) or outbox.is_unfinished(state, item)
+    return outbox.may_have_opened_page(state, item) or outbox.is_unfinished(state, item)
 
 
 def _is_covered(first: Notification, on_channel: Iterable[Notification], incident: Incident) -> bool:

@@ -272,7 +272,7 @@ def _with_warnings(
 def _is_newest(part: Notification, state: State) -> bool:
     """False once the channel has a later message about the open incident, or is to get the outage's end."""
     return not any(
-        outbox.has_arrived(state, other)
+        outbox.is_delivered(state, other)
         or (other.kind is NoticeKind.EASED and outbox.is_unfinished(state, other))
         for other in indexes.of_incidents(state, (part.incident,))
         if other.channel == part.channel
@@ -292,9 +292,9 @@ def _changed_wall(
 
 def _latest(part: Notification, last_seen: Incident | None, state: State, now_wall: float) -> Notification:
     """`part`, or a recovery in its place. The ledger has none if recoveries are turned off."""
-    if part.kind.is_end or outbox.is_open(state, part):
+    if part.kind.is_end or outbox.is_problem_open(state, part):
         return part
-    if last_seen and (outage := outbox.eased_outage(last_seen, part)):
+    if last_seen and (outage := outbox.ended_outage_of(last_seen, part)):
         remaining = last_seen.problem if last_seen.course and not last_seen.outage_number else None
         is_current = remaining and last_seen.level is remaining.level
         notice = replace(

@@ -46,7 +46,7 @@ from watchtower.core.alerting.delivery import (
 )
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
-from watchtower.core.ledger.outbox import is_waiting
+from watchtower.core.ledger.outbox import is_waiting_unsent
 from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
     Arrival,
@@ -441,7 +441,7 @@ class Claims:
                 continue
             # The alerter cancels waiting items that are muted; that is not a failure of the channel. An item
             # that another peer had claimed is always taken over, because it may have been sent.
-            if is_waiting(item) and muting.unwanted(state, settings, item, now.wall, silences):
+            if is_waiting_unsent(item) and muting.unwanted(state, settings, item, now.wall, silences):
                 continue
             by_channel[item.channel] = self._claim(state, item, channel, now)
         return list(by_channel.values())

@@ -119,7 +119,7 @@ def gather(
         delivery=_delivery(item, state, settings, notified, is_repeat=is_repeat),
         mentions=mentions.of_notification(item, state, settings, now_wall),
         absent_peers=absent_peers(state, settings),
-        mark=outbox.mark_of(state, item.incident) if item.kind.is_of_incident else "",
+        mark=outbox.ledger_mark_of(state, item.incident) if item.kind.is_of_incident else "",
         group=group,
         alert_group=alert_group,
     )
@@ -211,7 +211,7 @@ def _delivery(
         members_without_alert=_without_alert(members, state),
         others_on_page=_others_on_page(item, state),
         part_count=len(parts),
-        sent_by_fallback=tuple(outbox.sent_by_fallback(state, parts)),
+        sent_by_fallback=tuple(outbox.fallbacks_that_delivered(state, parts)),
     )
 
 
@@ -221,7 +221,7 @@ def _confirmed(parts: Iterable[Notification], state: State, notified: Notified) 
         part.service: notified[part.service, part.channel]
         for part in parts
         if (part.service, part.channel) in notified and part.kind.is_alert
-        if is_outage(part.service, part.notice.level) and outbox.is_open(state, part)
+        if is_outage(part.service, part.notice.level) and outbox.is_problem_open(state, part)
     }
 
 
@@ -252,7 +252,8 @@ def first_delivered(
         for other in indexes.of_incidents(state, (number,))
         if other.channel == channel and other.order < (before.order if before else math.inf)
         if not other.kind.is_end and other.stage is Stage.DELIVERED and other.receipt
-        if not (incident and outbox.has_eased(incident, other)) or (before and before.about == other.about)
+        if not (incident and outbox.has_outage_ended(incident, other))
+        or (before and before.about == other.about)
     )
     first = min(earlier, key=lambda other: other.order, default=None)
     return Opened(delivery_id=first.id, receipt=first.receipt) if first else None
@@ -272,7 +273,7 @@ def _without_alert(parts: Iterable[Notification], state: State) -> tuple[str, ..
         if item.kind.is_end or item.about not in recoveries or item.lane != recoveries[item.about].lane:
             continue
         alerted.add(item.about)
-        if outbox.has_arrived(state, item):
+        if outbox.is_delivered(state, item):
             arrived.add(item.about)
     lost = alerted - arrived
     return tuple(recovery.service for about, recovery in recoveries.items() if about in lost)
@@ -284,7 +285,9 @@ def _others_on_page(item: Notification, state: State) -> tuple[str, ...] | None:
         return None
     on_page = outbox.with_members(state, indexes.with_page(state, key))
     firing = {
-        part.service for part in on_page if outbox.is_open(state, part) and outbox.announces(state, part)
+        part.service
+        for part in on_page
+        if outbox.is_problem_open(state, part) and outbox.is_standing_alert(state, part)
     }
     own = {part.service for part in outbox.with_members(state, [item])}
     return tuple(sorted(firing - own))
@@ -507,7 +510,7 @@ class MemberFacts(Struct, frozen=True, kw_only=True):
 
 
 def _members(items: Iterable[Notification], state: State, settings: Settings) -> tuple[MemberFacts, ...]:
-    latest = {outbox.line_of(state, item): item for item in sorted(items, key=lambda item: item.order)}
+    latest = {outbox.list_line_of(state, item): item for item in sorted(items, key=lambda item: item.order)}
     current = _current_causes(state, settings)
     silences = Silences(state, settings, max((item.notice.at_wall for item in latest.values()), default=0.0))
     members = []
@@ -520,7 +523,7 @@ def _members(items: Iterable[Notification], state: State, settings: Settings) ->
             root_causes=_root_causes(item, current, state),
             lost_redundancy=_lost_redundancy(item, state, settings),
             has_open_incident=state.open_incident(item.service) is not None,
-            eased=outbox.eased_outage(incident, item) if incident else None,
+            eased=outbox.ended_outage_of(incident, item) if incident else None,
             still_muted=_still_muted(item, incident, silences, settings),
         )
         members.append(member)
@@ -552,7 +555,7 @@ def of_digest(item: Notification, state: State, settings: Settings, *, is_alone:
     """The facts of a digest, for the members that are still stored and not retracted."""
     # Each member's notifications are looked up, and the copy of the state for an edit has no index.
     state = indexes.indexed(state)
-    members = _members(outbox.worth_sending(state, item), state, settings)
+    members = _members(outbox.listed_members(state, item), state, settings)
     numbers = [member.item.incident for member in members]
     subjects = [member.item.service for member in members]
     return DigestFacts(
@@ -562,7 +565,7 @@ def of_digest(item: Notification, state: State, settings: Settings, *, is_alone:
         need_warnings=recent_warnings.of_needs(subjects, state, settings, item.notice.at_wall),
         failing=frozenset(causes.failing(state.incidents.values())),
         absent_peers=absent_peers(state, settings),
-        marks={number: outbox.mark_of(state, number) for number in numbers},
+        marks={number: outbox.ledger_mark_of(state, number) for number in numbers},
         threads={number: outbox.incident_key(state, number) for number in numbers},
         alerted_singly=alerted_singly([member.item for member in members], state),
     )
@@ -631,7 +634,7 @@ class AlertGroupFacts(Struct, frozen=True, kw_only=True):
 
 
 def _alert_group(item: Notification, state: State, silences: Silences) -> AlertGroupFacts | None:
-    parts = list(outbox.worth_sending(state, item)) or stored_members(item, state) or [item]
+    parts = list(outbox.listed_members(state, item)) or stored_members(item, state) or [item]
     key = groups.shared_by(parts)
     if key:
         parts += groups.still_firing(state, key, item.channel, silences)
@@ -651,7 +654,7 @@ def _alert_group(item: Notification, state: State, silences: Silences) -> AlertG
         (incident, outage)
         for part in sorted(parts, key=lambda part: part.order)
         if (incident := state.incidents.get(part.incident))
-        and (outage := outbox.eased_outage(incident, part))
+        and (outage := outbox.ended_outage_of(incident, part))
     ]
     # Nothing would resolve a warning that has no alert on the channel, as when it is muted.
     remaining = {incident.number for incident, _ in eased}
@@ -670,7 +673,9 @@ def _present_alerts(subjects: set[str], channel: str, state: State) -> list[Noti
     """The channel's open alerts about the subjects. An earlier outage has the same fingerprint."""
     numbers = {incident.number for incident in filter(None, map(state.open_incident, subjects))}
     sent = (item for item in indexes.of_incidents(state, numbers) if item.channel == channel)
-    return [item for item in sent if outbox.has_left(state, item) and outbox.is_open(state, item)]
+    return [
+        item for item in sent if outbox.may_be_delivered(state, item) and outbox.is_problem_open(state, item)
+    ]
 
 
 def _has_outage_and_warning(incident: Incident) -> bool:
@@ -680,10 +685,10 @@ def _has_outage_and_warning(incident: Incident) -> bool:
 def _of_both_problems(numbers: set[int], key: str, channel: str, state: State) -> Iterator[Notification]:
     """The sent alerts that a message stands for too: those of its group, and those that a recovery ends."""
     for item in indexes.of_incidents(state, numbers):
-        if item.channel == channel and outbox.has_left(state, item):
-            is_of_group = bool(key) and item.notice.group == key and outbox.is_open(state, item)
+        if item.channel == channel and outbox.may_be_delivered(state, item):
+            is_of_group = bool(key) and item.notice.group == key and outbox.is_problem_open(state, item)
             incident = state.incidents[item.incident]
-            if is_of_group or not (incident.is_open or outbox.has_eased(incident, item)):
+            if is_of_group or not (incident.is_open or outbox.has_outage_ended(incident, item)):
                 yield item
 
 
@@ -708,6 +713,6 @@ def _alerted(channel: str, numbers: set[int], state: State) -> set[int]:
     return {
         item.incident
         for item in indexes.of_incidents(state, numbers)
-        if item.channel == channel and outbox.announces(state, item)
-        if not outbox.has_eased(state.incidents[item.incident], item)
+        if item.channel == channel and outbox.is_standing_alert(state, item)
+        if not outbox.has_outage_ended(state.incidents[item.incident], item)
     }

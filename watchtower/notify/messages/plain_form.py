@@ -266,8 +266,8 @@ def _word_and_tone(item: Notification, state: State) -> tuple[str, Tone]:
 
 
 def _as_digest(message: Message, item: Notification, state: State) -> Message:
-    parts = sorted(outbox.worth_sending(state, item), key=lambda part: part.order)
-    latest = {outbox.line_of(state, part): _as_member(part, state) for part in parts}
+    parts = sorted(outbox.listed_members(state, item), key=lambda part: part.order)
+    latest = {outbox.list_line_of(state, part): _as_member(part, state) for part in parts}
     failing = [member for member in latest.values() if not member.has_ended]
     recovered = pages_to_close(parts, alerted_singly(parts, state))
     ended_keys = [outbox.incident_key(state, number) for number in recovered]
@@ -290,7 +290,7 @@ def _as_digest(message: Message, item: Notification, state: State) -> Message:
 
 def _as_member(item: Notification, state: State) -> Member:
     incident = state.incidents.get(item.incident)
-    if incident and outbox.has_eased(incident, item):
+    if incident and outbox.has_outage_ended(incident, item):
         level = item.notice.level if item.kind.is_end else Level.DEGRADED
         return Member(
             incident=item.incident,

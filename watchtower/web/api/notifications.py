@@ -531,7 +531,7 @@ def _wait_reason(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str
         return "it is waiting for the next message of its group", gates.groups[row_of(item)]
     if item.stage is Stage.CLAIMED:
         return f"peer {item.owner} is sending it", 0.0
-    if not outbox.is_next(snap.state, item, gates.heads):
+    if not outbox.is_next_in_lane(snap.state, item, gates.heads):
         return "an older notification about the same subject goes first", 0.0
     found = next_attempt(item, gates.channels[item.channel], snap.now.wall)
     return found.reason, found.at_wall if found.at_wall > snap.now.wall else 0.0

@@ -104,7 +104,7 @@ def _check_finished(before: State, after: State) -> None:
         is_late_news = (item.stage, now.stage) == (Stage.SUPERSEDED, Stage.DELIVERED)
         # A member can still be withdrawn while its digest has certainly not been delivered.
         is_withdrawn = (item.stage, now.stage) == (Stage.DIGESTED, Stage.CANCELLED)
-        assert now == item or is_late_news or (is_withdrawn and outbox.never_left(before, item))
+        assert now == item or is_late_news or (is_withdrawn and outbox.can_withdraw(before, item))
 
 
 @given(starts, steps)

@@ -95,7 +95,7 @@ class Storm:
             for order in orders.sends:
                 self.messages.append(order.item)
                 is_one = order.item.kind.is_of_incident
-                self.notified += [order.item] if is_one else outbox.worth_sending(state, order.item)
+                self.notified += [order.item] if is_one else outbox.listed_members(state, order.item)
                 self.notified_boots += [self.boot] * (len(self.notified) - len(self.notified_boots))
                 self.sender.end_attempt(order, Ending(outcome=Outcome.ACCEPTED, detail=""), now)
             if not (orders.claims or orders.settles or orders.sends):

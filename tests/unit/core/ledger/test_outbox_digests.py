@@ -47,13 +47,13 @@ def test_a_digest_stands_for_its_members() -> None:
     )  # fmt: skip
     assert {book.item(item).stage for item in items[1:]} == {Stage.DIGESTED}
     assert all(outbox.is_unfinished(book.state, book.item(item)) for item in items)
-    assert not outbox.has_left(book.state, book.item(items[1]))
+    assert not outbox.may_be_delivered(book.state, book.item(items[1]))
     assert book.claim(digest).ok
-    assert outbox.has_left(book.state, book.item(items[1]))
+    assert outbox.may_be_delivered(book.state, book.item(items[1]))
     (end,) = (item for item in book.closed("api") if item.kind is NoticeKind.RESOLVED)
-    assert not outbox.head_of_lane(book.state, end)
+    assert not outbox.is_head_of_lane(book.state, end)
     assert book.settle(digest, Outcome.ACCEPTED).ok
-    assert outbox.head_of_lane(book.state, end)
+    assert outbox.is_head_of_lane(book.state, end)
 
 
 def test_one_entry_acknowledges_the_open_members_of_a_digest() -> None:
@@ -134,7 +134,7 @@ def test_a_superseded_digest_does_not_count_as_delivered() -> None:
     book.settle(digest, Outcome.AMBIGUOUS)
     book.claim(digest)
     assert book.settle(digest, Outcome.SUPERSEDED).ok
-    assert not any(outbox.announces(book.state, book.item(item)) for item in items)
+    assert not any(outbox.is_standing_alert(book.state, book.item(item)) for item in items)
     assert outbox.notified_channels(book.state, book.items(1)) == ("chat",)
 
 
@@ -188,7 +188,7 @@ def test_a_digest_is_kept_for_as_long_as_its_members() -> None:
         book.claim(end)
         book.settle(end, Outcome.ACCEPTED)
     assert outbox.notified_channels(book.state, book.items(1)) == ("chat",)
-    assert outbox.worth_sending(book.state, digest_of(book)) == tuple(book.item(item) for item in items)
+    assert outbox.listed_members(book.state, digest_of(book)) == tuple(book.item(item) for item in items)
 
 
 def halving() -> tuple[Book, list[Notification], c.Split]:
