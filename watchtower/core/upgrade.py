@@ -15,7 +15,6 @@ a or b raises the gate and takes the lease.
 
 from __future__ import annotations
 
-import math
 from typing import Final
 
 from watchtower.core.commands import Command, Found, Join, Upgrade
@@ -50,20 +49,18 @@ def is_shut_out(state: State, me: str) -> bool:
     Joining again would keep the older peers waiting for votes that never come, instead of replacing this one.
     """
     row = state.row(me)
-    return not (_allows_writes(state) or row.boot_id) and row.command_version == COMMAND_VERSION
+    return not row.boot_id and row.command_version == COMMAND_VERSION and bool(_too_old(state))
 
 
 def due(state: State, settings: Settings, view: View, now: Instant, *, has_joined: bool) -> Upgrade | None:
     """The command that raises the gate, if it is time. Until it `has_joined`, its state may be old."""
     if state.gate >= COMMAND_VERSION or not (has_joined or is_shut_out(state, view.me)):
         return None
-    # A row outlives its process. Stopping the older peers for a dead or leaving one would end the majority.
-    present = {name: state.row(name) for name in state.members if name == view.me or view.links.get(name)}
-    upgraded = [
-        name
-        for name, row in present.items()
-        if row.command_version >= COMMAND_VERSION and not row.leaving_until_wall
-    ]
+    # A row outlives its process. Stopping an older peer for a dead or leaving one would end the majority.
+    present = [state.row(name) for name in state.members if name == view.me or view.links.get(name)]
+    upgraded = [row for row in present if row.command_version >= COMMAND_VERSION]
+    if len(upgraded) < len(present):
+        upgraded = [row for row in upgraded if not row.leaving_until_wall]
     if len(upgraded) < majority(state):
         return None
     if _allows_writes(state) and _may_older_peer_alert(state, settings, view, now):
@@ -96,19 +93,25 @@ def write_refusal(state: State, view: View, now: Instant) -> str:
 
 def mixed_releases(state: State, view: View, now: Instant) -> str:
     """The way out if this peer runs beside peers that are too old for that, or ""."""
-    too_old = [
-        f"{name} runs {row.version}"
-        for name in state.members
+    is_older_reporting = any(
+        state.row(name).command_version < COMMAND_VERSION and now.boot - reported_boot <= FRESH_S
+        for name, reported_boot in view.reported_boot.items()
         if name != view.me
-        and 0 < (row := state.row(name)).command_version < PREVIOUS_COMMAND_VERSION
-        and now.boot - view.reported_boot.get(name, -math.inf) <= FRESH_S
-    ]
-    if _allows_writes(state) or not too_old:
+    )
+    too_old = [f"{name} runs {state.row(name).version}" for name in _too_old(state) if name != view.me]
+    if not (too_old and is_older_reporting):
         return ""
     return (
         f"this peer cannot work beside releases before {PREVIOUS_RELEASE} ({listed(too_old, 5)}): "
         "stop all peers, upgrade them, then start them"
     )
+
+
+def _too_old(state: State) -> list[str]:
+    """The members that keep the gate below the previous release's, going by their latest join."""
+    versions = {name: state.row(name).command_version for name in state.members}
+    behind = (name for name, version in versions.items() if 0 < version < PREVIOUS_COMMAND_VERSION)
+    return [] if _allows_writes(state) else list(behind)
 
 
 def _allows_writes(state: State) -> bool:

@@ -73,10 +73,21 @@ def test_an_old_peer_gets_its_time_anew_after_an_election() -> None:
     assert not is_due(mixed("ab"), "bc", LONG_FREE, unwritable_boot=99.0)
 
 
-def test_a_peer_that_is_leaving_makes_no_majority() -> None:
+def test_a_drained_peer_counts_only_if_no_old_peer_would_be_stopped_for_it() -> None:
     book = mixed("ab")
     book.must("b", c.Leaving(for_s=60.0, at_wall=WALL))
-    assert not is_due(book, "bc", LONG_FREE)
+    assert (is_due(book, "bc", LONG_FREE), is_due(book, "b", LONG_FREE)) == (False, True)
+
+
+def test_an_absent_member_that_is_too_old_is_named_until_it_is_upgraded() -> None:
+    """It has kept the gate low, although b runs the previous release."""
+    book = mixed("a", gate=PREVIOUS - 1)
+    previous = c.Join(boot_id="next", version="0.20.0", command_version=PREVIOUS, at_wall=WALL)
+    book.must("b", previous)
+    book.must("c", c.Gone(epoch=book.state.lease.epoch, peer="a", peer_session=book.state.row("a").session))
+    assert "(c runs 1)" in upgrade.write_refusal(book.state, view(reporting="b"), NOW)
+    book.must("c", previous)
+    assert not upgrade.is_shut_out(book.state, "a"), "the old alerter raises the gate once it has joined"
 
 
 def test_an_alerter_of_an_older_release_is_not_waited_for() -> None:
@@ -124,7 +135,7 @@ def test_what_is_written_at_each_gate(gate: int, versions: list[int | None], may
 @pytest.mark.parametrize(
     ("gate", "reporting", "reason"),
     [
-        (18, "c", "this peer cannot work beside releases before 0.20.0 (c runs 1): stop all peers"),
+        (18, "c", "this peer cannot work beside releases before 0.20.0 (b runs 1, c runs 1): stop all"),
         pytest.param(18, "", "joining", id="all were stopped"),
         (PREVIOUS, "bc", ""),
     ],
