@@ -11,6 +11,9 @@ from w3lib.encoding import html_encoding, to_unicode
 _BOM: Final = "\ufeff"
 _NOT_LITERAL: Final = re.compile(r"[\ufffd\ufeff\ud800-\udfff]")
 """The characters that decoding UTF-8 adds, removes or never yields."""
+_MARKUP: Final = re.compile("html|xml", re.IGNORECASE)
+_NO_TEXT: Final = "replacement"
+"""This encoding of the standard discards the text, so that `not body contains` would always hold."""
 _HEAD_BYTES_MAX: Final = 262_144
 """Other probes wait while w3lib examines this much: up to 0.1 s if it has to guess."""
 
@@ -24,7 +27,11 @@ class Decoder:
     """Decodes one body, whole or in pieces."""
 
     def __init__(self, beginning: bytes, content_type: str) -> None:
-        self._codec = html_encoding(content_type, beginning[:_HEAD_BYTES_MAX])
+        head = beginning[:_HEAD_BYTES_MAX]
+        if content_type and not _MARKUP.search(content_type):
+            head = head.replace(b"<", b" ")  # a `<meta>` that JSON quotes declares nothing
+        codec = html_encoding(content_type, head)
+        self._codec = "utf-8" if codec == _NO_TEXT else codec
         self._pieces = codecs.getincrementaldecoder(self._codec)("replace")
         self._has_begun = False
 

@@ -138,3 +138,14 @@ def test_what_declares_nothing(content_type: str, beginning: str) -> None:
 def test_xml_in_utf16_without_a_mark(codec: str) -> None:
     page = '<?xml version="1.0" encoding="UTF-16"?><a>Доллар</a>'
     assert text_of(page.encode(codec), "text/xml") == page
+
+
+@pytest.mark.parametrize("label", ["iso-2022-kr", "hz-gb-2312", "x-user-defined"])
+def test_no_label_hides_the_text(label: str) -> None:
+    assert text_of(b"error here", f"text/html; charset={label}") == "error here"
+
+
+@pytest.mark.parametrize("content_type", ["application/json", "text/plain"])
+def test_a_quoted_tag_declares_nothing(content_type: str) -> None:
+    body = """{"page": "<meta charset='iso-8859-1'>", "light": "grün"}"""
+    assert text_of(body.encode(), content_type) == body
