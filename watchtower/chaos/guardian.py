@@ -22,6 +22,7 @@ from msgspec import Struct, structs
 
 from watchtower.chaos.fault import FaultError
 from watchtower.core.formatting import clean
+from watchtower.core.schema.chaos_masking import EXIT_CODE
 
 STEP_S: Final = 120
 """The time limit for one command. systemd gives a unit 90 s to stop."""
@@ -223,7 +224,7 @@ class GuardedFault:
     async def _run(self, request: str) -> None:
         status, output = await self._request(request)
         if status:
-            raise FaultError(self._explain(f"exit code {status}", output))
+            raise FaultError(self._explain(f"{EXIT_CODE} {status}", output))
 
     async def _request(self, request: str) -> tuple[int, bytes]:
         assert self._stream is not None  # noqa: S101 - every caller has connected

@@ -37,7 +37,7 @@ from watchtower.core.records.chaos import (
     RunUpdate,
 )
 from watchtower.core.schema.chaos import AwsAction, Experiment
-from watchtower.core.schema.chaos_masking import masked_progress
+from watchtower.core.schema.chaos_masking import FAULT, RESTORED, masked_progress
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock
 from watchtower.errors import WatchtowerError
@@ -276,7 +276,7 @@ class Runner:
         return replace(result, restored=restored, restore_detail=_restored_text(experiment, judge))
 
     async def _inject(self, experiment: Experiment, fault: Fault) -> None:
-        self._event("fault", f"fault: {experiment.action.text}")
+        self._event("fault", f"{FAULT}: {experiment.action.text}")
         try:
             await fault.inject()
         except FaultError as error:  # The action may have partly succeeded, so it is still restored.
@@ -356,7 +356,7 @@ class Runner:
                 while not (is_gone := await fault.is_gone()) and self._now() < until_boot:
                     await _pause(AWS_POLL_S if is_aws else POLL_S)
                 if is_gone:
-                    self._event("restored", f"restored: {experiment.restore_text}")
+                    self._event("restored", f"{RESTORED}: {experiment.restore_text}")
                     return ""
                 trouble = "the check still finds the fault"
             except FaultError as error:
@@ -456,7 +456,7 @@ class Runner:
 
     async def _write(self, run: Run, update: RunUpdate) -> Run:
         self._rev += 1
-        if update.summary is not None:  # a summary that comes alone is taken for that of an older runner
+        if update.summary is not None:  # the ledger would parse a summary that comes alone
             update = replace(update, stored_why_unproven=update.stored_why_unproven or "")
         update = masked_progress(update)
         kept = await self._ledger.update(run.id, replace(update, rev=self._rev))

@@ -541,7 +541,7 @@ def build_service(name: str, values: Keys, defaults: Keys, voters: tuple[str, ..
     if "labels" in fields:
         # The record of a sync differs for each service, so as a label it would make each a team of its own.
         fields["labels"] = tuple(label for label in fields["labels"] if label[0] != KEYS_LABEL)
-        # A sync does not write this key, because peers of earlier releases would refuse the revision.
+        # A sync implies this key, so stored revisions lack it.
         if SOURCE_LABEL in dict(fields["labels"]) and isinstance(target := fields["target"], HttpTarget):
             fields["target"] = replace(target, login_page=target.login_page or "unknown")
     for field, struct in (("confirm", Confirm), ("recover", Recover)):

@@ -308,7 +308,7 @@ class PinnedVotes(Struct, frozen=True, kw_only=True):
 
 
 class RecordKind(StrEnum):
-    """Why an UnconfirmedAlert was made. The value is the mark in its id, where older releases look for it."""
+    """Why an UnconfirmedAlert was made. The value is the mark in its id."""
 
     ORDINARY = ""
     """An alert of a peer, or alerts of the ledger whose recovery a peer sends."""
@@ -333,10 +333,9 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     - `replaces`: the ids of the ledger's alerts that this record resolves, until the ledger has retracted
       them. `key` is their page or mail thread.
     - `attempts`: how often each peer has begun to send it.
-    - `may_cross`: the ledger may have sent the replaced alerts without this peer's knowledge. Older releases
-      omit this field.
-    - `has_posted`: it is about Prometheus alerts. It is hidden from older releases, which would resolve these
-      as removed services.
+    - `may_cross`: the ledger may have sent the replaced alerts without this peer's knowledge. Older saved
+      records lack this field.
+    - `has_posted`: it is about Prometheus alerts.
     - `is_notice`: it is about the loss of the majority, which `subjects` no longer shows once that has ended.
       `is_partial`: that notice has said that other peers continue.
     """

@@ -29,7 +29,7 @@ _T = TypeVar("_T")
 
 
 class Posted(Struct, frozen=True, kw_only=True):
-    """The state of Prometheus alerts. It is saved and shared separately, so older releases ignore it."""
+    """The state of Prometheus alerts. It is saved and shared separately."""
 
     alerts: tuple[UnconfirmedAlert, ...] = ()
     kept: dict[str, PostedAlert] = {}

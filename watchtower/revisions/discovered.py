@@ -69,7 +69,7 @@ class Discovered(Struct, frozen=True):
 
 
 def as_synced(entry: object) -> object:
-    """A `file_entry` without the key that a sync implies, and that peers of earlier releases refuse."""
+    """A `file_entry` without the key that a sync implies."""
     if not isinstance(entry, dict):
         return entry
     return {key: value for key, value in entry.items() if (key, value) != _LOGIN_PAGE}

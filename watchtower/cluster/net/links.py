@@ -608,9 +608,7 @@ class Duplicates:
         self._seen: dict[str, _Seen] = {}
 
     def called(self, peer: str, process: str, address: str, now_s: float) -> None:
-        """Record that a process of `peer` has dialled. Earlier releases send no id."""
-        if not process:
-            return
+        """Record that a process of `peer` has dialled."""
         callers = self._callers.setdefault(peer, {})
         is_back = process in callers and self._latest[peer] != process
         self._latest[peer] = process

@@ -1,7 +1,7 @@
 """Flap detection by a count: a subject that changes too often is announced once, and muted until it settles.
 
-This is the rule for incidents without a course: alerts from Prometheus, and all incidents without a majority
-or during an upgrade. problems.py has the rule for the others.
+This is the rule for incidents without a course: alerts from Prometheus, and all incidents without a majority.
+problems.py has the rule for the others.
 """
 
 from __future__ import annotations

@@ -18,7 +18,9 @@ _NO_COMMAND: Final = re.compile(
     r"|continue the process|undo the inversion|AWS ends the failover itself",
     re.ASCII,
 )
-_OUTPUT: Final = re.compile(r"(exit code \d+): .*", re.ASCII | re.DOTALL)
+EXIT_CODE, FAULT, RESTORED = "exit code", "fault", "restored"
+"""Masking finds commands and their output after these words, also in stored runs. They cannot be reworded."""
+_OUTPUT: Final = re.compile(rf"({EXIT_CODE} \d+): .*", re.ASCII | re.DOTALL)
 # The ledger applies this pattern, so it is ASCII: what else is a letter depends on the Python version.
 _PROGRAM: Final = re.compile(r"[\w./+-]+", re.ASCII)
 _WORD: Final = re.compile(r"[^\W_]+")
@@ -84,7 +86,7 @@ def _masked_step(text: str) -> str:
 def step_of_event(event_text: str) -> tuple[str, str]:
     """The label and the action of a run's event that names a fault or its restore; otherwise no action."""
     label, _, action = event_text.partition(": ")
-    return label, action if label in ("fault", "restored") else ""
+    return label, action if label in (FAULT, RESTORED) else ""
 
 
 def is_action_without_command(action: str) -> bool:

@@ -245,7 +245,7 @@ def _cancelled_unrecorded(
 ) -> dict[str, Announcement]:
     """Cancellations of maintenance that was never recorded.
 
-    The page shows maintenance before it is recorded: briefly in general, and throughout an upgrade.
+    The page shows maintenance before it is recorded, briefly or while no peer alerts.
     """
     found = {}
     for work, rows, _ in (plan for plan in plans if plan.work.is_cancelled):

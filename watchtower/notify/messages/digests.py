@@ -456,7 +456,7 @@ def _affected_by(subject: str, facts: DigestFacts, settings: Settings) -> causes
 def pages_to_close(members: Iterable[Notification], alerted_singly: Container[int]) -> list[int]:
     """The incidents whose pages a digest's recoveries close, limited to what fits into one attempt.
 
-    A pager gets recoveries in a digest only from the alerter of an earlier release, during an upgrade.
+    A pager gets recoveries in a digest only if an earlier release has queued it.
     Incidents that were `alerted_singly` have a page of their own, and so come first.
     """
     recovered = [item.incident for item in members if item.kind is NoticeKind.RESOLVED]

@@ -539,7 +539,6 @@ class DigestFacts(Struct, frozen=True, kw_only=True):
     """As in IncidentFacts."""
     need_warnings: tuple[RecentWarning, ...]
     """Those of the needs of any member."""
-    """True if all peers know the command that acknowledges a whole digest."""
     failing: frozenset[str]
     """All subjects that have an open incident, from which the dependents of any member follow."""
     absent_peers: frozenset[str]

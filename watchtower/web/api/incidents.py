@@ -305,7 +305,6 @@ class IncidentsApi(Resource):
         if last and (last.by, last.text) == (by, note.text) and note.at_wall - last.at_wall < _REPEAT_S:
             return last
         command = AddNote(incident=number, note=note)
-        # This is checked before proposing, because a peer of an older release could not read the entry.
         if refusal := note_refusal(snap.state, command, incident):
             raise HttpError(409, "not added", refusal)
         await self._propose(command, "not added")

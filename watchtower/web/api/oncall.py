@@ -149,7 +149,6 @@ class OnCallApi(Resource):
             reason=clean(body.reason, REASON_MAX),
         )
         command = AddSwap(swap=swap, at_wall=snap.now.wall)
-        # This is checked before proposing, because a peer of an older release could not read the entry.
         if refusal := swap_refusal(snap.state, command):
             raise HttpError(409, "not swapped", refusal)
         await self._propose(command, "not swapped")

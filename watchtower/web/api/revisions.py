@@ -51,7 +51,6 @@ _SINCE: Final = Param("since", "Compare with this revision; by default with what
 _FILE: Final = Param(
     "file", "The name of the file that `text` is from, to find the changes that it lacks.", str
 )
-"""This is not in the body, where earlier releases would refuse it."""
 _PULLED: Final = Param("pulled", "The revision that was last pulled into that file.", Positive)
 _APPLIED: Final = Param(
     "applied", "The revision that this file was last applied as, or found equal to.", Positive

@@ -184,7 +184,6 @@ class EditQueue(Resource):
                 break
             await asyncio.sleep(POLL_S)  # noqa: TID251 - a snapshot has no event
         self._access.admit(first.request, Scope.ADMIN)  # a revision may have revoked the token meanwhile
-        # A new cluster compares the hash of the whole file for its first moments.
         state, own = snap.state, ("", snap.settings.config_hash)
         if not in_force(state.revisions) and state.config.hash not in own:
             detail = "the local file of this peer is not the one in force: send it to another peer"

@@ -229,7 +229,6 @@ class PostsApi(Resource):
         )
         channels = tuple(dict.fromkeys(page.notify)) if body.notify else ()
         command = AddPost(post=post, channels=channels)
-        # This is checked before proposing, because a peer of an older release could not read the entry.
         if refusal := post_refusal(snap.state, command):
             raise HttpError(409, "not posted", refusal)
         await self._propose(command, "not posted")

@@ -11,7 +11,6 @@ def test_a_restart_is_not_a_duplicate_peer() -> None:
     for number in range(3 * CALLERS_KEPT):
         for _ in range(2):
             known.called("c", f"process {number}", "10.0.0.3", float(number))
-    known.called("c", "", "10.0.0.3", 99.0)
     assert known.known(99.0) == {}
 
 
