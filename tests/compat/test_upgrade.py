@@ -6,6 +6,7 @@ The recorded code of the release runs in today's environment.
 from __future__ import annotations
 
 import contextlib
+import signal
 import threading
 import time
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ from click.testing import CliRunner
 from compat import stored
 from compat.mixed import Mixed
 from compat.release import previous_release
+from support.children import stop
 from support.cluster.busy_day import on_terminal
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, wait_for
 from support.ports import free_port
@@ -40,7 +42,7 @@ class Upgrade:
         self, stack: contextlib.ExitStack, folder: Path, names: str, *, full: bool, witness: str = ""
     ) -> None:
         self._sites, self._alerts = stack.enter_context(HttpSink()), stack.enter_context(HttpSink())
-        self._healthy = [f"site{number}" for number in range(SITES_PER_PEER * len(names))]
+        self._healthy = [f"site{number:02}" for number in range(SITES_PER_PEER * len(names))]
         self._steps: dict[str, str] = {}
         self._detected_wall: dict[str, float] = {}
         keys = "interval: 2s, timeout: 2s"
@@ -154,12 +156,14 @@ def test_other_clusters(
     upgrade = Upgrade(stack, tmp_path, names, witness=witness, full=False)
     cluster = upgrade.cluster
     cluster.launch(*names)
-    for peer in names:
-        if peer == witness == names[-1]:
-            # It leaves the lease to the others, so they have raised the gate, at which it stops.
-            assert cluster.processes.pop(peer).wait(60) == 1
-            assert "upgrade this peer" in cluster.log(peer)
-            upgrade.restart(peer)
+    for peer in names.removesuffix(witness):
+        if peer + witness == names[-2:]:
+            # The last peer leaves the lease to the others, so they raise the gate, at which it stops.
+            last = cluster.processes.pop(witness)
+            stack.callback(stop, last, signal.SIGKILL)
+            upgrade.replace(peer)
+            assert (last.wait(60), "upgrade this peer" in cluster.log(witness)) == (1, True)
+            upgrade.restart(witness)
         else:
             upgrade.replace(peer)
     cluster.wait_command_version(60)
