@@ -718,6 +718,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     loop_lag_s: float
     probes: ProbeStats
     delivery: DeliveryStats
+    has_voted: bool = False
+    """The ledger has its first vote on every service."""
     reload_error: str = ""
     foreign_data: str = ""
     revision: RunningRevision = RunningRevision()

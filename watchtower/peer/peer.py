@@ -254,6 +254,7 @@ class Peer:
             loop_lag_s=self._reports.loop_lag_s,
             probes=parts.scheduler.stats,
             delivery=parts.dispatcher.stats,
+            has_voted=parts.vantage.has_voted(parts.session(state, self._me)),
             reload_error=self._reloader.error,
             foreign_data=parts.vantage.foreign_data,
             waits_for_start=self._reloader.waits_for_start,

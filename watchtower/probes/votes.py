@@ -53,7 +53,7 @@ from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
 from watchtower.probes.proof import CONTROL_PROBES, UNPROVABLE_PROBES, Proof
 from watchtower.probes.queues import PacedQueue, Priorities
 from watchtower.probes.track import STALE_AFTER_AT_LEAST_S, Track
-from watchtower.probes.unreported import VOTES_MAX, Unreported, votes_that_fit
+from watchtower.probes.unreported import VOTES_MAX, Unreported, has_room, votes_that_fit
 
 _UNKNOWN_ALONE: Final = NO_NETWORK | {Cause.DISSENT}
 """Without a majority the other peers are not a usable reference, so Proof assesses the network instead."""
@@ -72,6 +72,9 @@ _DUE_AFTER_S: Final = REPORT_EVERY_S - 0.25
 """An idle peer checks once a second whether a report is due, and its previous report was applied just
 after such a tick."""
 
+FIRST_VOTES_WITHIN_S: Final = 90.0
+"""A first probe that has no result this long after the start no longer holds up a rolling restart."""
+
 REASON_MAX: Final = 200
 """The ledger truncates reasons to this length, so a longer one would differ from the row for ever."""
 
@@ -84,6 +87,8 @@ class Vantage:
         self._tracks: dict[str, Track] = {}
         self._row_mark: tuple[int, int] = (0, 0)
         self._reported_boot = 0.0
+        self._started_boot = now.boot
+        self._voted_session = 0
         self._priorities = Priorities(settings)
         # Services that failed while no reference target was reachable.
         self._unproven = PacedQueue(self._priorities, per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
@@ -410,6 +415,8 @@ class Vantage:
         self._compare(votes, {} if is_full else row.votes, default, state, now)
         required = self._required(default, is_full=is_full, is_reloaded=is_reloaded)
         changes = self._take_changes(now, required)
+        if self._voted_session != row.session and not is_full and self._has_first_votes(row, changes, now):
+            self._voted_session = row.session
 
         reason, trouble = self._reported_trouble(now)
         report = Report(
@@ -427,6 +434,22 @@ class Vantage:
             revision=revision if revision and state.revisions else msgspec.UNSET,
         )
         return report if _changes_row(report, row) or self._is_due(now) else None
+
+    def has_voted(self, session: int) -> bool:
+        """Whether the ledger has had a vote of this session on every service, even an inconclusive one."""
+        return 0 < session == self._voted_session
+
+    def _has_first_votes(self, row: PeerRow, changes: Mapping[str, Vote | None], now: Instant) -> bool:
+        """Whether `changes` only update votes that the row has, and no first vote is still to come."""
+        is_probing = self._pending and now.boot - self._started_boot < FIRST_VOTES_WITHIN_S
+        if is_probing or self._health.trouble.is_stalled or self._uncompared or not has_room(changes):
+            return False
+        return not any(
+            row.votes[name].kind is ResultKind.PENDING
+            if name in row.votes
+            else row.default is Opinion.UNKNOWN
+            for name in changes
+        )
 
     def _note_applied(self, row: PeerRow, config_hash: str, now: Instant) -> None:
         """Record the time if the row shows that a report of ours has been applied since the last call."""

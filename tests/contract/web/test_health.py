@@ -107,3 +107,17 @@ def test_a_slow_loop_is_a_warning() -> None:
     made.turn(loop_lag_s=0.9)
     status, doc = _ask(made, "/livez")
     assert (status, doc["status"]) == (200, "warn")
+
+
+def test_a_rolling_restart_can_wait_for_the_votes_without_a_token() -> None:
+    made = world(anonymous_read=False)
+    made.turn(has_voted=False)
+    assert _ask(made, "/readyz")[0] == 200
+    status, doc = _ask(made, "/readyz?voted=1")
+    assert (status, doc["output"]) == (503, "it has not yet voted on all its services")
+    made.turn(has_voted=True)
+    assert _ask(made, "/readyz?voted=1")[0] == 200
+    for has_voted in (True, False):
+        made.turn(has_voted=has_voted, ready_reason="no majority")
+        status, doc = _ask(made, "/readyz?voted=1")
+        assert (status, doc["output"]) == (503, "no majority")

@@ -20,6 +20,7 @@ HEALTH_JSON: Final = "application/health+json"
 TICK_GAP_MAX_S: Final = 30.0
 LOOP_LAG_WARN_S: Final = 0.5
 _LAST_RESORT: Final = Param("last_resort", "Follow `/writable`, but pass on one peer if none has a majority.")
+_VOTED: Final = Param("voted", "Also fail until this peer has probed its services and reported its votes.")
 _FAIL: Final = Param("fail", "The HTTP status of a failed check; by default 503.", Literal["404", "503"])
 
 
@@ -48,10 +49,12 @@ class Health:
             {"raft:tick_gap": [raft], "app:loop_lag": [loop]},
         )
 
-    @route("GET", "/readyz", None, HEALTH_JSON, query=(_LAST_RESORT,), is_priority=True, also=(503,))
+    @route("GET", "/readyz", None, HEALTH_JSON, query=(_LAST_RESORT, _VOTED), is_priority=True, also=(503,))
     async def readyz(self, request: web.Request) -> web.Response:
         """200 when this peer takes part in the cluster; otherwise 503 with the reason in `output`."""
         snap = self._snapshot()
+        if _VOTED.name in request.query and not (snap.ready_reason or snap.has_voted):
+            return _health(snap, "fail", "it has not yet voted on all its services", {})
         if _LAST_RESORT.name in request.query:
             return await self._writable_or_last_resort(snap)
         cluster = snap.cluster
